@@ -1,6 +1,7 @@
 """Read archives that hold a folder of images, with the keys and labels of the unpacked folder."""
 
 import hashlib
+import posixpath
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -13,7 +14,7 @@ import numpy as np
 from ...errors import UsageError
 from ..archive_names import name_archive, remove_archive_suffix
 from ..description import LeftOutFile, SourceDescription, join_examples
-from ..file_types import ANNOTATION_SUFFIXES, IMAGE_EXTENSIONS, is_junk
+from ..file_types import ANNOTATION_SUFFIXES, EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, is_junk
 from ..folder_layout import FolderLayout
 from ..label_hints import suggest_label_list
 from ..packers.entries import Entry
@@ -128,12 +129,14 @@ class ArchivedFolder:
 
         Returns:
             True if there are classes, splits or VOC files, or masks and documents that would
-            otherwise become samples of their own.
+            otherwise become samples of their own. An array in a directory of images does not
+            count, because a WebDataset may hold samples of both kinds.
         """
         images = self.layout.images
         if self.layout.class_names or any(image.split for image in images):
             return True
         keys = {split_member_name(image.path)[0] for image in images}
+        directories = {posixpath.dirname(image.path) for image in images}
         return bool(images) and any(
             name.lower().endswith(".xml")
             or (
@@ -141,6 +144,7 @@ class ArchivedFolder:
                 and (_is_image(name) or name.lower().endswith(_DOCUMENT_SUFFIXES))
             )
             for name, _ in self.layout.describe().left_out
+            if not (_is_array(name) and posixpath.dirname(name) in directories)
         )
 
     @cached_property
@@ -366,6 +370,11 @@ def _is_image(path: str) -> bool:
     """Return whether a path ends in the extension of an image."""
     _, dot, extension = path.rpartition(".")
     return bool(dot) and extension.lower() in _IMAGE_EXTENSIONS
+
+
+def _is_array(path: str) -> bool:
+    """Return whether a path ends in the extension of a NumPy array."""
+    return path.rpartition(".")[2].lower() in EXTENSIONS_BY_FORMAT["NPY"]
 
 
 def _is_hidden(path: str) -> bool:
