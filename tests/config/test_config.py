@@ -207,7 +207,7 @@ def test_help_holds_the_comments_and_follows_the_choices():
     said = help_text.format_help("evaluate", "", ["model=timm"])
     for words in (
         "# The class to explain: prediction | label | a class index or name",
-        "# Where the class index is stored: cls, or json.<field>.",
+        "# Where the label is stored: cls, or json.<field>.",
         "# An image is given up after it has crashed this many workers.",
         "# model=timm\n# Any timm model",
         "# methods=[moxi_fast,gradcam,random_0]",

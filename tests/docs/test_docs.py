@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shlex
+import sys
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -194,7 +195,21 @@ def composed(command: tuple[str, ...]) -> None:
         importlib.import_module(f"jobs.{job}")
 
 
+@pytest.fixture
+def saved_modules(page, tmp_path, monkeypatch):
+    """Make the modules importable that a page tells its reader to save."""
+    pattern = r"Save the following as `(\w+)\.py`.*?^```python\n(.*?)^```"
+    modules = dict(re.findall(pattern, page.read_text(), re.DOTALL | re.MULTILINE))
+    for name, code in modules.items():
+        (tmp_path / f"{name}.py").write_text(code)
+    monkeypatch.syspath_prepend(tmp_path)
+    yield
+    for name in modules:
+        sys.modules.pop(name, None)
+
+
 @pytest.mark.thorough
+@pytest.mark.usefixtures("saved_modules")
 @pytest.mark.parametrize("page", named([page for page in PAGES if commands(page)]))
 def test_commands_compose(page, monkeypatch):
     monkeypatch.setenv("SLURM_ARRAY_TASK_ID", "0")
