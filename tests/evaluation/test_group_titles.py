@@ -219,7 +219,8 @@ def test_images_of_two_data_sets_are_not_taken_for_one(tmp_path):
 
 
 def test_every_folder_of_studies_is_found_and_nothing_there_is_an_error(tmp_path):
-    assert {kind.folder for kind in studies.load_row_kinds()} == {"results", "evidence", "masks"}
+    folders = {kind.folder for kind in studies.load_row_kinds()}
+    assert folders == {"results", "audit", "evidence", "masks"}
     with pytest.raises(UsageError, match=r"has no rows. Run `pixel-quorum evaluate` or"):
         studies.summarize_run(SETTINGS | {"out": str(tmp_path)})
 
