@@ -60,6 +60,7 @@ def describe_model_and_data(metadata: Mapping[str, Any]) -> tuple[str, dict[str,
         preprocessing=metadata["preprocessing"],
         module=network,
         class_names=(),
+        ranking="fp32",
         output="scalar",  # With this output, class matching does not call the model.
     )
     _, _, shared_identity = open_dataset_for_model(metadata["config"], model)

@@ -22,6 +22,10 @@ MAX_SHARDS_PER_PATTERN = 1_000_000
 _ARCHIVE_PROTOCOLS = ("zip://", "tar://", "libarchive://")
 
 
+class NoMatchError(UsageError):
+    """No file matches a glob."""
+
+
 def expand_braces(pattern: str, option: str = "dataset.shards") -> list[str]:
     """Expand a WebDataset shard pattern, without expanding wildcards.
 
@@ -70,7 +74,8 @@ def expand_glob(path: str) -> list[str]:
         The matching paths or URLs, sorted. A path without wildcards is returned unchecked.
 
     Raises:
-        UsageError: If nothing matches, or the storage cannot be listed.
+        NoMatchError: If nothing matches.
+        UsageError: If the storage cannot be listed.
     """
     if not is_glob_pattern(path):
         return [path]
@@ -83,7 +88,7 @@ def expand_glob(path: str) -> list[str]:
     named = {*pattern.split("/"), *(local_path or "").split("/")}
     matches = [name for name in names if not any(map(is_junk, set(name.split("/")) - named))]
     if not matches:
-        raise UsageError(f"dataset.shards: No file matches {path}. Check the path.")
+        raise NoMatchError(f"dataset.shards: No file matches {path}. Check the path.")
     return matches if "file" in fs.protocol else [fs.unstrip_protocol(name) for name in matches]
 
 

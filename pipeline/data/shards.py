@@ -51,7 +51,7 @@ from .locations import to_local_path
 from .members import read_sample_members
 from .packers.boxes.coordinates import BoxConvention
 from .path_conventions import match_split_in_name, match_split_in_path
-from .patterns import expand_braces, expand_glob
+from .patterns import NoMatchError, expand_braces, expand_glob
 from .samples import Sample, SampleRef
 from .selection import ShardSelection
 from .shard_index import ShardIndex
@@ -587,7 +587,10 @@ class Shards:
         """The folder of images that the archives hold, or None if they hold WebDataset samples."""
         if self.label != "cls" or self.image is not None:
             return None
-        shards = self._list_shards()
+        try:
+            shards = self._list_shards()
+        except NoMatchError:  # It is reported if the shards are needed.
+            return None
         first_path = None if is_pipe(shards[0].url) else to_local_path(shards[0].url)
         if first_path and not os.path.exists(first_path):  # It is reported if it is needed.
             return None

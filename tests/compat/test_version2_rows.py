@@ -9,6 +9,7 @@ import pytest
 from jobs import aggregate
 from pipeline import studies
 from pipeline.comparison.matching import match_rows
+from pipeline.compat.version2_curves import build_migration
 from pipeline.data.shards import Shards
 from pipeline.engine import Engine
 from pipeline.evaluation.rows import CURVES
@@ -34,6 +35,13 @@ def test_an_old_run_directory_is_aggregated(old, capsys):
     assert "Undesirable pixels" in page and "gradcam" in page
     rows = RunDir(str(old), CURVES).read().to_pylist()
     assert {row["order_fingerprint"] for row in rows} == {None}
+
+
+def test_old_rows_are_migrated_when_their_shards_are_gone(old, monkeypatch):
+    monkeypatch.chdir(old)  # The stored path of the shards is relative.
+    build_migration.cache_clear()
+    rows = RunDir(str(old), CURVES).read().to_pylist()
+    assert {(row["measure"], row["judge"]) for row in rows} == {("auc_probability", "regions")}
 
 
 @pytest.fixture(scope="module")

@@ -19,8 +19,8 @@ def fit_class_level(data: Shards, model: Model) -> Shards:
     Raises:
         UsageError: If several levels fit the model about equally well.
     """
-    levels = data.list_open_class_levels()
-    if not levels or model.output == "scalar":
+    levels = [] if model.output == "scalar" else data.list_open_class_levels()
+    if not levels:
         return data
     names = (data.names() if data.class_names else None) or list(model.class_names)
     if not all(name.isdecimal() for name in names):
