@@ -91,8 +91,8 @@ class RepairResult:
         """
         values = directory.read_optional_json(RESULT_FILE, dict)
         try:
-            measurements = [Measurement(**entry) for entry in values["measurements"]]
-            return cls(**values | {"measurements": measurements})
+            values["measurements"] = [Measurement(**entry) for entry in values["measurements"]]
+            return cls(**values)
         except (KeyError, TypeError):
             return None
 
