@@ -255,7 +255,10 @@ def test_prototypes_of_images_recognise_their_crops(
     model = [f"model.{key}={str(value).lower()}" for key, value in encoder.items()]
     given = ["dataset.name=crops", f"dataset.shards={crops['train']}", f"out={out}"]
     main.job(main.settings([*model, *given, f"centre={str(centre).lower()}"]))
-    assert f"{out}: 8 prototypes of size 512 from 24 images\n" == capsys.readouterr().out
+    heading, *details, result = capsys.readouterr().out.splitlines()
+    assert heading == "Dataset crops: 24 images in 1 tar"
+    assert all(line.startswith("  ") for line in details)
+    assert result == f"{out}: 8 prototypes of size 512 from 24 images"
     classifier = DualEncoder(**encoder, prototypes=str(out)).load()
     test = extract_labelled_features(
         classifier, Shards(name="x", shards=crops["test"]), classifier.logits
