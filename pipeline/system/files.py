@@ -57,6 +57,7 @@ def write_atomically(path: str, content: bytes, *, exclusive: bool = False) -> N
         OSError: If the file cannot be written.
     """
     directory, name = os.path.split(path)
+    directory = directory or os.curdir
     os.makedirs(directory, exist_ok=True)
     temporary_path = os.path.join(directory, f".{name}.{uuid.uuid4().hex}")
     try:

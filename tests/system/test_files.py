@@ -95,3 +95,9 @@ def test_a_temporary_folder_that_is_not_there_is_replaced(home, tmp_path, monkey
     monkeypatch.setenv("TMPDIR", "/dev/null/x")
     system.ensure_writable_cache_dirs()
     assert os.path.isdir(os.environ["TMPDIR"])
+
+
+def test_a_bare_file_name_is_written_to_the_working_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    system.write_atomically("shown.png", b"pixels")
+    assert (tmp_path / "shown.png").read_bytes() == b"pixels"
