@@ -48,6 +48,7 @@ def test_a_worker_finds_a_writable_home_before_it_loads_the_model(monkeypatch, t
     monkeypatch.setattr(os, "environ", {**os.environ, "HOME": "/dev/null"})
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(worker, "gc", Mock())
+    monkeypatch.setattr(worker.ray, "get_gpu_ids", list)  # The real one would start Ray.
     monkeypatch.setattr(
         "pipeline.studies.work.load_configured_model", Mock(side_effect=StopIteration)
     )
@@ -58,8 +59,10 @@ def test_a_worker_finds_a_writable_home_before_it_loads_the_model(monkeypatch, t
 
 def test_workers_stand_where_the_driver_does(monkeypatch, tmp_path):
     """Relative paths mean the same in a Ray that was started elsewhere."""
+    monkeypatch.setattr(os, "environ", dict(os.environ))
     monkeypatch.chdir("/")
     monkeypatch.setattr(worker, "gc", Mock())
+    monkeypatch.setattr(worker.ray, "get_gpu_ids", list)  # The real one would start Ray.
     monkeypatch.setattr(
         "pipeline.studies.work.load_configured_model", Mock(side_effect=StopIteration)
     )
