@@ -209,7 +209,7 @@ def test_the_first_screen_says_how_few_players_decide(tmp_path):
     ("flips", "phrases"),
     [
         ((0, 0, 0, 2), ("2 of 4 patches are", "moxi 2.0", "For 3 images, a blank image already")),
-        ((0, 0, 0, 0), ("A blank image gives the same decision", "masking=black")),
+        ((0, 0, 0, 0), ("A blank image is enough for", "no patches explain it", "masking=black")),
     ],
 )
 def test_images_whose_blank_gives_the_decision_are_counted_apart(tmp_path, flips, phrases):

@@ -85,8 +85,8 @@ class Sufficiency:
         """The headline, which says how many players are enough and at which probability."""
         if not self.players_needed:
             return (
-                f"A blank image gives the same {self.answer_noun}, so no {self.players_noun} "
-                "explain it"
+                f"A blank image is enough for the model's {self.answer_noun}, so no "
+                f"{self.players_noun} explain it"
             )
         verb = "is" if self.players_needed == 1 else "are"
         players = f"{self.players_needed} of {self.n_players} {self.players_noun}"
