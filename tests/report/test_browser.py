@@ -195,10 +195,13 @@ def test_the_first_screen_leads_to_the_step_that_decides(tab):
     cards = tab.locator(".front a")
     assert cards.count() == 8
     tab.wait_for_function("document.querySelector('.front span').textContent.includes(' of 16')")
-    needed = cards.first.locator("span").first.inner_text()
+    needed, probability = cards.first.locator("span").first.inner_text().split(", probability ")
     cards.first.click()
     tab.wait_for_selector(".stage canvas[data-k]")
-    assert tab.locator(".stage p").first.inner_text().startswith(f"{needed} players")
+    caption = tab.locator(".stage p").first.inner_text()
+    assert caption.startswith(f"{needed} players")
+    at_step = caption.split("probability ")[1].split(",")[0]
+    assert float(probability) == pytest.approx(float(at_step), abs=0.006)  # Two and three decimals.
 
 
 def test_the_slider_changes_pictures_and_probabilities(tab):
