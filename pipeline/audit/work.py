@@ -82,7 +82,7 @@ class AuditWork(Work):
 
     @cached_property
     def _fills(self) -> Fills:
-        """The fills that the searches and the second test choose from."""
+        """The ways of hiding patches under which evidence is searched and then tested again."""
         return Fills(self.model, [self.masking, self.second_masking])
 
     def check_settings(self) -> None:

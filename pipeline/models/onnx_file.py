@@ -135,7 +135,7 @@ class OnnxNetwork(nn.Module):
         )
 
     def forward(self, x_BCHW: Tensor) -> Tensor | dict[str, Tensor]:
-        """Run the network.
+        """Run the ONNX graph on a batch of images with ONNX Runtime.
 
         Args:
             x_BCHW: Any number of normalised images, on any device.

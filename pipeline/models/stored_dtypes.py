@@ -15,7 +15,7 @@ SAFETENSORS_FLOATS = {
 
 
 def read_declared_dtype(config: Any) -> torch.dtype:
-    """Return the type of the weights according to a configuration, which may be wrong.
+    """Return the dtype that a transformers configuration states. The files may hold another.
 
     Args:
         config: The model's configuration as it was saved.

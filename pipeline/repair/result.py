@@ -20,7 +20,7 @@ Estimate = Sequence[float]
 
 @dataclass(frozen=True, kw_only=True)
 class Measurement:
-    """A rate on the report images, before and after the repair.
+    """A rate, such as the accuracy, on the held-out images before and after a repair.
 
     Attributes:
         name: A name for programs, such as `accuracy` or `context-0/alone/control`.

@@ -237,13 +237,14 @@ def get_finding_key(finding: AnyFinding) -> str:
 
 
 def get_original_outcomes(finding: AnyFinding) -> Outcomes:
-    """Look up the outcomes with which a finding was found.
+    """Return the stored results, image by image, of the tests that established a finding.
 
     Args:
-        finding: The finding.
+        finding: A cue, concept or context that `findings` has reported.
 
     Returns:
-        The outcomes of those tests that have shown the model's reliance.
+        For each test that showed the model's reliance, such as `added`, one pair for each image:
+        whether the edited image got the finding's class, and whether its control did.
     """
     row = finding.row
     if not isinstance(finding, Concept):

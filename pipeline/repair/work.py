@@ -100,7 +100,12 @@ class FeatureWork(PlannedWork):
     forwards_per_row: ClassVar[int] = N_VIEWS
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Build the views and the pairs that the image's role needs, and run the model on them."""
+        """Compute the input of the model's last layer for an image and for its edited versions.
+
+        An image that is held out for the report is evaluated as it is, and as pairs of an edit and
+        its control. Any other image also gets augmented copies, and its pairs are counter-examples
+        for refitting the layer.
+        """
         planned, rng = self._look_up(image)
         is_report = planned.role == "report"
         views = [image.image_CHW] if is_report else _build_views(image.image_CHW, rng)

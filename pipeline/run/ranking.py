@@ -71,7 +71,7 @@ def settle_ranking(
 
     assert requested is not None
     masking = work.search_masking
-    if masking is None or (requested == "auto" and not _is_large_enough(work, n_images)):
+    if masking is None or (requested == "auto" and not _is_run_worth_a_fast_copy(work, n_images)):
         return Choice("fp32", "")
     if requested == "auto" and stored:
         return Choice(
@@ -112,8 +112,8 @@ def _drops_tokens(settings: Settings) -> bool:
     return str((settings.get("masking") or {}).get("_target_")).endswith(".TokenDrop")
 
 
-def _is_large_enough(work: "Work", n_images: int) -> bool:
-    """Return whether the model and the number of images are worth a conversion."""
+def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:
+    """Return whether a run computes enough to repay converting its model to int8 or 16 bits."""
     n_counted = 0
     for _, positions in work.data.select_samples():
         n_counted += len(positions)
