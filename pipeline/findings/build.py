@@ -24,15 +24,15 @@ from .work import StepWork
 
 
 @dataclass(frozen=True, kw_only=True)
-class _StepOptions:
-    """The settings that choose a step.
+class StepOptions:
+    """The settings that choose a step. The steps of a repair extend them.
 
     Attributes:
         out: The run directory.
         dataset: The settings of the dataset.
         boxes: The fields of `BoxOptions`.
         masks: The fields of `MaskOptions`.
-        step: A key of `STEP_DESCRIPTIONS`.
+        step: The name of the step. A search has the keys of `STEP_DESCRIPTIONS`.
         step_file: The path of the step's JSON file within the run directory, if it has one.
     """
 
@@ -48,7 +48,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     """Build the work of one step of `pixel-quorum findings`.
 
     Args:
-        settings: The settings of a run with its model and dataset, plus `_StepOptions`.
+        settings: The settings of a run with its model and dataset, plus `StepOptions`.
         device: The device onto which the model is loaded.
         model: The model, if it has been loaded already.
 
@@ -58,24 +58,14 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     Raises:
         UsageError: If the settings do not fit together, or the step's JSON file is missing.
     """
-    options = read_options(_StepOptions, settings)
+    options = read_options(StepOptions, settings)
     model = model or load_configured_model(settings, device)
-    data, classes, identity = open_dataset_for_model(settings, model)
-    # The name of the file is a hash of its content, so it identifies the groups and their images.
-    identity |= {"findings": ROWS_VERSION, "step": options.step, "file": options.step_file}
-    identity |= {"boxes": options.boxes, "masks": options.masks}
-    arguments: dict[str, Any] = {
-        "data": data,
-        "model": model,
-        "classes": classes,
-        "fingerprints": {METHOD: compute_fingerprint(identity)},
-        "objects": ObjectLocator.from_settings(options.boxes, options.masks),
-    }
+    arguments = build_work_arguments(settings, options, model, {"findings": ROWS_VERSION})
     if options.step_file is None:
         return CureWork(**arguments) if options.step == "cures" else EvidenceWork(**arguments)
 
     run = RunDir(options.out, EVIDENCE)
-    step = _read_step_file(run, options.step_file)
+    step = read_step_file(run, options.step_file)
     step_dataset = options.dataset | {"keys": run.location(step["images"])}
     refs = build_dataset({**settings, "dataset": step_dataset}).index()
     arguments["refs"] = {(ref.shard, ref.key): ref for ref in refs}
@@ -91,12 +81,53 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     return ConceptWork(**arguments, pool=pool, n_concepts=step["concepts"], encoder=step["encoder"])
 
 
-def _read_step_file(run: RunDir, path: str) -> dict[str, Any]:
-    """Return the content of a step's JSON file, or raise UsageError if it cannot be read."""
+def build_work_arguments(
+    settings: Mapping[str, Any], options: StepOptions, model: Model, version: Mapping[str, int]
+) -> dict[str, Any]:
+    """Open the dataset, and compute the fingerprint of a step's rows.
+
+    Args:
+        settings: The settings of a run with its dataset.
+        options: The settings that choose the step.
+        model: The loaded model.
+        version: The name of the study and the version of its rows.
+
+    Returns:
+        The keyword arguments that every `StepWork` needs.
+
+    Raises:
+        UsageError: If the dataset does not fit the model.
+    """
+    data, classes, identity = open_dataset_for_model(settings, model)
+    # The name of the file is a hash of its content, so it identifies the input of the step.
+    identity |= {**version, "step": options.step, "file": options.step_file}
+    identity |= {"boxes": options.boxes, "masks": options.masks}
+    return {
+        "data": data,
+        "model": model,
+        "classes": classes,
+        "fingerprints": {METHOD: compute_fingerprint(identity)},
+        "objects": ObjectLocator.from_settings(options.boxes, options.masks),
+    }
+
+
+def read_step_file(run: RunDir, path: str) -> dict[str, Any]:
+    """Read the input that the driver has written for a step.
+
+    Args:
+        run: The run directory.
+        path: The path of the step's JSON file within it.
+
+    Returns:
+        The content of the file.
+
+    Raises:
+        UsageError: If the file is missing or damaged.
+    """
     try:
         return json.loads(run.fs.cat_file(run.path(path)))
     except (FileNotFoundError, ValueError) as error:
         raise UsageError(
-            f"out={run.out}: The file {path} is missing or damaged. Run {EVIDENCE.job} again, "
+            f"out={run.out}: The file {path} is missing or damaged. Run {run.kind.job} again, "
             "which restores it."
         ) from error
