@@ -22,7 +22,7 @@ import pyarrow.parquet as pq
 import webdataset
 from scipy.stats import kendalltau
 
-from benchmarks.papers import run_job
+from benchmarks.reproduction.running import run_job
 from pipeline.evaluation.rows import CURVES
 from pipeline.game import OBJECTIVES
 from pipeline.recommendation import collect_measurements

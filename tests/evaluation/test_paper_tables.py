@@ -5,7 +5,6 @@ import io
 
 import pytest
 
-from benchmarks import papers
 from pipeline import studies
 from pipeline.errors import UsageError
 from pipeline.evaluation.analysis import paper_tables
@@ -91,22 +90,6 @@ def test_a_table_that_cannot_be_is_named(change, said):
         paper_tables.check_table(SPEC | change, ["moxi", "gradcam"])
     paper_tables.check_table(SPEC, ["moxi", "gradcam"])
     paper_tables.check_table(None, [])
-
-
-def test_the_page_s_cells_are_means_and_differences_on_the_same_images(tmp_path):
-    """Grad-CAM takes two patches more on each image that both have."""
-    flips = {"moxi_fast": {"a": 1, "b": 2, "c": 3, "d": 6}, "gradcam": {"a": 3, "b": 4, "c": 5}}
-    parts = [
-        ([curve(key, method, method, flip=flip) for key, flip in own.items()], made(method, method))
-        for method, own in flips.items()
-    ]
-    one = papers.Experiment(
-        None, [("insertion", "flip"), ("deletion", "flip")], papers.AGAINST_MOXI_FAST
-    )
-    gradcam, moxi = papers.build_table(seal(tmp_path, *parts).read(), one).rows
-    assert gradcam[:3] == ["gradcam", "moxi_fast", "3"] and gradcam[4] == "-"
-    assert gradcam[3] == "4.000 [1.516, 6.484]: +2.000 [2.000, 2.000]"  # Student's t: 4.303 / √3
-    assert moxi[3].startswith("3.000 [") and ":" not in moxi[3]
 
 
 def test_tables_are_written_as_people_paste_them():

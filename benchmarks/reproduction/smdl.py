@@ -1,0 +1,194 @@
+"""Tables 1 and 2 of SMDL (ICLR 2024, arXiv:2402.09164), with ResNet-18 on ImageNet.
+
+Each baseline has a run of its own, whose players are the groups of that baseline's heatmap. The
+heatmap is computed once for the baseline's row and the groups, and every SMDL order is scored on
+the groups that it has ranked. The published figures are those for ResNet-101 on CUB-200-2011.
+"""
+
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple
+
+import pyarrow as pa
+
+from benchmarks.reproduction.definitions import (
+    DELETION_AUC,
+    INSERTION_AUC,
+    Claim,
+    ImageList,
+    Line,
+    Measure,
+    PaperTable,
+    Row,
+    Run,
+    Source,
+    claim_direction,
+    is_correct,
+    is_mistake,
+)
+from pipeline.evaluation.analysis.curve_readout import (
+    AREA_BUDGETS_PERCENT,
+    compute_highest_confidence,
+)
+
+CORRECT_IMAGES = ImageList(("model=resnet18",), is_correct)
+MISTAKES = ImageList(("model=resnet18",), is_mistake)
+SEARCH = "smdl_no_confidence"
+N_MISTAKES = 100
+N_RANKING_CHECK = 25
+RANKING_TOLERANCE = 0.02
+"""A fast copy may change a mean AUC by less than this."""
+
+
+class Baseline(NamedTuple):
+    """A method whose heatmap SMDL groups and orders anew.
+
+    Attributes:
+        label: The name in the paper.
+        method: The name of the preset.
+        n: The planned number of images.
+        gains: For each measure of the table, the published value with SMDL minus that without.
+        overrides: Further settings, relative to `methods.<method>`.
+    """
+
+    label: str
+    method: str
+    n: int
+    gains: tuple[float, ...]
+    overrides: tuple[str, ...] = ()
+
+
+GRADCAM = Baseline("Grad-CAM", "gradcam", 100, (0.0007, -0.0084))
+SALIENCY = Baseline("Saliency", "saliency", 100, (0.0342, -0.0007))
+TABLE1_BASELINES = (
+    SALIENCY,
+    GRADCAM,
+    Baseline("LIME", "lime_slico", 40, (0.0182, -0.0129), ("sharp=true",)),
+    Baseline("Kernel SHAP", "kernel_shap_slico", 40, (0.0157, -0.0065), ("sharp=true",)),
+    Baseline("RISE", "rise", 40, (0.0052, -0.0035)),
+    Baseline("HSIC", "hsic_grid8", 40, (0.0419, -0.0034)),
+)
+TABLE1_MEASURES = (INSERTION_AUC, DELETION_AUC)
+
+# The gains are those of the four highest confidences and of the insertion AUC. For HSIC's AUC, the
+# paper's abstract implies a smaller gain than this one, which is from the authors' table.
+GRADCAM_PP = Baseline(
+    "Grad-CAM++", "gradcam_pp", N_MISTAKES, (0.0436, 0.1128, 0.1390, 0.1546, 0.0578)
+)
+TABLE2_BASELINES = (
+    GRADCAM_PP,
+    Baseline("Score-CAM", "scorecam", N_MISTAKES, (0.0595, 0.1072, 0.1347, 0.1572, 0.0549)),
+    Baseline("HSIC", "hsic_grid8", N_MISTAKES, (0.0721, 0.1428, 0.1734, 0.2020, 0.0326)),
+)
+
+
+def read_highest_confidence(budget_index: int, row: Row) -> float:
+    """Read the highest probability of an insertion curve within an area budget.
+
+    Args:
+        budget_index: A position in `AREA_BUDGETS_PERCENT`.
+        row: A row with an insertion curve.
+
+    Returns:
+        The probability of the target.
+    """
+    curve = pa.table({name: [row[name]] for name in ("fraction", "probability")})
+    return float(compute_highest_confidence(curve)[0][0, budget_index])
+
+
+HIGHEST_CONFIDENCES = [
+    Measure(f"highest within {budget}%", "insertion", partial(read_highest_confidence, index))
+    for index, budget in enumerate(AREA_BUDGETS_PERCENT)
+]
+
+
+def _define_run(table: int, baseline: Baseline, methods: list[str], *overrides: str) -> Run:
+    """Return the run of some methods on the groups of a baseline's heatmap."""
+    arguments = (
+        f"experiment=smdl_table{table}_resnet18",
+        f"methods=[{','.join([baseline.method, *methods])}]",
+        f"players.prior=${{methods.{baseline.method}}}",
+        *(f"methods.{baseline.method}.{setting}" for setting in baseline.overrides),
+        *overrides,
+    )
+    images = CORRECT_IMAGES if table == 1 else MISTAKES
+    return Run(f"smdl_table{table}_{baseline.method}", arguments, images, baseline.n)
+
+
+def _define_table1() -> PaperTable:
+    """Return Table 1, followed by the searches under the fill with which it is scored."""
+    lines = []
+    for baseline in TABLE1_BASELINES:
+        run = _define_run(1, baseline, [SEARCH])
+        search, reference = Source(run, SEARCH), Source(run, baseline.method)
+        label = f"{baseline.label} + SMDL"
+        lines += [
+            Line(label, measure, search, reference, claim_direction(gain), baseline.method)
+            for measure, gain in zip(TABLE1_MEASURES, baseline.gains, strict=True)
+        ]
+    # Another masking needs another run. Only these two heatmaps cost nothing to compute again.
+    for baseline in (SALIENCY, GRADCAM):
+        run = _define_run(1, baseline, ["smdl"], "masking=zero")
+        run = replace(run, name=f"{run.name}_departure")
+        search, reference = Source(run, "smdl"), Source(run, baseline.method)
+        label = f"Departure: {baseline.label} + `smdl` under the mean colour"
+        part = f"{baseline.method}_departure"
+        lines += [Line(label, measure, search, reference, part=part) for measure in TABLE1_MEASURES]
+    title = "SMDL, Table 1: images that ResNet-18 classifies correctly, against each baseline"
+    return PaperTable(title, lines)
+
+
+def _define_table2_lines(baseline: Baseline, method: str, label: str, part: str) -> list[Line]:
+    """Return the highest confidences under black and the AUC under the mean colour, unclaimed."""
+    under_black = _define_run(2, baseline, [method])
+    # This run shares the directory, so it only scores the stored orders again.
+    under_mean = _define_run(2, baseline, [method], "judge=smdl_iclr")
+    scorings = [(measure, under_black, "black") for measure in HIGHEST_CONFIDENCES]
+    scorings.append((INSERTION_AUC, under_mean, "zero"))
+    return [
+        Line(
+            label,
+            measure,
+            Source(run, method, {"curve_masking": fill}),
+            Source(run, baseline.method, {"curve_masking": fill}),
+            part=part,
+        )
+        for measure, run, fill in scorings
+    ]
+
+
+def _define_table2() -> PaperTable:
+    """Return Table 2, followed by the search with the authors' later weights."""
+    lines = []
+    for baseline in TABLE2_BASELINES:
+        label = f"{baseline.label} + SMDL"
+        unclaimed = _define_table2_lines(baseline, SEARCH, label, baseline.method)
+        lines += [
+            replace(line, claim=claim_direction(gain))
+            for line, gain in zip(unclaimed, baseline.gains, strict=True)
+        ]
+    label = "Departure: Grad-CAM++ + `smdl`"
+    lines += _define_table2_lines(GRADCAM_PP, "smdl", label, "gradcam_pp_departure")
+    return PaperTable("SMDL, Table 2: mistakes of ResNet-18, against each baseline", lines)
+
+
+def _define_ranking_check() -> PaperTable:
+    """Return the comparison of Table 1's first searches with the same searches in fp32."""
+    fast = replace(_define_run(1, GRADCAM, [SEARCH]), n=N_RANKING_CHECK)
+    exact = replace(
+        fast, name=f"{fast.name}_fp32", overrides=(*fast.overrides, "engine.ranking=fp32")
+    )
+    claim = Claim("", -RANKING_TOLERANCE, RANKING_TOLERANCE)
+    lines = [
+        Line("Grad-CAM + SMDL", measure, Source(fast, SEARCH), Source(exact, SEARCH), claim)
+        for measure in TABLE1_MEASURES
+    ]
+    title = f"Fast ranking against fp32. The claim is a difference below {RANKING_TOLERANCE}"
+    return PaperTable(title, lines, is_check=True)
+
+
+TABLES = {
+    "smdl_table1": _define_table1(),
+    "smdl_table2": _define_table2(),
+    "smdl_fast_ranking": _define_ranking_check(),
+}
