@@ -4,7 +4,7 @@ defaults:
   - tracking: offline
   - _self_
 
-out: ???  # The run directory that `pixel-quorum evaluate` wrote.
+out: ???  # The run directory of `audit`, `run`, `evaluate` or `undesirable`.
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all
 subset: all  # The images to include: all | correct (prediction equals label) | wrong | <attribute>:<value>
 quantity: value  # The column to compare methods by: value (the metric's result) | auc_probability | auc_top1 | auc_normalised

@@ -28,23 +28,23 @@ players:
 explained:  # For each kind of answer, the settings of its evaluation and the training steps of its network.
   box:
     model:
-      name: ${out}/networks/box
-    target: prediction
-    steps: 900
+      name: ${out}/networks/box  # The directory of the trained network.
+    target: prediction  # Explain the most confident box.
+    steps: 900  # The number of training steps.
   mask:
     model:
-      name: ${out}/networks/mask
-    target: prediction
-    steps: 600
+      name: ${out}/networks/mask  # The directory of the trained network.
+    target: prediction  # Explain the largest region.
+    steps: 600  # The number of training steps.
   words:
     model:
-      name: ${out}/networks/words
+      name: ${out}/networks/words  # The directory of the trained network.
     target: label  # Explain the phrase that is stored with each image.
-    steps: 1500
+    steps: 1500  # The number of training steps.
 model: null  # Unused. Each kind of answer has its own model under explained.
-answer: null
-target: prediction
-orders: null
+answer: null  # Unused. The answers are set under explained.
+target: prediction  # Unused. Each kind of answer has its own target under explained.
+orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.
   ranking: null  # The arithmetic in which searches rank candidates, which the model then verifies: auto (the fastest that passes a check) | int8 | bf16 | fp16 | fp32. null continues as the run directory began, or else uses fp32.

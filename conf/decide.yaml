@@ -3,7 +3,7 @@ defaults:
   - decide_schema
   - _self_
 
-out: ???  # The run directory that `pixel-quorum evaluate` wrote.
+out: ???  # The run directory of `run` or `evaluate`.
 method: ???  # The method in question.
 against: ???  # The method to compare it with.
 objective: insertion  # The curve to compare: insertion | deletion

@@ -7,8 +7,8 @@ defaults:
 
 out: evidential.safetensors  # The .safetensors file to write.
 training:
-  epochs: 50
-  batch: 256
+  epochs: 50  # The number of passes over the training images.
+  batch: 256  # The number of images per step.
   rate: 0.01  # The learning rate of Adam.
   scale: 1.0  # The factor a in evidence = exp(clamp(a * logits, -10, 10)).
   annealing: 10  # The number of epochs over which the weight of the KL term grows from 0 to 1.

@@ -7,6 +7,6 @@ defaults:
 
 out: prototypes.safetensors  # The .safetensors file to write.
 model:
-  prototypes: ${out}
+  prototypes: ${out}  # The file that this job writes. Leave it unchanged.
 centre: true  # Project out the direction that the embeddings of all classes share.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

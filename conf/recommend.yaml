@@ -21,14 +21,14 @@ confidence: 0.95  # The probability that a comparison is settled correctly.
 thorough: false  # With true, every method runs on every image.
 dataset:
   limit: 128  # The maximum number of random images. Fewer are used if they settle all comparisons.
-  seed: 0
+  seed: 0  # The seed of the random choice of images.
 methods:
-  integrated_gradients: {forwards: 20}
-  occlusion: {patch: 32, stride: 16}
-  kernel_shap: {forwards: 300}
-  rise_players: {forwards: 300}
+  integrated_gradients: {forwards: 20}  # Cheaper settings than the method's defaults.
+  occlusion: {patch: 32, stride: 16}  # Cheaper settings than the method's defaults.
+  kernel_shap: {forwards: 300}  # Cheaper settings than the method's defaults.
+  rise_players: {forwards: 300}  # Cheaper settings than the method's defaults.
 target: prediction  # The class to explain: prediction, label, or a class index or name.
-orders: null
+orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.
   ranking: null  # The arithmetic in which searches rank candidates, which the model then verifies: auto (the fastest that passes a check) | int8 | bf16 | fp16 | fp32. null continues as the run directory began, or else uses fp32.

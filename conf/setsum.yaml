@@ -26,7 +26,7 @@ training:
   steps: 3500  # The number of optimiser steps.
   batch: 128  # The number of composites per step.
   rate: 0.001  # The highest learning rate.
-  weight_decay: 0.05
+  weight_decay: 0.05  # The optimiser's weight decay.
   softness: 1.0  # A target's probability falls as exp(-distance / softness) around the true sum. 0 gives plain labels.
   blanking: true  # Also train on partial composites, labelled with the set-sum of their visible tiles.
 resamples: 2000  # The number of bootstrap resamples of the composites.

@@ -3,6 +3,6 @@ defaults:
   - sync_schema
   - _self_
 
-out: ???  # The run directory that `pixel-quorum evaluate` or `pixel-quorum aggregate` wrote with tracking=offline.
+out: ???  # The run directory that a command wrote with tracking=offline.
 project: pixel-quorum  # The W&B project.
 entity: null  # The W&B user or team. null means the default of your login.

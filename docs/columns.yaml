@@ -1,50 +1,50 @@
-# What the columns of <out>/results mean; docs/reference.py writes the reference from it
-dataset: name of the data set
-shard: tar that the image is in
-key: the image's WebDataset key
-model: "what the model is, such as `resnet18.a1_in1k`"
-weights: short hash of its weights
-players: "how the image is cut, such as `grid7`"
-masking: "what hidden pixels show during the search, such as `blur(sigma=3)`"
-curve_masking: the same while the order is judged
-method: the method's name in the settings
-objective: "`insertion` or `deletion`"
-fingerprint: "hash of all that decides the row: weights, settings, versions; no file names"
-order_fingerprint: the same for the order alone, which other judges reuse
-content: "hash of the image and its label, followed by name=hash for each further input, such as the boxes; tells which rows to compute again when the data changes"
-label: true class
-prediction: top class on the whole image
-target: class that is explained
-n_players: players of the image
-order: players, most important first
-scores: importance of each player, where the method gives one
-interaction: for each place of the order, interaction of that player with those before it, in log-odds
-pairs: "of `pairwise`: interaction of each pair i < j, row by row"
-details: "JSON of what only this method knows: `reached`, `phase_a`, `phase_b` of `class_targeted`; `tail`, `front`, `rival` of cheaper searches; if a fast copy ranked the candidates, its error bound `delta` and the fraction `recomputed` in fp32"
-ranking_precision: "arithmetic in which the run's searches ranked their candidates: fp32, int8, bf16 or fp16; the curves always come from the model itself"
-regions: "player of each pixel as a grey PNG, where a model cut the image: a method's heat, Segment Anything"
-fraction: "the curve's x: fraction of the pixels inserted or deleted, from 0 to 1"
-probability: "the curve's y: probability of the target"
-log_odds: the same as log-odds
-top1: whether the target is the prediction there
-auc_probability: "area under `probability` over `fraction`, by trapezoids, not rescaled"
-auc_top1: "the same under `top1`"
-flip: number of players after which the target becomes the prediction (insertion) or stops being it (deletion)
-evaluations: forwards of the method, without those of its curve; with those that cutting the image by heat took
-tokens: tokens of these forwards; where pixels are masked, 256 pixels count as one
-seconds: the method's fraction of device time
-status: "`ok` or `failed`"
-error: why the row failed
-heat: "of methods that rank pixels: importance in at most 56 x 56 cells, relative to the largest magnitude; an `.npy` file, float16"
-judge: the judge's name
-measure: "what `value` measures"
-value: "the judge's result; judges without a curve leave curve and areas null"
-order_model: model that the order was found on, if it is another one
-order_weights: its weights
-answer: "what is explained where it is no class: `box`, `mask`, `similarity`, `score`, `words`; null for classes"
-box: "of a detector's box: left, top, right, bottom in pixels of the model's input"
-prompt: what a vision-language model was asked, a detector was to look for, or an image is compared with
-reply: its answer, or that of the data set
-phrase: part of the answer that is explained
-span: first and last token of the phrase in the answer, from 0; of each of its parts
-region: "of a segmenter: the pixels that are explained, as a PNG"
+# The meaning of each column of <out>/results. docs/reference.py writes the reference from this file.
+dataset: The name of the data set.
+shard: The tar or folder that holds the image.
+key: The image's name within its shard, without the extension.
+model: The name of the model, such as `resnet18.a1_in1k`.
+weights: A short hash of the model's weights.
+players: How the image is divided into players, such as `grid7`.
+masking: What hidden pixels show while the method runs, such as `blur(sigma=3)`.
+curve_masking: What hidden pixels show while the order is scored.
+method: The method's name in the settings.
+objective: Either `insertion` or `deletion`.
+fingerprint: A hash of the weights, settings and versions that produced the row. It does not depend on file names.
+order_fingerprint: The same kind of hash for the order alone, by which other metrics can reuse the order.
+content: A hash of the image and its label, followed by name=hash for each further input, such as the boxes. It shows which rows must be computed again when the data changes.
+label: The true class.
+prediction: The class that the model predicts for the whole image.
+target: The class that is explained.
+n_players: The number of players of the image.
+order: The players, most important first.
+scores: The importance of each player, if the method computes scores.
+interaction: For each position of the order, the interaction of that player with the players before it, in log-odds.
+pairs: For the method `pairwise`, the interaction of each pair of players i < j, row by row.
+details: Further results of the method, as JSON. `class_targeted` stores `reached`, `phase_a` and `phase_b`. Cheaper searches store `tail`, `front` and `rival`. If a fast copy ranked the candidates, `delta` is its error bound, and `recomputed` is the fraction of the candidates that were evaluated again in fp32.
+ranking_precision: The arithmetic in which the run's searches ranked their candidates, which is fp32, int8, bf16 or fp16. The curves always come from the model itself.
+regions: The player of each pixel, as a greyscale PNG. It is stored only if a model has divided the image, by a heatmap or with Segment Anything.
+fraction: The x values of the curve, which are the fractions of the pixels that are inserted or deleted, from 0 to 1.
+probability: The target's probability at each point of the curve.
+log_odds: The target's log-odds at each point of the curve.
+top1: Whether the target is the prediction, at each point of the curve.
+auc_probability: The area under `probability` over `fraction`, by the trapezoid rule and without rescaling.
+auc_top1: The area under `top1`, computed in the same way.
+flip: The number of players after which the target becomes the prediction (insertion) or stops being the prediction (deletion).
+evaluations: The forward passes of the method. They include the passes for dividing the image by a heatmap, but not the passes of the curve.
+tokens: The number of tokens in these forward passes. If the masking replaces pixels, 256 pixels count as one token.
+seconds: The method's share of the device's time, in seconds.
+status: Either `ok` or `failed`.
+error: The reason why the row failed.
+heat: The heatmap of a method that scores pixels, in at most 56 x 56 cells and divided by its largest magnitude. It is the content of an `.npy` file in float16.
+judge: The name of the metric.
+measure: The quantity that `value` holds.
+value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null.
+order_model: The model on which the order was found, if it differs from `model`.
+order_weights: A short hash of the weights of `order_model`.
+answer: What is explained if it is not a class, which is `box`, `mask`, `similarity`, `score` or `words`. It is null for a class.
+box: The explained box of a detector, as left, top, right and bottom in pixels of the model's input.
+prompt: The question to a vision-language model, the objects that a detector looks for, or the text with which an image is compared.
+reply: The reply of a vision-language model, or the reply from the data set.
+phrase: The part of the reply that is explained.
+span: The first and the last token of the phrase in the reply, counted from 0. A phrase in several parts has such a pair for each part.
+region: The explained pixels of a segmenter, as a PNG.

@@ -50,22 +50,23 @@ NAMES = ("kuvasz", "Egyptian_cat", "n02123045", "crane", "my dog")
 def page() -> str:
     """The page, as it should be."""
     parts = [
-        "# Classes and splits\n\nMade by `python -m docs.labels`, which asks the code that decides."
-        " [Data sets](../datasets.md) says what can be given.",
-        "## Folders\n\nWhat images in files of their own are, by the folders below the one that "
-        "is given:",
+        "# Classes and splits\n\nThese examples show how folders, files and labels are read. "
+        "`python -m docs.labels` computes them with the code that reads your data. "
+        "[Data sets](../datasets.md) explains the rules.",
+        "## Folders\n\nEach line is a data set of two images, with their paths below the folder "
+        "that you give. The number after a class is its index.",
         _table(("images", "classes", "splits"), map(_of_folders, FOLDERS)),
-        "## Columns, and fields of json\n\nThe same from CSV, JSON, Parquet and tars; the number "
-        "is the class index:",
+        "## Label columns and JSON fields\n\nThe values of a label column give these class "
+        "indices, whether they come from CSV, JSON, Parquet or tars.",
         _table(("values", "classes"), map(_of_column, COLUMNS)),
-        "## Tars and tables of one split\n\nWhere neither a manifest nor a column or field `split` "
-        "says it:",
+        "## Tars and tables of one split\n\nThe name of a file decides its split if there is "
+        "neither a manifest nor a column or field named `split`.",
         _table(
             ("file", "`dataset.split=validation`"),
             ((f"`{name}`", _taken(name)) for name in FILES),
         ),
-        "## Names and a model's classes\n\nBy ImageNet's names, synonyms and WordNet ids, or those "
-        "that the model itself has:",
+        "## Names and a model's classes\n\nA class name is matched with the model's own names, or "
+        "with ImageNet's names, synonyms and WordNet IDs.",
         _table(("name", "class of an ImageNet model"), map(_of_name, NAMES)),
     ]
     return "\n\n".join(parts) + "\n"
@@ -84,7 +85,7 @@ def _of_folders(images: str) -> tuple[str, str, str]:
             {name for _, name in said.values()} - {""}, "dataset.labels", None
         )
     except UsageError:
-        return shown, "refused: `dataset.labels` says which is meant", ""
+        return shown, "refused until `dataset.labels` says whether they are numbers or names", ""
     named = [f"{name} ({index[name]})" if name else "none" for _, name in said.values()]
     return shown, ", ".join(named), ", ".join(split for split, _ in said.values() if split)
 
@@ -95,20 +96,20 @@ def _of_column(values: Sequence[object]) -> tuple[str, str]:
     try:
         index = interpret_label_column(cells).index
     except AmbiguousLabelError:
-        return shown, "refused: `dataset.labels=names` makes all of them names"
+        return shown, "refused, unless `dataset.labels=names` makes all of them names"
     return shown, ", ".join("none" if index[one] is None else str(index[one]) for one in cells)
 
 
 def _taken(name: str) -> str:
     said = match_split_in_path(name, "validation", 0)
-    return (
-        "not known: refused where no file is" if said is None else "taken" if said else "left out"
-    )
+    if said is None:
+        return "unknown; the setting is refused if no file has a known split"
+    return "selected" if said else "left out"
 
 
 def _of_name(name: str) -> tuple[str, str]:
     (found,) = match_class_names([name], load_imagenet_spellings())
-    return name, " or ".join(map(str, found)) or "none: counts as without a label"
+    return name, " or ".join(map(str, found)) or "none, so the image has no label"
 
 
 if __name__ == "__main__":

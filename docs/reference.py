@@ -22,8 +22,8 @@ INDEX = ROOT / "docs" / "reference.md"
 PAGES = ROOT / "docs" / "reference"
 
 GROUPS = {
-    "dataset": "images to explain",
-    "model": "the classifier",
+    "dataset": "the images to explain",
+    "model": "the model to explain",
     "answer": "what is explained if the model's output is not a class",
     "methods": "attribution methods and searches",
     "players": "how images are divided into regions",
@@ -32,12 +32,18 @@ GROUPS = {
     "judge": "the metric that scores an order or a heatmap",
     "until": "when a run may end early",
     "cluster": "where workers run",
-    "tracking": "W&B and TensorBoard",
+    "tracking": "logging to W&B and TensorBoard",
     "sweep": "how combinations of settings are chosen",
     "submit": "where `submit` runs a job",
     "source": "image collections that `pack` reads",
 }
 """Folders of conf/ with a page each."""
+
+RECOMMENDED = {
+    "methods": "moxi_fast smdl_fast kernel_shap lime rise_players gradcam integrated_gradients lrp "
+    "legrad chefer",
+}
+"""Presets to start with. They come first on their page, in the order of docs/methods.md."""
 
 PAPERS = {
     "dataset": "composite digits setsum",
@@ -78,6 +84,9 @@ LIKE = {
     "until": {"decided": "never"},
 }
 """Choices that are described by what they change of another one."""
+
+CLASS_COMMENT = "The class of this part."
+"""The meaning of a nested component that has no comment of its own."""
 
 LINE = re.compile(r"^( *)([\w@.]+):(?: +(.*?))??(?: +# (.*))?$")
 
@@ -122,7 +131,7 @@ def included(path: Path, root: str) -> Iterator[Setting]:
         part, below = read(CONF / folder / f"{name}.yaml"), package.removeprefix(root).lstrip(".")
         target = yaml.safe_load((CONF / folder / f"{name}.yaml").read_text()).get("_target_")
         if target:
-            yield Setting(below, target.rpartition(".")[2], "")
+            yield Setting(below, target.rpartition(".")[2], CLASS_COMMENT)
         for one in part.settings:
             yield one._replace(name=f"{below}.{one.name}".lstrip("."))
 
@@ -146,7 +155,8 @@ def read_alone(path: Path, root: str = "") -> Choice:
         elif key == "_target_":
             name = ".".join(keys).removeprefix(root).lstrip(".")
             if name:
-                found.append(Setting(name, str(value).rpartition(".")[2], above[-1][2]))
+                class_name = str(value).rpartition(".")[2]
+                found.append(Setting(name, class_name, above[-1][2] or CLASS_COMMENT))
         elif value is None:
             above.append((indent, key, comment))
             if [*keys, key] == [root] and comment:
@@ -165,8 +175,9 @@ def group(folder: str) -> str:
         for path in sorted((CONF / folder).glob("*.yaml"))
     }
     papers = PAPERS.get(folder, "").split()
+    recommended = RECOMMENDED.get(folder, "").split()
     like = {name: base for base, them in LIKE.get(folder, {}).items() for name in them.split()}
-    if lost := {*papers, *like, *like.values()} - set(choices):
+    if lost := {*recommended, *papers, *like, *like.values()} - set(choices):
         raise KeyError(f"docs/reference.py: not in conf/{folder}: {', '.join(sorted(lost))}")
     choose, change = {
         "methods": ("'methods=[a,b]'", "methods.<choice>"),
@@ -174,10 +185,12 @@ def group(folder: str) -> str:
     }.get(folder, (f"{folder}=<choice>", folder))
     lines = [
         f"# {folder}\n",
-        f"{GROUPS[folder].capitalize()}. Choose with `{choose}`; change a setting with "
-        f"`{change}.<setting>=<value>`.",
+        f"These settings control {GROUPS[folder]}. Choose a preset with `{choose}`, and change one "
+        f"of its settings with `{change}.<setting>=<value>`.",
     ]
-    lines += overview("Choices", [one for name, one in choices.items() if name not in papers])
+    others = [choice for name, choice in choices.items() if name not in {*recommended, *papers}]
+    lines += overview("Recommended", [choices[name] for name in recommended])
+    lines += overview("Other choices" if recommended else "Choices", others)
     lines += overview("Presets of papers", [choices[name] for name in sorted(papers)])
     lines.append("\n## Settings")
     for name, choice in choices.items():
@@ -205,8 +218,9 @@ def described(choice: Choice, base: Choice | None) -> Iterator[str]:
         lost = set(theirs) - {one.name for one in own}
         heads = sorted(f"`{one}`" for one in lost if one.rpartition(".")[0] not in lost)
         own = [one for one in own if theirs.get(one.name) != one.default]
-        without = f" without {' and '.join(heads)}" if heads else ""
-        yield f"As [`{base.name}`](#{base.name}){without}" + (", but:\n" if own else ".")
+        without = f", except for {' and '.join(heads)}" if heads else ""
+        differences = " These values differ:\n" if own else ""
+        yield f"It has the settings of [`{base.name}`](#{base.name}){without}.{differences}"
     yield from table(own)
 
 
@@ -224,14 +238,14 @@ def jobs() -> str:
     """The jobs' page: what each does, its settings with defaults and limits."""
     lines = [
         "# Jobs\n",
-        "`pixel-quorum <job> key=value ...`",
-        "Groups such as `dataset` have [pages of their own](../reference.md).",
+        "Run a job as `pixel-quorum <job> key=value ...`. Groups of settings, such as `dataset` "
+        "and `model`, have [pages of their own](../reference.md).",
     ]
     for path in sorted(CONF.glob("*.yaml")):
         source = (ROOT / "jobs" / f"{path.stem}.py").read_text()
         doc = (ast.get_docstring(ast.parse(source)) or "").partition("\n\n")[0]
         schema = importlib.import_module(f"jobs.{path.stem}").main.schema
-        also = " Takes the settings of [evaluate](#evaluate) as well."
+        also = " It also takes the settings of [evaluate](#evaluate)."
         built = "\n  - evaluate\n" in path.read_text(encoding="utf-8")
         lines += [f"\n## {path.stem}\n", cell(" ".join(doc.split())) + also * built, ""]
         lines += table(read(path).settings, dict(limits(schema)))
@@ -243,9 +257,25 @@ def table(found: list[Setting], allowed: Mapping[str, str] | None = None) -> Ite
     if found:
         yield "| setting | default | meaning |\n|---|---|---|"
     for one in found:
-        words = (allowed or {}).get(one.name, "")
-        meaning = " ".join(filter(None, (one.comment, words and f"({words.partition('. ')[0]})")))
+        meaning = describe_setting(one, (allowed or {}).get(one.name, ""))
         yield f"| `{one.name}` | {cell(f'`{one.default}`')} | {cell(meaning)} |"
+
+
+def describe_setting(setting: Setting, limit: str) -> str:
+    """Join a setting's comment and the limit on its values into the text of a table cell.
+
+    Args:
+        setting: The setting.
+        limit: The allowed values in words, such as "at least 1", or an empty text.
+
+    Returns:
+        The comment, followed by the limit unless the comment already lists the allowed choices.
+    """
+    limit = limit.partition(". ")[0]
+    choices = limit.removeprefix("one of ").split(", ")
+    if not limit or set(choices) <= set(re.findall(r"\w+", setting.comment)):
+        return setting.comment
+    return ". ".join(filter(None, (setting.comment.removesuffix("."), f"It must be {limit}.")))
 
 
 def columns() -> str:
@@ -255,8 +285,9 @@ def columns() -> str:
         raise KeyError(f"docs/columns.yaml: missing or no column: {', '.join(sorted(odd))}")
     lines = [
         "# Columns of results\n",
-        "Of `<out>/results/**/*.parquet`, one row per image, method and objective.",
-        "Masks of undesirable pixels have [columns of their own](../undesirable.md#rows).\n",
+        "`run` and `evaluate` write these columns to `<out>/results/**/*.parquet`, with one row "
+        "for each image, method, objective and metric. [Audits](../audit.md#files) and "
+        "[undesirable pixels](../undesirable.md#rows) have columns of their own.\n",
         "| column | type | meaning |\n|---|---|---|",
     ]
     for field in CURVES.schema:
@@ -273,11 +304,11 @@ def cell(text: str) -> str:
 
 HEAD = """# Reference
 
-Every setting with its default, and every column. `make reference` writes these pages from `conf/`,
-the jobs and `docs/columns.yaml`; `--help` after a job prints the same for what is chosen. `???`
-marks a value that you have to give.
+These pages list every setting with its default, and every column of the results. `???` marks a
+value that you have to give. `--help-all` after a job prints the settings of the presets that you
+have chosen. `make reference` generates the pages from `conf/`, the jobs and `docs/columns.yaml`.
 
-| page | holds |
+| page | subject |
 |---|---|
 | [jobs](reference/jobs.md) | the settings of each command |
 | [columns](reference/columns.md) | the columns of results |

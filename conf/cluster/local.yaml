@@ -1,5 +1,5 @@
 # Start an embedded Ray on this machine.
-address: null
+address: null  # The address of a Ray cluster to join. null starts Ray on this machine.
 actors: null  # The number of workers. null starts one per GPU, or else one per `threads` CPU cores.
 threads: 2  # The PyTorch threads of each CPU worker.
 gpus_per_actor: 1.0  # The GPUs of each worker. With 0.5, two workers share a GPU. With 0, no GPU is used.

@@ -1,8 +1,8 @@
 # Run the job as a KubeRay RayJob on its own cluster, which a token protects. This needs kubectl.
 _target_: pipeline.submission.kuberay.KubeRay
 image: pixel-quorum:latest  # The container image, built from the Dockerfile.
-namespace: default
-min_workers: 1
+namespace: default  # The Kubernetes namespace.
+min_workers: 1  # The fewest worker pods that the autoscaler keeps.
 max_workers: 4  # The most worker pods that the autoscaler may start. With a queue, exactly this many start.
 gpus: 1  # The GPUs of each worker pod.
 cpus: 4  # The CPUs of each worker pod and of the head pod.
@@ -10,6 +10,6 @@ memory: 16Gi  # The memory of each worker pod and of the head pod.
 queue: null  # The name of a Kueue LocalQueue.
 claim: null  # A PersistentVolumeClaim to mount at /data in every pod.
 secret: null  # A Secret whose keys become environment variables, such as storage credentials and WANDB_API_KEY.
-node_selector: {}
+node_selector: {}  # The labels that a node must have to run the pods.
 keep_s: 600  # The seconds for which the cluster is kept after the job has ended.
 deadline_s: null  # The seconds after which the job is ended.

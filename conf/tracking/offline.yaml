@@ -1,5 +1,5 @@
 # Log to W&B files in <out>/wandb, without a server. `pixel-quorum sync` uploads them later.
-mode: offline
+mode: offline  # Where the results are logged: offline | online | tensorboard | disabled
 project: pixel-quorum  # The W&B project.
 entity: null  # The W&B user or team. null means the default of your login.
 group: null  # The W&B group. null means the name of the run directory.

@@ -118,9 +118,8 @@ class Shards:
     label: str | list[str] = "cls"
     # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
     class_names: str | None = None
-    split: str | None = (
-        None  # Use only this split, as given by a directory, manifest, list or JSON.
-    )
+    # Use only this split, as given by a directory, manifest, list or JSON.
+    split: str | None = None
     # Use only the images in this list: from `pixel-quorum select`, or lines of <path> <label>.
     keys: str | None = None
     per_class: int | None = setting(None, at_least(1))  # Use at most this many images per class.

@@ -50,7 +50,7 @@ class Corruption(PixelMasking):
 
     kind: str = setting(limit=one_of(*KINDS))  # The name of the corruption in ImageNet-C.
     severity: int = setting(5, one_of(1, 2, 3, 4, 5))  # From 1 (mild) to 5 (severe).
-    seed: int = 0
+    seed: int = 0  # The seed of the random corruption.
 
     def __post_init__(self):
         check_limits(self, "masking")

@@ -33,7 +33,7 @@ class LinearImputation(PixelMasking):
 
     # The standard deviation of the noise, for pixels on a scale of 0 to 1.
     noise: float = setting(0.01, at_least(0))
-    seed: int = 0
+    seed: int = 0  # The seed of the noise.
 
     def __post_init__(self):
         check_limits(self, "masking")

@@ -63,7 +63,7 @@ class BlurredRandom(ScoringMethod, place="blurred_random"):
 
     # The standard deviation of the blur, as a fraction of the image's side.
     sigma: float = setting(0.1, up_to(0.25))
-    seed: int = 0
+    seed: int = 0  # The seed of the noise.
 
     forwards = 0
 

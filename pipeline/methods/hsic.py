@@ -31,7 +31,7 @@ class Hsic(ScoringMethod, place="hsic"):
 
     forwards: int = setting(500, at_least(2))  # The number of coalitions to sample.
     read: Read = "probability"  # The explained output: probability | log_odds | logit
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled coalitions.
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Evaluate the Sobol coalitions and compute the HSIC of each player.

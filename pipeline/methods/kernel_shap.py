@@ -40,7 +40,7 @@ class KernelShap(ScoringMethod, place="kernel_shap"):
     # The largest number of coalitions. If it covers all coalitions, the values are exact.
     forwards: int = setting(1000, at_least(2))
     read: Read = "probability"  # The explained output: probability | log_odds | logit
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled coalitions.
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: `forwards`, but at most 2^n_players - 2."""

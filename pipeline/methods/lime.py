@@ -35,7 +35,7 @@ class Lime(ScoringMethod, place="lime"):
     width: float = setting(0.25, above(0))  # The width of the kernel, in cosine distance.
     ridge: float = setting(1.0, above(0))  # The L2 penalty on the coefficients.
     read: Read = "probability"  # The explained output: probability | log_odds | logit
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled coalitions.
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by their coefficients in a regression on random coalitions."""

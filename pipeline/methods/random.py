@@ -23,7 +23,7 @@ class Random(ScoringMethod):
     component_id: ClassVar[str] = "pipeline.methods.random.Random"
 
     scored = False
-    seed: int = 0
+    seed: int = 0  # The seed of the order.
 
     forwards = 0
 

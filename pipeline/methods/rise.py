@@ -38,7 +38,7 @@ class Rise(HeatMap, place="rise"):
     forwards: int = setting(4000, at_least(1))  # The number of masks per image.
     grid: int = setting(7, at_least(1))  # The number of cells along each side of a mask.
     keep: float = setting(0.5, inside(0, 1))  # The probability that a cell is kept.
-    seed: int = 0
+    seed: int = 0  # The seed of the masks, which are the same for all images.
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the heatmap (H, W): the mean mask, weighted by the target's probability."""

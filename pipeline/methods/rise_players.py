@@ -29,7 +29,7 @@ class RisePlayers(ScoringMethod, place="rise_players"):
     forwards: int = setting(4000, at_least(1))  # The number of coalitions to sample.
     keep: float = setting(0.5, inside(0, 1))  # The probability that a player is visible.
     read: Read = "probability"  # The explained output: probability | log_odds | logit
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled coalitions.
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by the mean output of the random coalitions that contain them."""

@@ -49,7 +49,7 @@ class ShapleyMoxi(ScoringMethod):
     component_id: ClassVar[str] = "pipeline.methods.shapley.ShapleyMoxi"
 
     rounds: int = setting(200, at_least(1))  # Each round costs two forward passes per player.
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled coalitions.
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: two per player and round."""
@@ -95,7 +95,7 @@ class ShapleyPermutation(ScoringMethod):
     # At least one order or pair of orders is evaluated.
     forwards: int = setting(2400, at_least(1))
     antithetic: bool = True  # Follow each order with its reverse.
-    seed: int = 0
+    seed: int = 0  # The seed of the sampled orders.
     # A fixed number of orders, which replaces the budget of forward passes.
     permutations: int | None = setting(None, at_least(1), later=True)
 

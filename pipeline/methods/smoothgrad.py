@@ -45,7 +45,7 @@ class SmoothGrad(MultiPointGradientMethod, place="smoothgrad"):
     noise: float = setting(0.15, above(0))
     reduce: Literal["mean", "square", "variance"] = "mean"
     read: TargetOutput = "logit"  # The differentiated output: logit | probability
-    seed: int = 0
+    seed: int = 0  # The seed of the noise.
 
     def __post_init__(self):
         """Validate the settings, and raise UsageError if a variance has only one noisy copy."""

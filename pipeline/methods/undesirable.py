@@ -94,8 +94,8 @@ class Undesirable(HeatMap):
     # The side of the blur kernel, in pixels. The image is reflected at the border.
     kernel: int = setting(11, odd())
     sigma: float = setting(5.0, above(0))  # The standard deviation of the blur, in pixels.
-    align_corners: bool = True
-    seed: int = 0
+    align_corners: bool = True  # The option of the mask's bilinear upsampling.
+    seed: int = 0  # The seed of the initial mask and of the noise.
 
     def __post_init__(self):
         """Validate the settings.

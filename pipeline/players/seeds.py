@@ -36,7 +36,7 @@ class Seeds:
     # How smooth the shapes are, from 0 to 5. OpenCV calls this the prior.
     smoothing: int = setting(2, one_of(*range(6)))
     histogram_bins: int = setting(5, at_least(1))  # The number of bins per colour channel.
-    iterations: int = setting(10, at_least(1))
+    iterations: int = setting(10, at_least(1))  # The number of refinement steps.
     connected: bool = False  # If true, every superpixel is made one connected piece.
 
     def __str__(self) -> str:

@@ -39,7 +39,7 @@ class SegmentAnything:
 
     checkpoint: str  # Meta's .pth file for the network, such as /models/sam_vit_h_4b8939.pth.
     network: Literal["vit_h", "vit_l", "vit_b"] = "vit_h"
-    stability_score_thresh: float = 0.8
+    stability_score_thresh: float = 0.8  # Masks with a lower stability score are dropped.
 
     kept: ClassVar[bool] = True
 

@@ -28,7 +28,7 @@ class Slico:
 
     region_size: int = setting(30, at_least(1))  # The approximate width of a superpixel in pixels.
     ruler: float = setting(20.0, above(0))  # The initial compactness of the superpixels.
-    iterations: int = setting(20, at_least(1))
+    iterations: int = setting(20, at_least(1))  # The number of refinement steps.
     connected: bool = False  # If true, every superpixel is made one connected piece.
 
     def __str__(self) -> str:

@@ -33,7 +33,7 @@ class Confidence(Component):
 
     component_id: ClassVar[str] = "pipeline.scores.terms.confidence.Confidence"
 
-    weight: float = 1.0
+    weight: float = 1.0  # The term's factor in the score. 0 leaves the term out.
     # The file of an evidential head (`pixel-quorum evidential`). null uses the model's entropy.
     head: str | None = None
     # The factor of the head's logits. null uses the value in the head's file, or 1.

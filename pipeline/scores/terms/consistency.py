@@ -22,7 +22,7 @@ class Consistency(Component, place="consistency"):
 
     component_id: ClassVar[str] = "pipeline.scores.terms.consistency.Consistency"
 
-    weight: float = 1.0
+    weight: float = 1.0  # The term's factor in the score. 0 leaves the term out.
     read: Literal["probability", "cosine"] = "probability"
 
     @property

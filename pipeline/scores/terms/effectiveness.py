@@ -27,7 +27,7 @@ class Effectiveness(Component):
 
     component_id: ClassVar[str] = "pipeline.scores.terms.effectiveness.Effectiveness"
 
-    weight: float = 1.0
+    weight: float = 1.0  # The term's factor in the score. 0 leaves the term out.
 
     @property
     def needs(self) -> set[Any]:
