@@ -49,7 +49,7 @@ def measure_table(options: argparse.Namespace) -> int:
         options: The parsed command line.
 
     Returns:
-        The exit status. It is 1 if a job has failed, or if the table is a check that has not passed.
+        The exit status. It is 1 if a job has failed, or if a check has not passed.
 
     Raises:
         UsageError: If the options or the stored rows do not fit the table.

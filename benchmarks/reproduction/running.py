@@ -101,7 +101,8 @@ class Measurement:
         fingerprints = {
             row["fingerprint"]
             for row in rows
-            if row["status"] == "ok" and all(row[name] == source.where[name] for name in source.where)
+            if row["status"] == "ok"
+            and all(row[name] == source.where[name] for name in source.where)
         }
         if len(fingerprints) > 1:
             raise UsageError(

@@ -15,7 +15,7 @@ from benchmarks.reproduction.definitions import (
 from pipeline.undesirable.measurements import compute_phi
 
 MAX_PROBABILITY = 0.9
-"""Blurring the published 3.6% of an image costs about 0.1 in the loss, which the gain must repay."""
+"""Blurring the published 3.6% of an image costs 0.1 in the loss, which the gain must repay."""
 
 
 def has_probability_to_gain(prediction: Prediction) -> bool:
