@@ -3,6 +3,12 @@
 # use the paper's datasets. The players of the run are groups of cells, ranked by the Grad-CAM
 # heatmap, and smdl_iclr searches these groups. Each <baseline>_ours method forms its groups from
 # the heatmap of that baseline instead.
+# Prefer smdl_table1_resnet18, which takes any dataset and model. This file keeps two settings that
+# put SMDL at a disadvantage, so that its stored runs resume:
+# - The <baseline>_ours rows are scored on a pooled heatmap, not on their own groups. Add
+#   methods.<baseline>_ours.sharp=true for each of them.
+# - The model's entropy replaces the paper's evidential network. Add
+#   methods.smdl_iclr.score.terms.confidence.weight=0, or give that term a head.
 defaults:
   - override /dataset: webdataset
   - override /players: groups_cub

@@ -2,6 +2,9 @@
 # Table 2 of the SMDL paper (ICLR 2024): explains the label of the CUB images that the model
 # misclassifies. To restrict the table to these images, run
 #   pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
+# Prefer smdl_table2_resnet18, which takes any dataset and model. So that its stored runs resume,
+# this file keeps the two settings that smdl_table1.yaml describes. It also scores under the mean
+# colour, but the authors measure their highest confidences under black. Add judge=smdl_mistakes.
 defaults:
   - override /dataset: webdataset
   - override /model: timm

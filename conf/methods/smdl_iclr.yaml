@@ -1,4 +1,7 @@
-# SMDL (ICLR 2024) as its code computes it for CUB and Celeb-A: four terms, each with the weight 1.
+# SMDL (ICLR 2024) with the paper's weights for CUB and Celeb-A: four terms, each with the weight 1.
+# The paper's confidence comes from a separate evidential network. Unless you set
+# score.terms.confidence.head, the model's entropy takes its place, which rewards certainty in any
+# class and can lead the search away from the target. smdl_no_confidence leaves the term out.
 defaults:
   - /score@smdl_iclr.score: smdl
   - _self_

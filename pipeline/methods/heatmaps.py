@@ -32,15 +32,25 @@ class HeatMap(ScoringMethod):
 
     Most subclasses implement only `heatmaps`, which is a function of a batch of images. A subclass
     that needs many forward passes per image overrides `heat` instead.
+
+    Attributes:
+        has_one_heatmap: Whether `rank_by_heatmap`, applied to the result of `heat`, gives the order
+            for every objective. A heatmap that has defined the players is then not computed again.
     """
+
+    has_one_heatmap = True
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Compute the heatmap and derive one order that serves all objectives."""
         assert game.view is not None and game.regions_HW is not None
         heat_HW = yield from self.heat(game.view.image_CHW, game.target)
         n_forwards = self.most_forwards(game.n_players)
-        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
+
+    def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
+        """Rank the players by this method's heatmap, as `rank_players_by_heatmap` describes."""
+        return rank_players_by_heatmap(heat_HW, regions_HW, evaluations)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of one image.

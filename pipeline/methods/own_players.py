@@ -1,14 +1,14 @@
 """Run a method on its own players, independently of the players of the run."""
 
 from collections.abc import Generator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
-from ..components.limits import Component
+from ..components.limits import Component, setting
 from ..errors import UsageError
 from ..game import Game, Objective, Query, VariantGameQuery
 from ..masking import Masking
@@ -35,6 +35,9 @@ class OwnPlayers(Component):
         players: The players that the method ranks.
         masking: The masking that hides these players.
         smooth: Whether to interpolate bilinearly between the scores. This needs a patch grid.
+        sharp: Whether the stored heatmap holds the rank of each pixel's score at full resolution.
+            A metric that takes pixels in order then sees the method's own players, as it sees the
+            players of the run. Otherwise the heatmap is pooled, which blurs their borders.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.own_players.OwnPlayers"
@@ -43,11 +46,18 @@ class OwnPlayers(Component):
     players: Players
     masking: Masking
     smooth: bool = False  # Interpolate bilinearly between the patches of a grid.
+    # Store the ranks of the scores at full resolution, so that pixel metrics see exact borders.
+    sharp: bool = setting(False, later=True)
 
     searches = False
 
     def __post_init__(self):
-        """Raise UsageError if `smooth` is set and the players are not a `PatchGrid`."""
+        """Raise UsageError if `smooth` is set with `sharp`, or without a `PatchGrid`."""
+        if self.smooth and self.sharp:
+            raise UsageError(
+                "sharp=true: Interpolated scores have no borders to keep. Set sharp=false or "
+                "smooth=false."
+            )
         if self.smooth and not isinstance(self.players, PatchGrid):
             raise UsageError(
                 "smooth=true: Scores can be interpolated only between the patches of a grid. Set "
@@ -58,6 +68,11 @@ class OwnPlayers(Component):
     def objectives(self) -> tuple[Objective, ...]:
         """The objectives of the wrapped method."""
         return self.method.objectives
+
+    @property
+    def has_one_heatmap(self) -> bool:
+        """Whether `heat` serves every objective. A search may find another order for each."""
+        return not self.method.searches
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes of the method and of its players' prior.
@@ -78,8 +93,29 @@ class OwnPlayers(Component):
         for objective, attribution in attributions.items():
             heat_HW = self._build_heatmap(attribution, regions_HW)
             n_forwards = attribution.evaluations + self._prior_forwards
-            explanation[objective] = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+            explanation[objective] = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
         return explanation
+
+    def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
+        """Rank the run's players by this method's heatmap.
+
+        Args:
+            heat_HW: The importance of each pixel.
+            regions_HW: The run's player of each pixel.
+            evaluations: The number of forward passes that the heatmap cost.
+
+        Returns:
+            An attribution with the heatmap in the form that `sharp` chooses.
+
+        Raises:
+            ValueError: If the heatmap is constant or not finite.
+        """
+        attribution = rank_players_by_heatmap(heat_HW, regions_HW, evaluations)
+        if not self.sharp:
+            return attribution
+        # Rows store half precision, which would merge close scores but keeps their ranks apart.
+        _, rank_HW = heat_HW.unique(return_inverse=True)
+        return replace(attribution, heat_hw=(rank_HW / rank_HW.max()).half().float())
 
     def heat(self, image_CHW: Tensor, target: int) -> Generator[Query, Any, Tensor]:
         """Compute the heatmap for the method's first objective.

@@ -133,6 +133,12 @@ def test_chance_belongs_to_the_sample(kind):
         (lambda: KernelShap(forwards=1), r"kernel_shap\.forwards=1"),
         (lambda: RisePlayers(keep=1.0), r"rise_players\.keep=1"),
         (lambda: OwnPlayers(method=Lime(), players=None, masking=Zero(), smooth=True), "smooth"),
+        (
+            lambda: OwnPlayers(
+                method=Lime(), players=None, masking=Zero(), smooth=True, sharp=True
+            ),
+            "sharp=true",
+        ),
     ],
 )
 def test_settings_that_are_none_are_named(wrong, said):
