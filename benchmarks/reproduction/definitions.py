@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, Literal, NamedTuple
 
 from pipeline.statistics.certainty import Range
@@ -19,10 +20,12 @@ class Prediction(NamedTuple):
     Attributes:
         is_correct: Whether the top class is the label. It is None for an image without a label.
         probability: The probability of the top class.
+        top_class: The index of the top class.
     """
 
     is_correct: bool | None
     probability: float
+    top_class: int | None = None
 
 
 def is_correct(prediction: Prediction) -> bool:
@@ -58,6 +61,8 @@ class Run:
         images: The images that qualify. With None, the experiment's own settings choose them.
         n: The planned number of images.
         job: The job that computes the rows.
+        prepare: Writes the files that the job needs. It is called before each job, with the run
+            directory and the user's overrides.
     """
 
     name: str
@@ -65,6 +70,7 @@ class Run:
     images: ImageList | None
     n: int
     job: Literal["evaluate", "undesirable"] = "evaluate"
+    prepare: Callable[[Path, Sequence[str]], None] | None = None
 
 
 @dataclass(frozen=True)

@@ -71,4 +71,7 @@ def _predict(work: CurvesWork, refs: Iterable[SampleRef]) -> Iterator[tuple[Imag
         top_class = int(probability_K.argmax())
         label = sample.resolve_label(top_class)
         is_correct = None if label is None else label == top_class
-        yield (ref.shard, ref.key), Prediction(is_correct, float(probability_K[top_class]))
+        yield (
+            (ref.shard, ref.key),
+            Prediction(is_correct, float(probability_K[top_class]), top_class),
+        )

@@ -1,36 +1,313 @@
-"""The figures of MoXI (CVPR 2024, arXiv:2401.03785)."""
+"""The figures of MoXI (CVPR 2024, arXiv:2401.03785), with the paper's 14 x 14 patches.
 
-import math
+The paper quotes the accuracy with 4% of the patches visible and with 10% masked, so the searches
+stop after 8 and 20 picks. Insertion uses the paper's exact search. Deletion uses the screened
+search of `moxi_fast`, which the table `moxi_deletion_check` compares with the exact search.
+"""
 
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from benchmarks.reproduction.class_heads import IMAGENETTE_CLASSES, write_checkpoint
 from benchmarks.reproduction.definitions import (
+    Claim,
     ImageList,
     Line,
     Measure,
     PaperTable,
+    Prediction,
+    Row,
     Run,
     Source,
     is_correct,
 )
+from pipeline.game import OBJECTIVES, Objective
 
-SMALL_RESNET18 = ("model=resnet18", "model.preprocessing.input_size=[3,112,112]")
-RESNET18_RUN = Run(
-    "moxi_fig4_resnet18",
-    ("experiment=moxi_fig4_resnet18",),
-    ImageList(SMALL_RESNET18, is_correct),
-    24,
+PICKS: dict[Objective, int] = {"insertion": 8, "deletion": 20}
+ACCURACY_MARGIN = 0.1
+"""Two accuracies count as alike if they differ by less than this."""
+PUBLISHED_ACCURACIES: dict[str, dict[Objective, float]] = {
+    "MoXI": {"insertion": 0.90, "deletion": 0.16},
+    "Grad-CAM": {"insertion": 0.02, "deletion": 0.79},
+    "attention rollout": {"insertion": 0.04, "deletion": 0.79},
+}
+"""The paper's text gives these for ViT-T/16, and none for other models."""
+COMMON_OVERRIDES = (
+    *("dataset=imagenet", "players=patch14", "target=label", "engine.ranking=fp32"),
+    "plugins=[benchmarks]",
+    "judge._target_=benchmarks.reproduction.first_steps.FirstSteps",
+    *(f"+judge.{objective}={picks}" for objective, picks in PICKS.items()),
 )
-PATCH_COUNTS = [
-    Measure("patches until right", "insertion", lambda row: row["flip"], (0, math.inf), digits=1),
-    Measure("patches until wrong", "deletion", lambda row: row["flip"], (0, math.inf), digits=1),
-]
+
+
+def read_accuracy(row: Row) -> float | None:
+    """Return whether the label is predicted after the picks, or None for a misclassified image."""
+    return row["value"] if row["prediction"] == row["label"] else None
+
+
+def read_patch_count(row: Row) -> int:
+    """Return the patches until the prediction changes, but at most the number of picks."""
+    return row["flip"] or PICKS[row["objective"]]
+
+
+ACCURACIES: dict[Objective, Measure] = {
+    objective: Measure(name, objective, read_accuracy, is_proportion=True, digits=2)
+    for objective, name in zip(
+        OBJECTIVES, ("accuracy, 4% visible", "accuracy, 10% masked"), strict=True
+    )
+}
+PATCH_COUNTS: dict[Objective, Measure] = {
+    objective: Measure(
+        f"patches until {outcome}, up to {PICKS[objective]}",
+        objective,
+        read_patch_count,
+        within=(1, PICKS[objective]),
+        digits=1,
+    )
+    for objective, outcome in zip(OBJECTIVES, ("right", "wrong"), strict=True)
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Subject:
+    """A model on which the figures are measured.
+
+    Attributes:
+        name: The name of its run directory.
+        title: Its name in captions.
+        model: The overrides that choose it.
+        masking: The name of its masking.
+        n: The planned number of images.
+        baselines: The names of the presets to compare with, by their names in the paper.
+        screened_deletion: The preset of the deletion search that `moxi_fast` would choose.
+        deletion_overrides: The changes that `moxi_fast` makes to that preset for 196 patches.
+    """
+
+    name: str
+    title: str
+    model: tuple[str, ...]
+    masking: str
+    n: int
+    baselines: dict[str, str]
+    screened_deletion: str
+    deletion_overrides: tuple[str, ...] = ()
+
+    def build_run(self, methods: Sequence[str], *overrides: str) -> Run:
+        """Describe a run of some methods on the images that the model classifies correctly.
+
+        Args:
+            methods: The names of the presets.
+            *overrides: Further settings.
+
+        Returns:
+            The run.
+        """
+        choices = (*self.model, f"masking={self.masking}", f"methods=[{','.join(methods)}]")
+        images = ImageList(self.model, is_correct)
+        return Run(self.name, (*COMMON_OVERRIDES, *choices, *overrides), images, self.n)
+
+    def build_moxi_sources(self) -> dict[Objective, Source]:
+        """Return the rows of MoXI for each objective, which one run computes."""
+        names: dict[Objective, str] = {
+            "insertion": "moxi_insertion",
+            "deletion": self.screened_deletion,
+        }
+        budgets = [_limit_picks(name, objective) for objective, name in names.items()]
+        run = self.build_run([*names.values()], *budgets, *self.deletion_overrides)
+        return {objective: self.select(run, name) for objective, name in names.items()}
+
+    def build_baseline_sources(self) -> dict[str, Source]:
+        """Return the rows of each baseline by its name in the paper, which one run computes."""
+        run = self.build_run([*self.baselines.values()])
+        return {label: self.select(run, name) for label, name in self.baselines.items()}
+
+    def select(self, run: Run, method: str) -> Source:
+        """Choose the rows of a method that are scored under the model's own masking.
+
+        Args:
+            run: The run that computes them.
+            method: The name of the preset.
+
+        Returns:
+            The source.
+        """
+        return Source(run, method, {"curve_masking": self.masking})
+
+
+def _limit_picks(method: str, objective: Objective) -> str:
+    """Return the override that stops a search after the picks that the figures need."""
+    return f"methods.{method}.budget={PICKS[objective]}"
+
+
+VIT_TINY = Subject(
+    name="moxi_vit_tiny",
+    title="ViT-T/16",
+    # The authors' code resizes the images without cropping them.
+    model=(
+        *("model=timm", "model.name=vit_tiny_patch16_224.augreg_in21k_ft_in1k"),
+        *("model.preprocessing.crop_pct=1.0", "model.preprocessing.crop_mode=squash"),
+    ),
+    masking="token_drop",
+    n=200,
+    baselines={"MoXI(-)": "moxi_minus", "Grad-CAM": "gradcam_moxi", "attention rollout": "rollout"},
+    screened_deletion="moxi_screened_deletion_vit",
+)
+VIT_BASE = replace(
+    VIT_TINY,
+    name="moxi_vit_base",
+    title="ViT-B/16",
+    model=("model=google/vit-base-patch16-224",),
+    n=50,
+    baselines={"Grad-CAM": "gradcam_moxi", "attention rollout": "rollout"},
+)
+RESNET18 = Subject(
+    name="moxi_resnet18",
+    title="ResNet-18",
+    model=("model=resnet18",),
+    masking="zero",
+    n=200,
+    baselines={"MoXI(-)": "moxi_minus", "Grad-CAM": "gradcam"},
+    screened_deletion="moxi_screened_deletion",
+    deletion_overrides=(
+        "methods.moxi_screened_deletion.search.probe.first=3",
+        "methods.moxi_screened_deletion.search.probe.refresh=12",
+    ),
+)
+
+
+def build_fig3_table(subject: Subject) -> PaperTable:
+    """Describe the accuracies of Fig. 3 and the numbers of patches of Fig. 4.
+
+    Args:
+        subject: The model.
+
+    Returns:
+        MoXI's accuracies, and each baseline's difference from MoXI.
+    """
+    moxi = subject.build_moxi_sources()
+    published = PUBLISHED_ACCURACIES if subject is VIT_TINY else {}
+    lines = []
+    for objective in OBJECTIVES:
+        claim = None
+        if published:
+            level = published["MoXI"][objective]
+            claim = Claim(f"{level:.2f}", level - ACCURACY_MARGIN, level + ACCURACY_MARGIN)
+        lines.append(Line("MoXI", ACCURACIES[objective], moxi[objective], None, claim, "moxi"))
+        for label, source in subject.build_baseline_sources().items():
+            is_lower = objective == "insertion"
+            text = "lower" if is_lower else "higher"
+            if label in published:
+                text += f" ({published[label][objective]:.2f})"
+            claim = Claim(text, high=0) if is_lower else Claim(text, low=0)
+            lines.append(Line(label, ACCURACIES[objective], source, moxi[objective], claim))
+    lines += [
+        Line(label, PATCH_COUNTS[objective], source, moxi[objective], Claim("higher", low=0))
+        for objective in OBJECTIVES
+        for label, source in subject.build_baseline_sources().items()
+    ]
+    return PaperTable(f"MoXI, Figs. 3 and 4: {subject.title}, with MoXI as the reference", lines)
+
+
+def build_deletion_check(n: int) -> PaperTable:
+    """Describe the comparison of the screened deletion search with the paper's exact search.
+
+    Args:
+        n: The number of images for each model.
+
+    Returns:
+        The table, whose runs share their directories with those of Fig. 3.
+    """
+    lines = []
+    for subject in (VIT_TINY, RESNET18):
+        exact_run = subject.build_run(["moxi_deletion"], _limit_picks("moxi_deletion", "deletion"))
+        exact = subject.select(replace(exact_run, n=n), "moxi_deletion")
+        screened = subject.build_moxi_sources()["deletion"]
+        screened = replace(screened, run=replace(screened.run, n=n))
+        lines += [
+            Line(
+                f"screened, {subject.title}",
+                measure["deletion"],
+                screened,
+                exact,
+                part=subject.name,
+            )
+            for measure in (ACCURACIES, PATCH_COUNTS)
+        ]
+    return PaperTable("MoXI's deletion, with the exact search as the reference", lines)
+
+
+def build_fig6_table() -> PaperTable:
+    """Describe Fig. 6, in which patches are replaced by fog in the deletion orders of Fig. 3.
+
+    Returns:
+        The table for ViT-T/16. Its runs reuse the stored orders.
+    """
+
+    def score_under_fog(source: Source) -> Source:
+        """Return the rows of the same orders under fog."""
+        run = replace(source.run, overrides=(*source.run.overrides, "masking@curve_masking=fog"))
+        return Source(run, source.method, {"curve_masking": "corruption(kind=fog)"})
+
+    measure = replace(ACCURACIES["deletion"], name="accuracy, 10% in fog")
+    moxi = score_under_fog(VIT_TINY.build_moxi_sources()["deletion"])
+    lines = [
+        Line(label, measure, score_under_fog(source), moxi, Claim("higher", low=0))
+        for label, source in VIT_TINY.build_baseline_sources().items()
+    ]
+    return PaperTable("MoXI, Fig. 6: ViT-T/16, with MoXI as the reference", lines)
+
+
+def is_correct_in_imagenette(prediction: Prediction) -> bool:
+    """Return whether the model predicts an image's label, which is a class of Imagenette."""
+    return is_correct(prediction) and prediction.top_class in IMAGENETTE_CLASSES
+
+
+def build_fig7_table() -> PaperTable:
+    """Describe Fig. 7: the same images and backbone under heads with more and more classes.
+
+    Returns:
+        The table for ViT-T/16. The released head has no claim, because it was trained differently.
+    """
+    released = replace(
+        VIT_TINY.build_run(
+            ["moxi_insertion", "rollout"],
+            _limit_picks("moxi_insertion", "insertion"),
+            "++judge.deletion=1",  # The figure has no deletion curve.
+        ),
+        name="moxi_fig7_1000",
+        images=ImageList(VIT_TINY.model, is_correct_in_imagenette),
+    )
+    runs = {
+        n_classes: replace(
+            released,
+            name=f"moxi_fig7_{n_classes}",
+            overrides=(*released.overrides, "model.weights=${out}.safetensors"),
+            prepare=partial(write_checkpoint, n_classes, VIT_TINY.model),
+        )
+        for n_classes in (10, 20, 100)
+    }
+    claims = {
+        "moxi_insertion": Claim("hardly lower", -ACCURACY_MARGIN, ACCURACY_MARGIN),
+        "rollout": Claim("lower", high=0),
+    }
+    lines = []
+    for label, method in (("MoXI", "moxi_insertion"), ("attention rollout", "rollout")):
+        for n_classes, run in (runs | {1000: released}).items():
+            reference = None if n_classes == 10 else Source(runs[10], method)
+            claim = claims[method] if n_classes in (20, 100) else None
+            source = Source(run, method)
+            part = str(n_classes)
+            name = f"{label}, {n_classes:,} classes"
+            lines.append(Line(name, ACCURACIES["insertion"], source, reference, claim, part))
+    return PaperTable("MoXI, Fig. 7: ViT-T/16, with 10 classes as the reference", lines)
+
 
 TABLES = {
-    "moxi_fig4_resnet18": PaperTable(
-        "MoXI, Fig. 4: ResNet-18 at 112 pixels, with MoXI as the reference",
-        [
-            Line(name, measure, Source(RESNET18_RUN, name), Source(RESNET18_RUN, "moxi_fast"))
-            for name in ("moxi_minus", "gradcam", "kernel_shap")
-            for measure in PATCH_COUNTS
-        ],
-    ),
+    "moxi_fig3_vit_tiny": build_fig3_table(VIT_TINY),
+    "moxi_fig3_vit_base": build_fig3_table(VIT_BASE),
+    "moxi_fig3_resnet18": build_fig3_table(RESNET18),
+    "moxi_deletion_check": build_deletion_check(n=20),
+    "moxi_fig6": build_fig6_table(),
+    "moxi_fig7": build_fig7_table(),
 }

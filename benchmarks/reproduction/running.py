@@ -128,6 +128,8 @@ class Measurement:
 
     def _run_first_images(self, run: Run, n: int) -> None:
         """Run the job on the first `n` images, or on the images that its experiment chooses."""
+        if run.prepare is not None:
+            run.prepare(self.out / run.name, self.overrides)
         selection = []
         if (images := self.images[run]) is not None:
             keys_path = self.out / "images" / f"{run.name}-{n}.txt"
