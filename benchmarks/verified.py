@@ -1,22 +1,18 @@
 """Check whether a search with a fast copy finds the orders of fp32, and how much it verifies.
 
-    python -m benchmarks.verified --shards 'data/imagenet-*.tar' --images 8 --model model.json \\
-        --grid 7 --masking zero
+    python -m benchmarks.verified --data /data/imagenet-val --images 8 --model resnet50
 
 The images and --model are chosen as in `benchmarks.screened`. `benchmarks.fast_runs` measures the
 running time.
 """
 
+from itertools import islice
+
 import numpy as np
 import torch
 
-from benchmarks.screened import (
-    TargetImage,
-    build_search_parser,
-    draw_correct_images,
-    parse_method,
-    read_model_component,
-)
+from benchmarks.orders import TargetImage, build_parser, draw_correct_images, read_model_component
+from benchmarks.screened import parse_method
 from pipeline.api.presets import build_preset
 from pipeline.engine import Engine
 from pipeline.fast_copies import FAST_PRECISIONS, attach_fast_copy
@@ -66,7 +62,9 @@ def main() -> None:
         SystemExit: If a method is not a search.
     """
     default_methods = ["moxi_insertion", "moxi_deletion"]
-    parser = build_search_parser(__doc__, images=4, masking="zero", methods=default_methods)
+    parser = build_parser(
+        __doc__, stores_rows=False, images=4, masking="zero", methods=default_methods
+    )
     default_device = "cuda" if torch.cuda.is_available() else "cpu"
     parser.add_argument("--device", default=default_device, help="The device of the model.")
     parser.add_argument(
@@ -80,7 +78,7 @@ def main() -> None:
     verified_model = attach_fast_copy(exact_model, options.ranking, masking)
     recomputed_fractions = []
     value_errors = []  # The largest difference of the values along each order that is equal.
-    for image in draw_correct_images(exact_model, options.shards, options.images):
+    for image in islice(draw_correct_images(exact_model, options.data), options.images):
         for name in options.methods:
             method = parse_method(name)
             exact = search_image(exact_model, image, method, masking, options.grid)

@@ -1,0 +1,371 @@
+"""Measure the orders of several methods on the same images, for the benchmarks that compare them.
+
+Unlike `pixel-quorum evaluate`, this lets all methods of an image share one cache of coalitions, and
+can evaluate a curve at only some of its points. Both save most of the time of a comparison.
+
+Each result is appended to a file at once, under a fingerprint of the model, the image and all
+settings. A later command computes only what is missing, and never reads a stale result.
+"""
+
+import argparse
+import json
+import sys
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from benchmarks.reproduction.images import shuffle_samples
+from pipeline.api.presets import build_model_component, resolve_component
+from pipeline.components import build_component, compute_fingerprint, describe_component
+from pipeline.data.shards import Shards
+from pipeline.engine import Engine
+from pipeline.errors import UsageError
+from pipeline.game import Coalitions, Game, GameCoroutine, Objective, Outputs
+from pipeline.game.cache import cache_coalitions
+from pipeline.game.queries import VariantGameQuery
+from pipeline.game.session import EngineCoroutine, ImageSession
+from pipeline.masking import Masking
+from pipeline.methods import Method
+from pipeline.metrics.curves import compute_auc
+from pipeline.models import Model
+from pipeline.players import Players, View, build_prefix_coalitions
+from pipeline.statistics.certainty import estimate_mean
+from pipeline.studies.work.loading import read_image
+
+Row = dict[str, Any]
+"""The result of `OrderMeasurement.measure`, or the `error` of a method that has failed."""
+Results = dict[str, dict[str, Row]]
+"""The successful rows, by the name of the method and then by the content hash of the image."""
+
+
+class TargetImage(NamedTuple):
+    """An image with the class to explain.
+
+    Attributes:
+        key: The key of the sample, which seeds the methods that sample.
+        content: The hash of the sample's bytes.
+        image_CHW: The normalised image.
+        target: The predicted class.
+    """
+
+    key: str
+    content: str
+    image_CHW: Tensor
+    target: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class OrderMeasurement:
+    """Runs a method on one image, and measures the AUCs of the target's probability.
+
+    Attributes:
+        method: The method.
+        steps: The numbers of picked players at which a curve is evaluated between its two ends.
+            None evaluates every step.
+        second_masking: A masking that the method does not see, under which the orders are scored
+            again.
+    """
+
+    method: Method
+    steps: tuple[int, ...] | None = None
+    second_masking: Masking | None = None
+
+    def measure(self, game: Game) -> GameCoroutine:
+        """Run the method, and score its orders.
+
+        Args:
+            game: The image's game.
+
+        Yields:
+            The queries of the method and of the curves.
+
+        Returns:
+            A row. `auc`, `second_auc` and `forwards` each have a value for every objective of the
+            method. `total_forwards` counts an order that serves both objectives once.
+        """
+        explanation = yield from self.method.explain(game)
+        orders = {objective: result.order for objective, result in explanation.items()}
+        forwards = {objective: result.evaluations for objective, result in explanation.items()}
+        forwards_by_order = {tuple(orders[objective]): forwards[objective] for objective in orders}
+        row: Row = {"forwards": forwards, "total_forwards": sum(forwards_by_order.values())}
+        score = partial(self._score_orders, orders)
+        row["auc"] = yield from score(game)
+        if self.second_masking is not None:
+            row["second_auc"] = yield VariantGameQuery(score, masking=self.second_masking)
+        return row
+
+    def _score_orders(self, orders: Mapping[Objective, list[int]], game: Game) -> GameCoroutine:
+        """Return the AUC of each objective's curve, by the trapezoid rule over the pixels."""
+        aucs = {}
+        for objective, order in orders.items():
+            last_step = min(len(order), game.n_players - 1)
+            rows = [step - 1 for step in self.steps or range(1, last_step + 1) if step <= last_step]
+            picked_CN = build_prefix_coalitions(order, game.n_players)[rows]
+            is_insertion = objective == "insertion"
+            inner: Outputs = yield Coalitions(picked_CN if is_insertion else ~picked_CN)
+            empty, full = game.ends.probability_C.tolist()
+            first, last = (empty, full) if is_insertion else (full, empty)
+            fraction_C = picked_CN.double() @ game.share_N.double()
+            aucs[objective] = compute_auc(
+                np.array([0, *fraction_C.tolist(), 1]),
+                np.array([first, *inner.probability_C.tolist(), last]),
+            )
+        return aucs
+
+
+class RowFile:
+    """A file with one line of JSON for each measured row, to which several commands may append.
+
+    Args:
+        path: The file, which need not exist.
+
+    Attributes:
+        rows: The rows by their fingerprints.
+    """
+
+    def __init__(self, path: Path):
+        self._path = path
+        self.rows: dict[str, Row] = {}
+        for line in path.read_text(encoding="utf-8").splitlines() if path.exists() else []:
+            try:
+                self.rows |= json.loads(line)
+            except json.JSONDecodeError:
+                continue  # An interrupted command has left half a line, so that row is missing.
+
+    def append(self, fingerprint: str, row: Row) -> None:
+        """Store a row.
+
+        Args:
+            fingerprint: The hash of everything that the row depends on.
+            row: The row.
+        """
+        self.rows[fingerprint] = row
+        self._path.parent.mkdir(parents=True, exist_ok=True)
+        with self._path.open("a", encoding="utf-8") as file:
+            # The line break comes first, so that half a line cannot spoil the next row.
+            file.write("\n" + json.dumps({fingerprint: row}))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Bench:
+    """A model with the players and the masking under which the methods run.
+
+    Attributes:
+        model: The model.
+        players: Divides an image into players.
+        masking: Hides players from the model.
+    """
+
+    model: Model
+    players: Players
+    masking: Masking
+
+    def measure(
+        self, measurements: Mapping[str, OrderMeasurement], options: argparse.Namespace
+    ) -> Results:
+        """Compute the missing rows, one image after the other, with the progress on stderr.
+
+        Args:
+            measurements: The measurements by name, in the order in which they run on an image.
+            options: The options of `build_parser`.
+
+        Returns:
+            The rows of the chosen images. An image is missing if the method has failed on it.
+        """
+        file = RowFile(options.out / "rows.jsonl")
+        engine = Engine(self.model)
+        results: Results = {name: {} for name in measurements}
+        images = islice(draw_correct_images(self.model, options.data), options.images)
+        for number, image in enumerate(images, start=1):
+            fingerprints = {
+                name: self._compute_fingerprint(image, measurement)
+                for name, measurement in measurements.items()
+            }
+            missing = {
+                fingerprint: measurements[name]
+                for name, fingerprint in fingerprints.items()
+                if fingerprint not in file.rows
+            }
+            if missing and not options.no_run:
+                start = time.process_time()
+                list(engine.run([self._measure_image(image, missing, file)], in_flight=1))
+                seconds = time.process_time() - start
+                print(f"Image {number} of {options.images}: {seconds:.0f} CPU s", file=sys.stderr)
+            for name, fingerprint in fingerprints.items():
+                row = file.rows.get(fingerprint, {})
+                if "error" in row:
+                    print(f"{name} has failed on {image.key}: {row['error']}", file=sys.stderr)
+                elif row:
+                    results[name][image.content] = row
+        return results
+
+    def _compute_fingerprint(self, image: TargetImage, measurement: OrderMeasurement) -> str:
+        """Hash everything that a row depends on."""
+        model = self.model
+        components = describe_component([self.players, self.masking, measurement], model)
+        return compute_fingerprint(
+            [model.weights_hash, model.preprocessing, image.key, image.content, components]
+        )
+
+    def _measure_image(
+        self, image: TargetImage, missing: Mapping[str, OrderMeasurement], file: RowFile
+    ) -> EngineCoroutine[None]:
+        """Run measurements, given by their fingerprints, on one image with one shared cache."""
+
+        def measure_all(game: Game) -> GameCoroutine:
+            """Store the row of each measurement."""
+            for fingerprint, measurement in missing.items():
+                try:
+                    row = yield from measurement.measure(game)
+                except UsageError:
+                    raise
+                except ValueError as error:  # For example, a heatmap is constant on this image.
+                    row = {"error": str(error)}
+                file.append(fingerprint, row)
+
+        view = View(image.image_CHW, self.model.preprocessing)
+        session = ImageSession(self.model, view, self.players(view), image.key)
+        yield from session.evaluate_full_image(self.masking, image.target)
+        game = yield from session.open_game(self.masking)
+        cached = cache_coalitions(measure_all(game), game.n_players, game.ends)
+        yield from session.play(cached, self.masking)
+
+
+def build_parser(
+    description: str | None, *, stores_rows: bool = True, **defaults: Any
+) -> argparse.ArgumentParser:
+    """Build a parser with the options that the comparisons of methods share.
+
+    Args:
+        description: The text at the top of `--help`.
+        stores_rows: Whether to add the options `--out` and `--no-run` of `Bench.measure`.
+        **defaults: The default values, by the name of the option.
+
+    Returns:
+        A parser for the images, the model, the players, the masking and the methods.
+    """
+    parser = argparse.ArgumentParser(
+        description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--data",
+        "--shards",
+        default="data/demo",
+        help="WebDataset tars, or their directory. Images whose label the model does not predict "
+        "are skipped. The default is the eight images that `pixel-quorum demo` writes.",
+    )
+    parser.add_argument("--images", type=int, help="The number of images, drawn at random.")
+    parser.add_argument(
+        "--model",
+        default="resnet18",
+        help="A name as for model=, or a JSON file with `_target_` and the model's settings.",
+    )
+    parser.add_argument("--grid", type=int, default=7, help="The patches along each side.")
+    parser.add_argument("--masking", help="A name from conf/masking.")
+    parser.add_argument("--methods", nargs="+", help="Measure only these methods.")
+    if stores_rows:
+        parser.add_argument(
+            "--out", type=Path, default=Path("runs/orders"), help="The directory for the results."
+        )
+        parser.add_argument("--no-run", action="store_true", help="Print only what is stored.")
+    parser.set_defaults(**defaults)
+    return parser
+
+
+def read_model_component(name: str) -> Any:
+    """Build the model component that the option `--model` selects.
+
+    Args:
+        name: A name as for `model=`, or a JSON file with `_target_` and the settings.
+
+    Returns:
+        A component whose `load` method returns the `Model`.
+    """
+    if name.endswith(".json"):
+        return build_component(json.loads(Path(name).read_text(encoding="utf-8")))
+    return build_model_component(name)
+
+
+def load_bench(options: argparse.Namespace, players: Players) -> Bench:
+    """Load the model as a worker does, and choose its masking.
+
+    Args:
+        options: The options of `build_parser`.
+        players: The players.
+
+    Returns:
+        The bench. Without `--masking`, a Vision Transformer gets `token_drop`, and any other model
+        `zero`.
+    """
+    model = read_model_component(options.model).load().with_packed_convolutions()
+    name = options.masking or ("zero" if model.transformer is None else "token_drop")
+    return Bench(model=model, players=players, masking=resolve_component("masking", name))
+
+
+def draw_correct_images(model: Model, shards: str) -> Iterator[TargetImage]:
+    """Yield the images that the model classifies correctly or that have no label.
+
+    Args:
+        model: The model.
+        shards: WebDataset tars, or their directory.
+
+    Yields:
+        The images in a random order, which is the same on every call.
+
+    Raises:
+        SystemExit: If there is no such image.
+    """
+    data = Shards(name="images", shards=shards)
+    has_yielded = False
+    for ref in shuffle_samples(data.index()):
+        sample, image_CHW = read_image(model, data, ref)
+        with torch.inference_mode():
+            prediction = int(model.logits(image_CHW[None]).argmax())
+        if sample.label in (None, prediction):
+            has_yielded = True
+            yield TargetImage(ref.key, sample.content, image_CHW, prediction)
+    if not has_yielded:
+        raise SystemExit(
+            f"--data {shards}: The model classifies none of these images correctly. Check that "
+            "the labels are the class indices of the model."
+        )
+
+
+def pair_rows(results: Results, name: str, reference: str) -> list[tuple[Row, Row]]:
+    """Return the rows of a method and of its reference, on the images that both have.
+
+    Args:
+        results: The result of `Bench.measure`.
+        name: The name of the method.
+        reference: The name of the reference.
+
+    Returns:
+        One pair for each image, with the method's row first.
+    """
+    references = results[reference]
+    return [(row, references[image]) for image, row in results[name].items() if image in references]
+
+
+def format_mean(values: Sequence[float], *, signed: bool = False) -> str:
+    """Format the mean of AUCs, or of their differences, with its 95% interval.
+
+    Args:
+        values: One value for each image. There must be at least one.
+        signed: Whether the values are differences.
+
+    Returns:
+        The text. The mean of a single value has no interval.
+    """
+    estimate = estimate_mean(np.array(values), within=(-1, 1) if signed else (0, 1))
+    style = "+z.3f" if signed else ".3f"
+    if len(values) == 1:
+        return f"{estimate.mean:{style}}"
+    return f"{estimate.mean:{style}} [{estimate.low:{style}}, {estimate.high:{style}}]"
