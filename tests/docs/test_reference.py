@@ -1,5 +1,7 @@
 """The committed reference is what docs/reference.py writes, and a person can read its lines."""
 
+import re
+
 from docs import labels, reference
 from tests.support.processes import ROOT
 
@@ -36,3 +38,20 @@ def test_settings_are_read_with_their_comments(tmp_path):
         ("part.size", "3", "pixels"),
         ("last", "null", ""),
     ]
+
+
+def test_the_manual_and_the_reference_recommend_the_same_methods():
+    page = (ROOT / "docs" / "methods.md").read_text()
+    section = page.partition("## Recommended methods")[2].partition("\n## ")[0]
+    listed = re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE)
+    assert listed == reference.RECOMMENDED["methods"].split()
+
+
+def test_a_limit_is_stated_unless_the_comment_lists_the_choices():
+    def describe(comment: str, limit: str) -> str:
+        return reference.describe_setting(reference.Setting("name", "1", comment), limit)
+
+    assert describe("The steps.", "at least 1") == "The steps. It must be at least 1."
+    assert describe("none | failed", "one of none, failed") == "none | failed"
+    assert describe("Try again.", "one of no, yes") == "Try again. It must be one of no, yes."
+    assert describe("The seed.", "") == "The seed."
