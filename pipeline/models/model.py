@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import torch
 from PIL import Image
-from torch import Tensor, nn
+from torch import Tensor, fx, nn
 
 from ..compat.old_members import serve_old_members
 from ..errors import UsageError
@@ -20,6 +20,7 @@ from .packed_convs import pack_convolutions
 from .preprocessing import ImagePreprocessor
 from .questions import QuestionNetwork
 from .settings import OutputKind
+from .shared_passes import SharingNetwork, share_passes
 from .tokens import TRIAL_LOCK, PlainTransformer, find_plain_transformer
 
 
@@ -132,7 +133,7 @@ class Model:
         return (colour - mean_C11) / std_C11
 
     def with_packed_convolutions(self) -> "Model":
-        """Return this model with faster fp32 passes on a CPU, if it is a CNN that can be traced.
+        """Return this model with faster fp32 passes on a CPU, if it is a CNN.
 
         The weights must not change afterwards. Passes with gradients are not affected.
 
@@ -143,9 +144,17 @@ class Model:
             return self
         x_1CHW = self._make_example_image()
         x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
+        packed = pack_convolutions(self.body, x_BCHW)
+        if isinstance(packed, fx.GraphModule):
+            packed = share_passes(packed, x_1CHW) or packed
         model = copy.copy(self)
-        object.__setattr__(model, "_packed_body", pack_convolutions(self.body, x_BCHW))
+        object.__setattr__(model, "_packed_body", packed)
         return model
+
+    @property
+    def shares_passes(self) -> bool:
+        """Whether `encode` computes only once what the rows of a batch have in common."""
+        return isinstance(self._packed_body, SharingNetwork)
 
     def with_fast_copy(self, fast_copy: Any) -> "Model":
         """Return this model with another fast copy.

@@ -15,6 +15,7 @@ from torch import Tensor, fx, nn
 from torch.nn.functional import relu
 
 from .conv_fusion import HAS_FUSED_CONV, FusedConv, reproduces_logits
+from .shared_maps import Window
 
 logger = logging.getLogger(__name__)
 
@@ -28,6 +29,9 @@ class PackedConv(nn.Module):
 
     Args:
         conv: A `Conv2d` or `FusedConv` with explicit zero padding.
+
+    Attributes:
+        window: The geometry for `convolve_windows`, or None for a grouped or dilated convolution.
     """
 
     def __init__(self, conv: nn.Conv2d):
@@ -36,6 +40,8 @@ class PackedConv(nn.Module):
         self._geometry = (conv.padding, conv.stride, conv.dilation, conv.groups)
         self._weight: Tensor = conv.weight.data
         self._bias = conv.bias
+        is_plain = conv.groups == 1 and conv.dilation == (1, 1)
+        self.window = Window(conv.kernel_size, conv.stride, conv.padding) if is_plain else None  # type: ignore[arg-type]
 
     def forward(self, x_BCHW: Tensor, residual_BCHW: Tensor | None = None) -> Tensor:
         """Convolve the input.
@@ -47,12 +53,29 @@ class PackedConv(nn.Module):
         Returns:
             The output feature maps.
         """
+        return self._convolve(x_BCHW, residual_BCHW, self._geometry)
+
+    def convolve_windows(self, x_BCHW: Tensor, residual_BCHW: Tensor | None = None) -> Tensor:
+        """Convolve windows that lie side by side, without overlap or padding.
+
+        Args:
+            x_BCHW: A result of `SharedMaps.gather_windows`.
+            residual_BCHW: One vector to add for each window, which a ReLU then follows.
+
+        Returns:
+            Feature maps with one position for each window.
+        """
+        assert self.window is not None
+        return self._convolve(x_BCHW, residual_BCHW, ((0, 0), self.window.size, (1, 1), 1))
+
+    def _convolve(self, x_BCHW: Tensor, residual_BCHW: Tensor | None, geometry: tuple) -> Tensor:
+        """Call oneDNN with a padding, a stride, a dilation and a number of groups."""
         if not self._weight.is_mkldnn:  # The best layout depends on the size of the input.
             self._weight = torch.ops.mkldnn._reorder_convolution_weight(
-                self._weight, *self._geometry, list(x_BCHW.shape)
+                self._weight, *geometry, list(x_BCHW.shape)
             )
         convolve = torch.ops.mkldnn._convolution_pointwise
-        operands = (self._weight, self._bias, *self._geometry)
+        operands = (self._weight, self._bias, *geometry)
         if residual_BCHW is None:
             return convolve(x_BCHW, *operands, *self.activation_args)
         return convolve.binary(x_BCHW, residual_BCHW, *operands, "add", None, "relu", [], None)
@@ -79,22 +102,21 @@ def pack_convolutions(body: nn.Module, x_BCHW: Tensor) -> nn.Module | None:
         x_BCHW: At least two images, on which the result is verified.
 
     Returns:
-        The new network. It is None if `body` has few convolutions, cannot be traced, or gives other
-        outputs.
+        The new network, which is a `GraphModule` if `body` can be traced. It is None if `body` has
+        few convolutions, or if the new network gives other outputs.
     """
     convs: list[Any] = [layer for layer in body.modules() if _can_be_packed(layer)]
     n_weights = sum(conv.weight.numel() for conv in convs)
     if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS:
         return None
-    try:
-        # Tracing runs the network's code, which may change its modules. The weights are shared.
-        copied = copy.deepcopy(body, {id(weight): weight for weight in body.parameters()})
-        packed = fx.GraphModule(copied, _ConvTracer().trace(copied))
-        _replace_convolutions(packed)
-        if all(reproduces_logits(packed, x, body(x)) for x in (x_BCHW, x_BCHW[:1])):
-            return packed
-    except Exception as error:
-        logger.debug("The convolutions are not packed: %s", error)
+    for pack in (_pack_graph, _pack_layers):
+        try:
+            # Tracing runs the network's code, which may change its modules. The weights are shared.
+            packed = pack(copy.deepcopy(body, {id(weight): weight for weight in body.parameters()}))
+            if all(reproduces_logits(packed, x, body(x)) for x in (x_BCHW, x_BCHW[:1])):
+                return packed
+        except Exception as error:
+            logger.debug("The convolutions are not packed: %s", error)
     return None
 
 
@@ -105,15 +127,24 @@ def _can_be_packed(layer: Any) -> bool:
     return layer.padding_mode == "zeros" and not isinstance(layer.padding, str)
 
 
-def _replace_convolutions(network: fx.GraphModule) -> None:
-    """Replace the convolutions of a graph in place, and merge residual connections into them."""
-    for path, layer in list(network.named_modules()):
-        if _can_be_packed(layer):
-            network.add_submodule(path, PackedConv(layer))  # type: ignore[arg-type]
-    for node in list(network.graph.nodes):
+def _pack_layers(network: nn.Module) -> nn.Module:
+    """Replace the convolutions of a network in place, and return the network."""
+    for parent in list(network.modules()):
+        for name, layer in parent.named_children():
+            if _can_be_packed(layer):
+                setattr(parent, name, PackedConv(layer))  # type: ignore[arg-type]
+    return network
+
+
+def _pack_graph(network: nn.Module) -> fx.GraphModule:
+    """Trace a network, replace its convolutions, and merge residual connections into them."""
+    traced = fx.GraphModule(network, _ConvTracer().trace(network))
+    _pack_layers(traced)
+    for node in list(traced.graph.nodes):
         if node.target in (operator.add, torch.add) and len(node.all_input_nodes) == 2:
-            _merge_residual(network, node)
-    network.recompile()
+            _merge_residual(traced, node)
+    traced.recompile()
+    return traced
 
 
 def _merge_residual(network: fx.GraphModule, addition: fx.Node) -> None:

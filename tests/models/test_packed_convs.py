@@ -43,7 +43,7 @@ def test_outputs_and_counted_operations_stay_the_same(name):
 
 
 def test_residual_connections_are_merged():
-    graph = load("test_resnet").with_packed_convolutions()._packed_body.graph
+    graph = packed_convs.pack_convolutions(load("test_resnet").body, X_BCHW).graph
     assert not [node for node in graph.nodes if "add" in node.name]
 
 
@@ -57,3 +57,15 @@ def test_a_network_that_a_trace_would_change_is_left_alone():
     conv = nn.Conv2d(3, 4, 3)
     conv.register_forward_hook(lambda _layer, _inputs, output: 2 * output)
     assert packed_convs.pack_convolutions(nn.Sequential(conv), X_BCHW) is None
+
+
+def test_the_layers_of_a_network_that_cannot_be_traced_are_packed():
+    class Branching(nn.Sequential):
+        def forward(self, x):
+            return super().forward(x if x.isfinite().all() else x.nan_to_num())
+
+    network = Branching(nn.Conv2d(3, 4, 3))
+    packed = packed_convs.pack_convolutions(network, X_BCHW)
+    assert type(packed[0]) is packed_convs.PackedConv and type(network[0]) is nn.Conv2d
+    with torch.inference_mode():
+        torch.testing.assert_close(packed(-X_BCHW), network(-X_BCHW))
