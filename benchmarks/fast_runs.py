@@ -4,16 +4,17 @@
 
 The cases are:
   run           `run` with its defaults.
-  greedy        Exact greedy search, which the current code ranks with a fast copy.
+  greedy        Exact greedy search, with `engine.ranking=auto` in the current code.
+  int8          The same search with `engine.ranking=int8`.
   avx2          `run` with PyTorch limited to AVX2, and without a copy. ONNX Runtime cannot be
                 limited, so `engine.ranking=fp32` stands for what a CPU without VNNI chooses.
-  unexportable  `run` with a model whose export fails.
+  unexportable  `run` with a model that can be neither exported nor traced.
 
-Each case runs in the release's checkout and then in this one, on the same images. CPU time is
-summed over the command and all its descendants, and is also shown for the workers alone, which is
-the part that grows with the number of images. The cache starts empty, so the first case includes
-the conversion. The "plain loop" is the time that the release's forward passes would take in a loop
-over the unchanged timm model, in full batches on one thread.
+Each case runs in the release's checkout and in this one at the same time, so that both meet the
+same load. CPU time is summed over the command and all its descendants. The fixed cost is that of
+`run` on one image with four players, and the rest of a case is divided among its images. The cache
+starts empty, so `int8` includes the conversion. The "plain loop" is the time that the release's
+forward passes would take in a loop over the unchanged timm model, in full batches on one thread.
 
 Finished measurements are kept in --out, and the same command continues with the others.
 """
@@ -26,6 +27,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -33,6 +35,7 @@ from typing import Any
 import numpy as np
 import psutil
 import pyarrow.dataset
+import scipy.stats
 import timm
 import torch
 
@@ -41,7 +44,9 @@ from pipeline.engine.memory import keep_freed_memory
 from pipeline.system.allocation import count_usable_cores
 
 ROOT = Path(__file__).parents[1]
-CASES = ("run", "greedy", "avx2", "unexportable")
+CASES = ("run", "greedy", "int8", "avx2", "unexportable")
+FIXED_COST_CASE = "fixed"
+SIDES = ("release", "current")
 AVX2_VARIABLES = {
     "ONEDNN_MAX_CPU_ISA": "AVX2",
     "ATEN_CPU_CAPABILITY": "avx2",
@@ -82,13 +87,12 @@ def measure_command(
         log_path: The file that receives the command's output.
 
     Returns:
-        The wall seconds, the CPU seconds of all processes, and those of the workers.
+        The wall seconds, and the CPU seconds of all processes.
 
     Raises:
         SystemExit: If the command fails.
     """
     cpu_by_process: dict[psutil.Process, float] = {}
-    workers: set[psutil.Process] = set()
     start = time.monotonic()
     with open(log_path, "wb") as log:
         command = psutil.Popen(
@@ -103,30 +107,28 @@ def measure_command(
                 for process in [command, *command.children(recursive=True)]:
                     with suppress(psutil.Error):
                         cpu_by_process[process] = sum(process.cpu_times()[:2])
-                        if "".join(process.cmdline()).startswith("ray::Worker"):
-                            workers.add(process)
             time.sleep(POLL_S)
     if command.returncode:
         raise SystemExit(f"The command failed. See {log_path}.")
-    return {
-        "wall": time.monotonic() - start,
-        "cpu": sum(cpu_by_process.values()),
-        "worker cpu": sum(cpu_by_process[worker] for worker in workers),
-    }
+    return {"wall": time.monotonic() - start, "cpu": sum(cpu_by_process.values())}
 
 
 def measure_case(case: str, side: str, options: argparse.Namespace) -> Measurement:
     """Run one case in one checkout, unless its measurement is stored.
 
     Args:
-        case: One of `CASES`.
+        case: One of `CASES`, or `FIXED_COST_CASE`.
         side: `release` or `current`.
         options: The command line.
 
     Returns:
         The times of `measure_command`, and the `rows` of the run.
     """
-    run = options.out / f"{case}-{options.model}-{options.n}-{side}"
+    if (case, side) == ("int8", "release"):
+        case = "greedy"
+    n_images = 1 if case == FIXED_COST_CASE else options.n
+    name = "-".join([case, *options.greedy]) if case in ("greedy", "int8") else case
+    run = options.out / f"{name}-{options.model}-{n_images}-{side}"
     record_path = run.parent / f"{run.name}.json"
     if record_path.exists():
         return json.loads(record_path.read_text("utf8"))
@@ -139,10 +141,13 @@ def measure_case(case: str, side: str, options: argparse.Namespace) -> Measureme
         "OMP_NUM_THREADS": str(count_usable_cores()),
     }
     job, settings = "run", ["model=timm", f"model.name={options.model}"]
-    if case == "greedy":
+    if case == FIXED_COST_CASE:
+        settings += ["players.grid=2"]
+    elif case in ("greedy", "int8"):
         job = "evaluate"
         settings += [f"methods=[{','.join(options.greedy)}]", "tracking=disabled"]
-        settings += ["engine.ranking=auto"] if side == "current" else []
+        ranking = "int8" if case == "int8" else "auto"
+        settings += [f"engine.ranking={ranking}"] if side == "current" else []
     elif case == "avx2":
         variables |= AVX2_VARIABLES
         settings += ["engine.ranking=fp32"] if side == "current" else []
@@ -151,7 +156,7 @@ def measure_case(case: str, side: str, options: argparse.Namespace) -> Measureme
         shutil.copy(ROOT / "benchmarks" / "unexportable.py", plugins)
         settings = ["model=module", "model.name=unexportable.Unexportable"]
         settings += [f"+model.kwargs.name={options.model}", "plugins=[unexportable]"]
-    arguments = ["-m", f"jobs.{job}", str(options.out / f"images{options.n}"), f"out={run}"]
+    arguments = ["-m", f"jobs.{job}", str(options.out / f"images{n_images}"), f"out={run}"]
     log_path = run.parent / f"{run.name}.log"
     measurement = measure_command([*arguments, *settings], checkout, variables, log_path)
     rows = pyarrow.dataset.dataset(run / "results").to_table(ROW_COLUMNS)
@@ -160,6 +165,20 @@ def measure_case(case: str, side: str, options: argparse.Namespace) -> Measureme
     ).to_pylist()
     record_path.write_text(json.dumps(measurement), "utf8")
     return measurement
+
+
+def measure_both_sides(case: str, options: argparse.Namespace) -> list[Measurement]:
+    """Run one case in both checkouts at the same time.
+
+    Args:
+        case: One of `CASES`, or `FIXED_COST_CASE`.
+        options: The command line.
+
+    Returns:
+        The measurement of each of `SIDES`.
+    """
+    with ThreadPoolExecutor(len(SIDES)) as pool:
+        return list(pool.map(lambda side: measure_case(case, side, options), SIDES))
 
 
 def measure_plain_loop(name: str) -> float:
@@ -198,19 +217,32 @@ def count_forwards(rows: Sequence[Mapping[str, Any]]) -> int:
     return sum(max(row["evaluations"], len(row["order"]) - 1) for row in rows)
 
 
-def print_comparison(release: Measurement, current: Measurement, loop_seconds: float) -> None:
-    """Print the times of one case, and how the rows of each method differ.
+def print_times(
+    sides: Sequence[Measurement], fixed: Sequence[Measurement], n_images: int, loop_seconds: float
+) -> None:
+    """Print the CPU times of one case.
+
+    Args:
+        sides: The measurements of the release and of the current code.
+        fixed: Their measurements of the fixed cost.
+        n_images: The number of images.
+        loop_seconds: The CPU seconds of one forward pass in the plain loop.
+    """
+    total_S = np.array([side["cpu"] for side in sides])
+    per_image_S = (total_S - [side["cpu"] for side in fixed]) / n_images
+    for name, (before, after) in {"whole command": total_S, "each image": per_image_S}.items():
+        print(f"  {name}: {before:.1f} -> {after:.1f} CPU s, {before / after:.2f} times as fast")
+    n_forwards = count_forwards(sides[0]["rows"]) / n_images
+    print(f"  plain loop: {n_forwards * loop_seconds:.1f} CPU s for {n_forwards:.0f} passes")
+
+
+def print_differences(release: Measurement, current: Measurement) -> None:
+    """Print how the rows of each method differ, with a 95% t interval of the mean AUC difference.
 
     Args:
         release: The measurement of the release.
         current: The measurement of the current code.
-        loop_seconds: The CPU seconds of one forward pass in the plain loop.
     """
-    for clock in ("cpu", "worker cpu", "wall"):
-        before, after = release[clock], current[clock]
-        print(f"  {clock}: {before:.0f} s -> {after:.0f} s, {before / after:.2f} times as fast")
-    n_forwards = count_forwards(release["rows"])
-    print(f"  plain loop: {n_forwards * loop_seconds:.0f} CPU s for {n_forwards} forward passes")
     pairs_by_group: dict[str, list[tuple[Any, Any]]] = {}
     for old, new in zip(release["rows"], current["rows"], strict=True):
         pairs_by_group.setdefault(f"{old['method']} {old['objective']}", []).append((old, new))
@@ -221,10 +253,12 @@ def print_comparison(release: Measurement, current: Measurement, loop_seconds: f
         is_equal = np.array(
             [np.equal(*(row["order"][:COMPARED_PICKS] for row in pair)) for pair in pairs]
         )
+        n_equal_orders = sum(old["order"] == new["order"] for old, new in pairs)
+        margin = scipy.stats.sem(differences) * scipy.stats.t.ppf(0.975, len(pairs) - 1)
         print(
-            f"  {group}: AUC {differences.mean():+.4f} (from {differences.min():+.4f} to "
-            f"{differences.max():+.4f}); {is_equal.mean():.0%} of the first {COMPARED_PICKS} picks "
-            f"are equal, and all of them on {is_equal.all(1).sum()} of {len(pairs)} images",
+            f"  {group}: AUC {differences.mean():+.5f} +- {margin:.5f} (from "
+            f"{differences.min():+.5f} to {differences.max():+.5f}); {is_equal.mean():.0%} of the "
+            f"first {COMPARED_PICKS} picks are equal, and {n_equal_orders} of {len(pairs)} orders",
             flush=True,
         )
 
@@ -248,16 +282,20 @@ def main() -> None:
         "--greedy",
         nargs="+",
         default=["moxi_insertion", "moxi_deletion"],
-        help="The methods of the case greedy.",
+        help="The methods of the cases greedy and int8.",
     )
     options = parser.parse_args()
-    copy_images(options.images, options.n, options.out / f"images{options.n}")
+    for n_images in (1, options.n):
+        copy_images(options.images, n_images, options.out / f"images{n_images}")
     print(describe_machine(torch.device("cpu")))
     loop_seconds = measure_plain_loop(options.model)
+    fixed = measure_both_sides(FIXED_COST_CASE, options)
+    print(f"fixed cost: {fixed[0]['cpu']:.1f} -> {fixed[1]['cpu']:.1f} CPU s")
     for case in options.cases:
         print(f"{case}: {options.model}, {options.n} images", flush=True)
-        release, current = (measure_case(case, side, options) for side in ("release", "current"))
-        print_comparison(release, current, loop_seconds)
+        sides = measure_both_sides(case, options)
+        print_times(sides, fixed, options.n, loop_seconds)
+        print_differences(*sides)
 
 
 if __name__ == "__main__":
