@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, replace
-from itertools import chain, islice
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -13,7 +12,6 @@ from ..engine import Engine
 from ..errors import UsageError
 from ..evaluation.work import Explainer, segment_by_heatmap
 from ..fast_copies import FAST_PRECISIONS, attach_fast_copy, choose_ranking_precision
-from ..fast_copies.selection import TRIAL_IMAGES
 from ..game import OBJECTIVES, Game, Objective
 from ..game.session import EngineCoroutine, ImageSession
 from ..masking import Masking
@@ -76,10 +74,7 @@ def explain_stream(
     players = players or choose_patch_grid(model.input_hw, grid)
     masking = resolve_component("masking", masking)
     if ranking := ranking or ("auto" if model.verified else None):
-        items = iter(items)
-        first_items = list(islice(items, TRIAL_IMAGES))
-        items = chain(first_items, items)
-        model = _apply_ranking(model, ranking, masking, [item[0] for item in first_items])
+        model = _apply_ranking(model, ranking, masking)
     explainer = Explainer(
         model=model,
         players=players,
@@ -115,13 +110,13 @@ def explain_stream(
     )
 
 
-def _apply_ranking(model: Model, ranking: str, masking: Masking, images: list[Tensor]) -> Model:
+def _apply_ranking(model: Model, ranking: str, masking: Masking) -> Model:
     """Return the model with the requested fast copy, or warn and return it without a copy."""
     valid_values = ("auto", "fp32", *FAST_PRECISIONS)
     if ranking not in valid_values:
         raise UsageError(f"ranking={ranking!r}: Use one of {', '.join(valid_values)}.")
     if ranking != "fp32":
-        choice = choose_ranking_precision(model, masking, images, ranking)
+        choice = choose_ranking_precision(model, masking, ranking)
         if choice.precision != "fp32":
             return attach_fast_copy(model, choice.precision, masking)
         warn_caller(choice.message)

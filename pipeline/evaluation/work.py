@@ -234,6 +234,7 @@ class CurvesWork(Explainer, Work):
     """
 
     kind: ClassVar[RowKind] = CURVES
+    has_large_steps: ClassVar[bool] = True
     methods: Mapping[str, Method]
     names: Mapping[str, str]
 
@@ -470,6 +471,14 @@ class CurvesWork(Explainer, Work):
     def search_masking(self) -> Masking | None:
         """The masking of the methods, or None if none of them is a search."""
         return self.masking if any(method.searches for method in self.methods.values()) else None
+
+    @property
+    def compares_many_candidates(self) -> bool:
+        """Whether any search spends most passes on candidates that a fast copy can rank."""
+        return any(
+            getattr(method, "compares_many_candidates", method.searches)
+            for method in self.methods.values()
+        )
 
     @cached_property
     def blank_regions_HW(self) -> Tensor:

@@ -1,7 +1,7 @@
-"""Generate the masked images on which the ranges of int8 activations are measured.
+"""Generate the images on which int8 activations are calibrated and fast copies are checked.
 
-The images are synthetic and seeded, so a converted model depends on no data set and can be shared
-by all runs. They follow the dead leaves model (Lee, Mumford and Huang, IJCV 2001): overlapping
+The images are synthetic and seeded, so neither a converted model nor the choice of a copy depends
+on a data set. They follow the dead leaves model (Lee, Mumford and Huang, IJCV 2001): overlapping
 discs whose sizes have a power law, which gives edges and contrasts like those of natural images.
 """
 
@@ -22,6 +22,8 @@ MIN_RADIUS, MAX_RADIUS = 0.013, 0.45
 """The radii of the discs, as fractions of the image's longer side."""
 COLOUR_STD = 0.15
 """The deviation of each channel from the grey level of its disc, on a scale from 0 to 1."""
+RANGE_MARGIN = 0.25
+"""How far a pixel may lie outside that scale."""
 
 
 def generate_calibration_images(model: Model) -> Iterator[Tensor]:
@@ -35,16 +37,44 @@ def generate_calibration_images(model: Model) -> Iterator[Tensor]:
         zero, or black in every third image.
     """
     rng = np.random.default_rng(0)
-    n_channels, height, width = model.preprocessing["input_size"]
-    black_C11, white_C11 = model.normalise(0.0), model.normalise(1.0)
+    height, width = model.input_hw
     row_H = torch.arange(height) * GRID // height
     column_W = torch.arange(width) * GRID // width
     for index, fraction in enumerate(VISIBLE_FRACTIONS):
-        pixels_CHW = _draw_dead_leaves(rng, n_channels, height, width)
-        image_CHW = black_C11 + pixels_CHW * (white_C11 - black_C11)
+        image_CHW = draw_synthetic_image(model, rng)
         visible_HW = torch.from_numpy(rng.random((GRID, GRID)) < fraction)[row_H][:, column_W]
-        fill = black_C11 if index % 3 == 2 else 0.0
+        fill = model.normalise(0.0) if index % 3 == 2 else 0.0
         yield torch.where(visible_HW, image_CHW, fill)[None].float().contiguous()
+
+
+def draw_synthetic_image(model: Model, rng: np.random.Generator) -> Tensor:
+    """Draw a random image in a model's input size and normalisation.
+
+    Args:
+        model: The model.
+        rng: The source of randomness.
+
+    Returns:
+        A normalised image (C, H, W) on the CPU.
+    """
+    black_C11, white_C11 = model.normalise(0.0), model.normalise(1.0)
+    pixels_CHW = _draw_dead_leaves(rng, *model.preprocessing["input_size"])
+    return (black_C11 + pixels_CHW * (white_C11 - black_C11)).float()
+
+
+def is_in_calibrated_range(model: Model, image_CHW: Tensor) -> bool:
+    """Check that an image is not far darker than black or brighter than white.
+
+    Args:
+        model: The model, whose preprocessing defines black and white.
+        image_CHW: A normalised image.
+
+    Returns:
+        False for a tensor that was normalised in another way, which would saturate int8.
+    """
+    darkest_C11, brightest_C11 = model.normalise(-RANGE_MARGIN), model.normalise(1 + RANGE_MARGIN)
+    image_CHW = image_CHW.cpu()
+    return bool(((image_CHW >= darkest_C11) & (image_CHW <= brightest_C11)).all())
 
 
 def _draw_dead_leaves(rng: np.random.Generator, n_channels: int, height: int, width: int) -> Tensor:

@@ -14,6 +14,7 @@ from ..masking.token_drop import TokenDrop
 from ..models import Model
 from ..models.tokens import PlainTransformer
 from ..system.error_messages import translate_errors
+from .calibration import is_in_calibrated_range
 from .features import FeatureFunction
 from .half import HalfNetwork
 from .int8 import Int8Network
@@ -54,6 +55,18 @@ class FastCopy:
             True if the masking can run the result of `load`.
         """
         return isinstance(masking, TokenDrop) == self.reads_tokens
+
+    def can_rank(self, image_CHW: Tensor) -> bool:
+        """Check whether an image is like those on which the copy was calibrated and checked.
+
+        Args:
+            image_CHW: A normalised image.
+
+        Returns:
+            False if the copy has fixed scales that the image would exceed.
+        """
+        has_fixed_scales = self.precision == "int8" and not self.reads_tokens
+        return not has_fixed_scales or is_in_calibrated_range(self._original, image_CHW)
 
     def load(self) -> Model:
         """Return the copy, after converting the model or reading the cache on the first call.

@@ -1,14 +1,15 @@
 """Choose the arithmetic in which a run's searches rank their candidates, by trying the copies.
 
 The precisions are tried in a fixed order, and the first that passes is taken. Taking the fastest
-instead would let two close timings decide which rows a run computes.
+instead would let two close timings decide which rows a run computes. The trial uses fixed
+synthetic images, so that the choice does not depend on which images of a data set come first.
 """
 
 import json
 import os
 import platform
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from textwrap import shorten
 from typing import NamedTuple
@@ -29,6 +30,7 @@ from ..models.questions import QuestionNetwork
 from ..players import View
 from ..players.patch_grid import PatchGrid
 from ..system.files import write_atomically
+from .calibration import draw_synthetic_image
 from .copies import FastCopy
 from .features import count_flops
 from .half import has_native_bf16, read_cpu_capabilities
@@ -42,7 +44,8 @@ MIN_SPEEDUP = 1.4
 """A copy must be this much faster to pay for the fp32 passes that confirm its candidates."""
 MAX_RELATIVE_ERROR = 0.7
 """The largest error of a copy, relative to the differences between the candidates of a step."""
-TRIAL_IMAGES = 4
+TRIAL_SEED = 1
+"""It differs from the seed of the calibration, so a copy is checked on new images."""
 TRIAL_FRACTIONS = (0.02, 0.1, 0.25, 0.5) * 2
 """The fraction of the image that is already visible in each search step of the trial."""
 TRIAL_CANDIDATES = 4
@@ -97,7 +100,6 @@ def is_worth_a_copy(model: Model, n_forwards: float) -> bool:
 def choose_ranking_precision(
     model: Model,
     masking: Masking,
-    images: Sequence[Tensor],
     requested: str = "auto",
     *,
     for_gpu: bool = False,
@@ -110,7 +112,6 @@ def choose_ranking_precision(
     Args:
         model: The model in fp32.
         masking: The masking under which the searches run.
-        images: Normalised images (C, H, W) of the data set. The first `TRIAL_IMAGES` are used.
         requested: `auto`, or the only precision to try. A requested copy need not be faster.
         for_gpu: Whether the copy will run on GPUs, although `model` is on the CPU. Its speed is
             then not measured.
@@ -120,8 +121,6 @@ def choose_ranking_precision(
     """
     if not _can_be_copied(model):
         return _fall_back(["only a classifier in fp32 can have a fast copy"])
-    if not images:
-        return _fall_back(["none of the first images can be read to check a fast copy"])
     is_on_cpu = model.device.type == "cpu"
     if requested == "int8" and (for_gpu or not is_on_cpu):
         return _fall_back(["int8 runs only on CPUs (engine.ranking=auto suits GPUs too)"])
@@ -131,7 +130,7 @@ def choose_ranking_precision(
     if not precisions:
         return _fall_back(["this CPU has no instructions for int8 or bf16"])
     try:
-        trial = _Trial(model, masking, images[:TRIAL_IMAGES])
+        trial = _Trial(model, masking)
     except Exception as error:
         return _fall_back([f"a fast copy cannot be checked ({_summarise_error(error)})"])
     reasons = []
@@ -192,13 +191,11 @@ class _Trial:
     Args:
         model: The model.
         masking: The masking of the steps.
-        images: At least one normalised image (C, H, W).
     """
 
-    def __init__(self, model: Model, masking: Masking, images: Sequence[Tensor]):
+    def __init__(self, model: Model, masking: Masking):
         self._model = model
         self._masking = masking
-        self._images = images
         self._steps = self._prepare_steps()
         stem = get_cache_stem(model, reads_tokens=isinstance(masking, TokenDrop))
         self._record_path = stem.with_suffix(f".{_describe_machine(model.device)}.json")
@@ -239,11 +236,11 @@ class _Trial:
         regions_HW = self._build_regions()
         n_players = int(regions_HW.max()) + 1
         n_added = max(1, n_players // TRIAL_GRID**2)
-        rng = np.random.default_rng(0)
+        rng = np.random.default_rng(TRIAL_SEED)
 
-        def prepare_step(image_CHW: Tensor, fraction: float) -> EngineCoroutine[ImageCoalitions]:
+        def prepare_step(fraction: float) -> EngineCoroutine[ImageCoalitions]:
             """Prepare an image for the masking, and draw the candidates."""
-            view = View(image_CHW, self._model.preprocessing)
+            view = View(draw_synthetic_image(self._model, rng), self._model.preprocessing)
             session = ImageSession(self._model, view, regions_HW, "")
             yield from session.prepare(self._masking)
             order = rng.permutation(n_players)
@@ -255,12 +252,7 @@ class _Trial:
             rows = session.get_context(self._masking).request(Coalitions(visible_CN)).rows
             return ImageCoalitions(rows.prepared, visible_CN)
 
-        n_images = len(self._images)
-        tasks = (
-            prepare_step(self._images[step * n_images // len(TRIAL_FRACTIONS)], fraction)
-            for step, fraction in enumerate(TRIAL_FRACTIONS)
-        )
-        return list(Engine(self._model).run(tasks, in_flight=1))
+        return list(Engine(self._model).run(map(prepare_step, TRIAL_FRACTIONS), in_flight=1))
 
     def _build_regions(self) -> Tensor:
         """Return the player of each pixel: a grid, or the transformer's own patches."""

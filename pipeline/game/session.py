@@ -164,6 +164,7 @@ class ImageSession:
         reply = yield self.get_context(masking).request(Coalitions(empty_1N, entropy=True))
         # The programs of a dry run use no model, so they cannot run in reduced precision.
         uses_model = self.program_factory is CoalitionProgram
+        fast_copy = self.model.get_fast_copy(masking) if uses_model else None
         return Game(
             n_players=n_players,
             key=self.key,
@@ -171,7 +172,7 @@ class ImageSession:
             share_N=self.share_N,
             view=self.view,
             regions_HW=self.regions_HW,
-            verified=uses_model and self.model.get_fast_copy(masking) is not None,
+            verified=fast_copy is not None and fast_copy.can_rank(self.view.image_CHW),
             masking=masking,
             tokens=self.can_probe_tokens(masking),
         )

@@ -68,6 +68,7 @@ class Method(Protocol):
     - `scored`: False if its attributions have no `scores_N`. The default is True.
     - `usual_forwards(n_players)`: the typical number of forward passes. A run then plans with this
       number instead of the upper bound from `most_forwards`.
+    - `compares_many_candidates`: False if a search gains nothing from a fast copy of the model.
     """
 
     @property

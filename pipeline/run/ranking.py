@@ -7,8 +7,6 @@ continues.
 
 import sys
 from collections.abc import Callable, Mapping
-from contextlib import suppress
-from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from ..engine.memory import release_freed_memory
@@ -19,19 +17,16 @@ from ..fast_copies import (
     get_requested_precision,
     is_worth_a_copy,
 )
+from ..masking import PixelMasking
 from ..storage import RunDir
 from ..storage.writer import recover_staging
 
 if TYPE_CHECKING:
-    from torch import Tensor
-
     from ..studies.work import Work
     from .placement import ActorLayout
 
 MAX_COUNTED_IMAGES = 256
 """A run with this many images is never tiny, so no further shard is indexed to count them."""
-MAX_TRIAL_SAMPLES = 8
-"""The number of samples that are read for the trial, of which some may be unreadable."""
 
 Settings = Mapping[str, Any]
 
@@ -82,10 +77,15 @@ def settle_ranking(
     uses_gpu = {"num_gpus" in group.resources for group in get_layout().groups}
     if requested == "auto" and len(uses_gpu) > 1:
         return Choice("fp32", "Candidates are ranked in fp32, because CPUs and GPUs share the run.")
+    for_gpu = True in uses_gpu
+    if requested == "auto" and not for_gpu and _is_sharing_as_fast(work):
+        return Choice(
+            "fp32",
+            "Candidates are ranked in fp32, which is as fast as a copy here, because this network "
+            "recomputes only what a changed player affects.",
+        )
     print("Preparing a fast copy of the model ...", file=sys.stderr, flush=True)
-    choice = choose_ranking_precision(
-        work.model, masking, _read_trial_images(work), requested, for_gpu=True in uses_gpu
-    )
+    choice = choose_ranking_precision(work.model, masking, requested, for_gpu=for_gpu)
     release_freed_memory()  # Only the workers need the copy from here on.
     return choice
 
@@ -114,6 +114,8 @@ def _drops_tokens(settings: Settings) -> bool:
 
 def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:
     """Return whether a run computes enough to repay converting its model to int8 or 16 bits."""
+    if not work.compares_many_candidates:
+        return False
     n_counted = 0
     for _, positions in work.data.select_samples():
         n_counted += len(positions)
@@ -123,13 +125,8 @@ def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:
     return is_worth_a_copy(work.model, n_forwards)
 
 
-def _read_trial_images(work: "Work") -> "list[Tensor]":
-    """Return the readable images among the first samples, after the model's preprocessing."""
-    refs = (
-        ref for index, positions in work.data.select_samples() for ref in index.iter_refs(positions)
-    )
-    images = []
-    for ref in islice(refs, MAX_TRIAL_SAMPLES):
-        with suppress(ValueError):  # The workers report an unreadable image in its rows.
-            images.append(work.load_image(ref)[1])
-    return images
+def _is_sharing_as_fast(work: "Work") -> bool:
+    """Return whether the workers' shared fp32 passes leave nothing for a fast copy to gain."""
+    if not work.has_large_steps or not isinstance(work.search_masking, PixelMasking):
+        return False
+    return work.model.with_packed_convolutions().shares_passes

@@ -16,7 +16,7 @@ from ..scores import SetFunction, SetValues, compute_curve_drop
 from .base import SearchResult, Stop
 from .candidates import argsort_descending, build_candidate_sets
 from .probes.kv_frozen import KvFrozen, run_with_probe
-from .verified import VerifiedSetFunction, get_exact_function, run_in_reduced_precision
+from .verified import get_exact_function
 from .walk import Walk
 
 
@@ -37,15 +37,16 @@ class Backward(Component, place="search"):
 
     The first rounds are the most expensive. For a Vision Transformer, a `probe` can rank them.
     Every shortlisted player is then evaluated exactly, and it may cost only less than `risk`. If
-    all of them cost more, the cheapest player is removed. Without a probe, the model's fast copy
-    ranks in the same way, for as long as such rounds remove half of their shortlist.
+    all of them cost more, the cheapest player is removed.
+
+    The model's fast copy is never used. Removing one player from a large set changes the output by
+    no more than the errors of int8, so ranking with the copy would lower the curve.
 
     Attributes:
         share: The fraction of the remaining players that a round may remove. 0 removes one player.
         risk: The drop of the curve that a removal may always cause.
         probe: The estimator that ranks large rounds, or None to evaluate all players exactly.
-        asked: The probe, or the model's fast copy, ranks only rounds with more than this number
-            of players.
+        asked: The probe ranks only rounds with more than this number of players.
         moved: A round that the probe ranked ends when the curve has changed by more than this
             since the ranking, because the ranking is then outdated. None disables the check.
     """
@@ -135,19 +136,13 @@ class Backward(Component, place="search"):
         Returns:
             The candidates, the most important first, and the score after each of them.
         """
+        set_function = get_exact_function(set_function)
         initial_N = candidates_N | fixed_N
         initial_value = yield from set_function(torch.from_numpy(initial_N[None]))
         state = _Elimination(set_function, removed_N=~initial_N, path=[initial_value])
-        state.has_strict_rounds = isinstance(set_function, VerifiedSetFunction)
         while len(remaining := np.flatnonzero(candidates_N & ~state.removed_N)) > 1:
-            if self._select_probe(len(remaining)):
-                yield from self._run_estimated_round(state, remaining)
-            elif len(remaining) > self.asked and state.has_strict_rounds:
-                n_removed = len(state.removed)
-                yield from self._run_estimated_round(state, remaining)
-                n_removed = len(state.removed) - n_removed
-                # If few removals are free, such strict rounds would take a round for each player.
-                state.has_strict_rounds = 2 * n_removed >= self._get_shortlist_size(len(remaining))
+            if probe := self._select_probe(len(remaining)):
+                yield from self._run_estimated_round(state, remaining, probe)
             else:
                 yield from self._run_exact_round(state, remaining)
         return [*remaining.tolist(), *state.removed[::-1]], state.path[::-1]
@@ -161,10 +156,7 @@ class Backward(Component, place="search"):
         player, each shortlisted player is evaluated again. It is removed only if it now costs
         nothing, no more than the last shortlisted player cost in the ranking, or less than `risk`.
         """
-        set_function = state.set_function
-        if len(remaining) <= self.asked:  # The last rounds are cheap, and decide most of the AUC.
-            set_function = get_exact_function(set_function)
-        values = yield from set_function(state.build_removal_sets(remaining))
+        values = yield from state.set_function(state.build_removal_sets(remaining))
         shortlist = self._shortlist_removals(values)
         min_gain = min(state.compute_gain(values[shortlist[-1:]]), 0.0)
         state.remove(int(remaining[shortlist[0]]), values[shortlist[:1]])
@@ -174,19 +166,16 @@ class Backward(Component, place="search"):
                 state.remove(player, after)
 
     def _run_estimated_round(
-        self, state: "_Elimination", remaining: np.ndarray
+        self, state: "_Elimination", remaining: np.ndarray, probe: KvFrozen
     ) -> Generator[Query, Any, None]:
-        """Rank the removals with the probe or else the fast copy, and remove one or more players.
+        """Rank the removals with the probe, and remove one or more players.
 
         Each shortlisted player is evaluated exactly, and is removed if it costs nothing or less
         than `risk`. If none qualifies, the cheapest is removed. The round ends early once the curve
         has changed by more than `moved` since the ranking.
         """
-        evaluation = get_exact_function(state.set_function)(state.build_removal_sets(remaining))
-        if self.probe is None:
-            estimates = yield from run_in_reduced_precision(evaluation)
-        else:
-            estimates = yield from run_with_probe(evaluation, self.probe)
+        evaluation = state.set_function(state.build_removal_sets(remaining))
+        estimates = yield from run_with_probe(evaluation, probe)
         shortlist = self._shortlist_removals(estimates)
         value_at_ranking = state.path[-1]
         rejected: dict[int, SetValues] = {}
@@ -232,14 +221,12 @@ class _Elimination:
         removed_N: True for the players that are not in the current set.
         path: The score of the initial set, and then the score after each removal.
         removed: The removed players, in the order of their removal.
-        has_strict_rounds: Whether the model's fast copy ranks the large rounds as a probe would.
     """
 
     set_function: SetFunction
     removed_N: np.ndarray
     path: list[SetValues]
     removed: list[int] = field(default_factory=list)
-    has_strict_rounds: bool = False
 
     def build_removal_sets(self, players: np.ndarray) -> Tensor:
         """Build, for each of the players, the current set without that player (C, N)."""

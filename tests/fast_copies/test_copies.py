@@ -192,35 +192,44 @@ def speedups(monkeypatch):
 
 @pytest.mark.thorough
 def test_the_first_copy_that_is_fast_enough_is_chosen_and_the_timing_is_kept(cnn, speedups):
-    assert choose_ranking_precision(cnn, Zero(), draw_images()).precision == "int8"
+    assert choose_ranking_precision(cnn, Zero()).precision == "int8"
     speedups["Int8Network"] = 1.0
-    assert choose_ranking_precision(cnn, Zero(), draw_images()).precision == "int8"
+    assert choose_ranking_precision(cnn, Zero()).precision == "int8"
 
 
 @pytest.mark.thorough
 def test_slow_copies_are_refused_unless_they_were_asked_for(cnn, speedups):
     speedups.update(Int8Network=1.1, HalfNetwork=0.5)
-    precision, message = choose_ranking_precision(cnn, Zero(), draw_images())
+    precision, message = choose_ranking_precision(cnn, Zero())
     assert precision == "fp32" and "int8 copy of the model is not fast enough (1.1" in message
-    assert choose_ranking_precision(cnn, Zero(), draw_images(), "bf16").precision == "bf16"
+    assert choose_ranking_precision(cnn, Zero(), "bf16").precision == "bf16"
 
 
 @pytest.mark.thorough
-def test_a_copy_that_saturates_on_the_real_images_is_refused(cnn, speedups):
-    far_too_bright = [image_CHW * 1000 for image_CHW in draw_images()]
-    precision, message = choose_ranking_precision(cnn, Zero(), far_too_bright, "int8")
+def test_a_copy_that_disagrees_with_its_model_is_refused(cnn, speedups, monkeypatch):
+    monkeypatch.setattr(int8.Int8Network, "__call__", lambda _, x: torch.ones(len(x), 32))
+    precision, message = choose_ranking_precision(cnn, Zero(), "int8")
     assert precision == "fp32" and "disagrees with the original" in message
-    assert choose_ranking_precision(cnn, Zero(), far_too_bright).precision == "bf16"
+    assert choose_ranking_precision(cnn, Zero()).precision == "bf16"
+
+
+@pytest.mark.thorough
+def test_only_the_image_that_would_saturate_int8_is_ranked_in_fp32(cnn):
+    ordinary_CHW, other_CHW = draw_images(2)
+    for images in ([ordinary_CHW, 3 * other_CHW], [3 * other_CHW, ordinary_CHW]):
+        result = explain(cnn, torch.stack(images), grid=3, ranking="int8")
+        used_copy = [orders["insertion"].details is not None for orders in result.attributions]
+        assert used_copy == [image_CHW is ordinary_CHW for image_CHW in images]
 
 
 @pytest.mark.thorough
 def test_a_model_that_cannot_be_exported_falls_back_in_one_line(speedups, monkeypatch, capfd):
     model = build_cnn(Branching())
-    assert choose_ranking_precision(model, Zero(), draw_images()).precision == "bf16"
+    assert choose_ranking_precision(model, Zero()).precision == "bf16"
     assert capfd.readouterr() == ("", "")
     monkeypatch.setattr(selection, "has_native_bf16", lambda: False)
     monkeypatch.delattr(int8, "_convert")  # The failure is remembered.
-    precision, message = choose_ranking_precision(model, Zero(), draw_images())
+    precision, message = choose_ranking_precision(model, Zero())
     assert precision == "fp32" and "cannot be built (Guard" in message and "\n" not in message
     with pytest.raises(UsageError, match=r"engine\.ranking=int8: .* Use engine\.ranking=fp32"):
         FastCopy(model, "int8", Zero()).load()
@@ -230,13 +239,13 @@ def test_without_fast_instructions_nothing_is_tried(cnn, monkeypatch):
     monkeypatch.setattr(selection, "has_native_int8", lambda: False)
     monkeypatch.setattr(selection, "has_native_bf16", lambda: False)
     monkeypatch.delattr(selection, "_Trial")
-    precision, message = choose_ranking_precision(cnn, Zero(), draw_images())
+    precision, message = choose_ranking_precision(cnn, Zero())
     assert precision == "fp32" and "no instructions for int8 or bf16" in message
 
 
 def test_gpus_get_a_half_precision_copy(cnn):
-    assert choose_ranking_precision(cnn, Zero(), draw_images(), for_gpu=True).precision == "fp16"
-    on_gpus = choose_ranking_precision(cnn, Zero(), draw_images(), "int8", for_gpu=True)
+    assert choose_ranking_precision(cnn, Zero(), for_gpu=True).precision == "fp16"
+    on_gpus = choose_ranking_precision(cnn, Zero(), "int8", for_gpu=True)
     assert on_gpus.precision == "fp32" and "only on CPUs" in on_gpus.message
 
 

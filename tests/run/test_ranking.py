@@ -1,5 +1,6 @@
 """A run chooses its ranking arithmetic once, records it in its rows, and continues with it."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -9,6 +10,8 @@ from pipeline import studies
 from pipeline.compat.old_settings import omit_later_defaults
 from pipeline.evaluation.rows import CURVES
 from pipeline.fast_copies import Choice
+from pipeline.methods.fast import Fast
+from pipeline.models import Model
 from pipeline.run import ranking
 from pipeline.storage import RunDir
 from tests.support.processes import job
@@ -76,6 +79,31 @@ def test_a_run_continues_as_it_began_unless_told_otherwise(settle, stored, engin
 
 def test_rows_of_another_model_do_not_count(settle):
     assert settle({"ranking": "int8"}, weights_hash="other", ranking="auto").precision == "fp16"
+
+
+def test_the_default_methods_of_run_get_no_copy_unless_one_is_named(
+    settings, work, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(ranking, "is_worth_a_copy", lambda *_: True)
+    monkeypatch.setattr(ranking, "choose_ranking_precision", lambda *_, **__: Choice("fp16", ""))
+
+    def settle_for(method, precision):
+        return ranking.settle_ranking(
+            RunDir(str(tmp_path), CURVES),
+            with_engine(settings, ranking=precision),
+            replace(work, methods={"method": method}),
+            lambda: CPUS,
+        ).precision
+
+    assert settle_for(Fast(), "auto") == "fp32"
+    assert settle_for(Fast(), "fp16") == settle_for(Fast(quality="exact"), "auto") == "fp16"
+
+
+def test_a_network_that_shares_its_passes_gets_no_copy_unless_one_is_named(settle, monkeypatch):
+    monkeypatch.setattr(Model, "shares_passes", True)
+    precision, message = settle(None, ranking="auto")
+    assert precision == "fp32" and "as fast as a copy" in message
+    assert settle(None, ranking="fp16").precision == "fp16"
 
 
 def test_a_tiny_run_stays_in_fp32_without_a_word(settings, work, tmp_path):

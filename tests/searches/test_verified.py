@@ -114,11 +114,11 @@ SEARCHES = [
 
 @pytest.mark.parametrize("stop", [{}, {"stop": "flip"}, {"reach": 3.0}])
 @pytest.mark.parametrize("search", SEARCHES, ids=lambda search: type(search).__name__)
-def test_every_search_ranks_with_the_copy_and_reports_only_exact_values(search, stop):
+def test_every_search_reports_only_exact_values(search, stop):
     played, answer, counts = game(1, 3.0, offset=-8.0)
     method = Subset(score=Target(), search=search, **stop)
     result = drive_coroutine(method.explain(replace(played, verified=True)), answer)["insertion"]
-    assert counts["reduced"] > 0
+    assert (counts["reduced"] > 0) == (type(search) not in (Backward, BothEnds))
     exact = answer(Coalitions(coalitions(result.order, N, "insertion")))
     torch.testing.assert_close(result.path.value_C, exact.value_C, atol=1e-9, rtol=0)
     has_reached_C = exact.top1_C if "stop" in stop else exact.value_C >= stop.get("reach", np.inf)
@@ -126,20 +126,14 @@ def test_every_search_ranks_with_the_copy_and_reports_only_exact_values(search, 
     assert has_reached_C[-1] or len(result.order) == N
 
 
-def test_elimination_stays_cheap_where_every_removal_costs_something():
-    gain_N = torch.linspace(0.01, 0.03, 100, dtype=torch.float64)
-    played, exact = build_toy_game(lambda x_CN: x_CN.double() @ gain_N - 1, 100)
+def test_elimination_is_not_disturbed_by_the_errors_of_a_copy():
+    played, answer, _ = game(1, 3.0)
     method = Subset(score=Target(), search=Backward())
-    n_exact = 0
-
-    def answer(ask):
-        nonlocal n_exact
-        n_exact += ask.sets * isinstance(ask, Coalitions)
-        return exact(getattr(ask, "coalitions", ask))
-
-    expected = drive_coroutine(method.explain(played), exact)["insertion"]
-    result = drive_coroutine(method.explain(replace(played, verified=True)), answer)["insertion"]
-    assert result.order == expected.order and n_exact < 0.75 * expected.evaluations
+    expected, result = (
+        drive_coroutine(method.explain(replace(played, verified=verified)), answer)["insertion"]
+        for verified in (False, True)
+    )
+    assert (result.order, result.evaluations) == (expected.order, expected.evaluations)
 
 
 @pytest.mark.thorough

@@ -52,6 +52,8 @@ class Work(ABC):
     Attributes:
         kind: The schema and location of the rows that this work produces.
         source_kind: The kind of the stored rows that this work reuses. None means `kind`.
+        has_large_steps: Whether the steps of its searches have dozens of candidates, which then
+            share most of their fp32 arithmetic in a CNN.
         data: The dataset.
         model: The model that is explained.
         fingerprints: The fingerprint of each method's rows, by method name.
@@ -65,6 +67,7 @@ class Work(ABC):
 
     kind: ClassVar[RowKind]
     source_kind: ClassVar[RowKind | None] = None
+    has_large_steps: ClassVar[bool] = False
     data: Shards
     model: Model
     fingerprints: Mapping[str, str]
@@ -110,6 +113,11 @@ class Work(ABC):
     def search_masking(self) -> Any:
         """The masking under which searches rank candidates, or None if the work has no search."""
         return getattr(self, "masking", None)
+
+    @property
+    def compares_many_candidates(self) -> bool:
+        """Whether the searches spend most passes on candidates that a fast copy can rank."""
+        return True
 
     @abstractmethod
     def check_settings(self) -> None:
