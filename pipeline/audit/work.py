@@ -23,6 +23,7 @@ from ..players import Players, View, build_blank_view
 from ..players.png import encode_regions
 from ..storage import RowKind
 from ..studies.work import KnownRows, RequestedRows, Row, Work
+from ..system.devices import is_out_of_memory
 from .fills import Fills, read_visible
 from .rows import AUDIT, ROW_NAME, Outcome
 from .search import FoundSet, Rule, SetSearch, to_readings
@@ -222,7 +223,9 @@ class AuditWork(Work):
                 GradCam().heat(session.view.image_CHW, target), fill
             )
             scores_N = rank_players_by_heatmap(heat_HW, session.regions_HW, 1).scores_N
-        except Exception:
+        except Exception as error:
+            if is_out_of_memory(error):  # The sets must not depend on the memory that is free.
+                raise
             # A model can lack gradients or feature maps in many ways, and a map can be constant.
             # The search needs no heatmap, and the column `guided` records that it had none.
             return None

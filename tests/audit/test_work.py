@@ -3,11 +3,13 @@
 import math
 
 import pytest
+import torch
 
 from jobs import audit
 from pipeline import studies
 from pipeline.engine import Engine
 from pipeline.errors import UsageError
+from pipeline.methods.gradcam import GradCam
 from tests.support.colour_network import GREEN, GREY, RED, SETTINGS, save_image
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -22,13 +24,13 @@ def build_work(folder, *overrides, model=SETTINGS):
     return work
 
 
-def compute_row(folder, patches, *overrides, model=SETTINGS):
+def compute_row(folder, patches, *overrides, model=SETTINGS, is_ok=True):
     save_image(folder / "image.png", patches)
     work = build_work(folder, *overrides, model=model)
     (ref,) = work.data.index()
     task = work.compute_rows(work.prepare_image(ref, [], {}), work.expected_rows, {})
     ((row,),) = Engine(work.model).run([task], in_flight=1)
-    assert row["status"] == "ok", row["error"]
+    assert (row["status"] == "ok") == is_ok, row.get("error")
     assert set(row) <= set(work.kind.schema.names)
     return row
 
@@ -50,6 +52,17 @@ def test_the_sets_follow_the_rule_of_the_network(tmp_path, overrides, is_guided)
     )
     assert (row["masking"], row["second_masking"], row["second_holds"]) == ("zero", "black", True)
     assert row["removal_prediction"] == GREY and "wrong_class" not in row
+
+
+def test_a_lack_of_memory_for_the_heatmap_fails_the_row(tmp_path, monkeypatch):
+    """A search without the heatmap would give other sets than the same audit on another day."""
+
+    def run_out_of_memory(*arguments):
+        raise torch.OutOfMemoryError("CUDA out of memory")
+
+    monkeypatch.setattr(GradCam, "heatmaps", run_out_of_memory)
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, is_ok=False)
+    assert "memory" in row["error"] and row.get("evidence") is None
 
 
 @pytest.mark.parametrize(("setting", "size"), [("share=0.9", 3), ("max_size=0.05", 0)])
