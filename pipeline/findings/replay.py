@@ -209,6 +209,11 @@ class FindingReplay:
         assert isinstance(self.work, TrialWork)
         return self.work.image_loader.load(self.finding.group)
 
+    @property
+    def cue_images_BCHW(self) -> Tensor:
+        """The normalised images to which a cue was fitted."""
+        return self._trial_images.group.pixels_BCHW
+
     @cached_property
     def fitted_cue(self) -> FittedCue:
         """The cue, fitted to the same images as in its trial. Raises ValueError if it is gone."""
