@@ -8,7 +8,7 @@ PLAIN := not gpu and not slow and not browser
 # containers set it, and then each tester and each job compiles the project and its tests anew
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup quickstart undesirable answers test test-all fuzz faults hosts cluster lint format reference benchmark clean
+.PHONY: help setup quickstart undesirable answers test test-all fuzz faults hosts cluster lint format docs notebooks reference benchmark clean
 
 help: ## this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -29,7 +29,7 @@ $(VENV)/.demo: pyproject.toml constraints.txt
 
 $(VENV)/.ready: $(VENV)/.demo
 	@echo "installing what tests and checks need ..."
-	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[demo,dev]'
+	$(BIN)/python -m pip install --quiet -c constraints.txt -e '.[demo,dev,docs]'
 # imagecorruptions-imaug and grad-cam bring other builds of opencv, in the same folder but without superpixels
 	$(BIN)/python -m pip install --quiet -c constraints.txt --force-reinstall --no-deps opencv-contrib-python-headless
 	@touch $@
@@ -77,6 +77,24 @@ lint: setup ## ruff, pyright, import-linter
 format: setup ## ruff, with its fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+
+# The website includes these scripts, so that its pages load nothing from other hosts.
+NPM_PACKAGES := mermaid@11.17.2 iframe-worker@1.0.4
+
+build/npm/.ready: Makefile
+	@command -v npm > /dev/null || { echo "The website needs npm. Install Node.js, for example with: apt-get install npm"; exit 1; }
+	rm -rf $(@D) && mkdir -p $(@D)
+	cd $(@D) && for package in $(NPM_PACKAGES); do \
+	  archive=$$(npm pack --loglevel=error $$package) && tar -xzf $$archive && mv package $${package%@*} || exit 1; \
+	done
+	@touch $@
+
+docs: setup build/npm/.ready ## the manual as a website in build/site; a broken link or anchor is an error
+	PATH="$(abspath $(BIN)):$$PATH" mkdocs build
+	@echo "Open build/site/index.html."
+
+notebooks: setup ## renew the outputs that are stored in the notebooks
+	$(BIN)/python -m docs.notebooks
 
 reference: setup ## docs/reference.md, of conf and schemas
 	$(BIN)/python -m docs.reference

@@ -1,7 +1,7 @@
-"""What documentation says is so: code runs, commands compose, names are complete, links resolve.
+"""What documentation says is so: code runs, commands compose and names are complete.
 
 Snippets that use pixel_quorum run in test_api.py and test_shapiq.py, examples of components in
-test_extending.py.
+test_extending.py. `make docs` checks the links.
 """
 
 import ast
@@ -277,26 +277,6 @@ def test_running_names_every_job_and_every_key_of_progress():
         "seconds",
     ]:
         assert f"`{key}`" in text, key
-
-
-def test_links_resolve():
-    headings = {
-        page: {
-            re.sub(r"[^\w -]", "", line.lstrip("# ").lower()).replace(" ", "-")
-            for line in page.read_text().splitlines()
-            if line.startswith("#")
-        }
-        for page in PAGES
-    }
-    for page in PAGES:
-        text = re.sub(r"```.*?```", "", page.read_text(), flags=re.DOTALL)
-        for target in re.findall(r"\]\(([^)\s]+)\)", text):
-            if target.startswith("http"):
-                continue
-            file, _, anchor = target.partition("#")
-            to = (page.parent / file).resolve() if file else page
-            assert to.exists(), f"{page.name}: {target}"
-            assert not anchor or anchor in headings[to], f"{page.name}: {target}"
 
 
 def test_the_first_screen_shows_what_it_is_and_how_to_begin():

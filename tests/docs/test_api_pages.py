@@ -1,0 +1,26 @@
+"""The API reference lists every name that users import. `make docs` fails for an unknown entry."""
+
+import ast
+import re
+
+import pixel_quorum
+from tests.docs.test_docs import DOCS, blocks
+
+
+def list_entries(page: str) -> set[str]:
+    return set(re.findall(r"^::: (\S+)", (DOCS / page).read_text(), re.MULTILINE))
+
+
+def test_everything_that_the_package_exports_is_listed():
+    assert {f"pixel_quorum.{name}" for name in pixel_quorum.__all__} <= list_entries("api.md")
+
+
+def test_everything_that_the_examples_of_plugins_import_is_listed():
+    imported = {
+        f"{node.module}.{alias.name}"
+        for code in blocks(DOCS / "extending.md", "python")
+        for node in ast.walk(ast.parse(code))
+        if isinstance(node, ast.ImportFrom) and str(node.module).startswith("pixel_quorum")
+        for alias in node.names
+    }
+    assert imported and imported <= list_entries("api.md") | list_entries("api-plugins.md")
