@@ -315,8 +315,8 @@ have chosen. `make reference` generates the pages from `conf/`, the jobs and `do
 """
 
 
-ELSEWHERE = {PAGES / "families.md", PAGES / "comparison.md", PAGES / "labels.md"}
-"""Made by tests/models/test_families.py and benchmarks/comparison.py."""
+ELSEWHERE = {PAGES / "families.md", PAGES / "labels.md"}
+"""Made by tests/models/test_families.py and docs/labels.py."""
 
 
 def pages() -> dict[Path, str]:
