@@ -160,18 +160,29 @@ class Explainer:
         self, session: ImageSession, game: Game, method: Method
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
-        explanation, cost = yield from session.play(method.explain(game), self.masking)
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
+        is_prior = self._is_prior(method)
+        if is_prior and session.prior_heatmap is not None:
+            heat_HW, cost = session.prior_heatmap
+            ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
+            explanation = dict.fromkeys(method.objectives, ranked)
+        else:
+            explanation, cost = yield from session.play(method.explain(game), self.masking)
         orders = {}
         for objective, attribution in explanation.items():
+            own_forwards = 0 if is_prior else attribution.evaluations
             columns = _encode_attribution(attribution) | {
                 "n_players": game.n_players,
-                "evaluations": attribution.evaluations + prior_forwards,
+                "evaluations": own_forwards + prior_forwards,
                 "tokens": cost.tokens,
                 "seconds": cost.seconds,
             }
             orders[objective] = OrderResult(attribution, columns)
         return orders
+
+    def _is_prior(self, method: Method) -> bool:
+        """Return whether the heatmap from which the players are derived is a method's result."""
+        return getattr(self.prior, "has_one_heatmap", False) and method == self.prior
 
     def _score_order(
         self,
@@ -540,10 +551,14 @@ class CurvesWork(Explainer, Work):
         total = END_POINT_FORWARDS
         if to_search and not self.uses_one_masking:
             total += 1  # Each masking has its own fully hidden image.
-        if self.prior is not None and len(to_search) == len(requested):
-            total += self.prior.most_forwards(1)  # A known row would have supplied the players.
+        # A known row would supply the players.
+        computes_prior = self.prior is not None and len(to_search) == len(requested)
+        if computes_prior:
+            total += self.prior.most_forwards(1)
         for name in _group_by_method(to_search):
             method = self.methods[name]
+            if computes_prior and self._is_prior(method):
+                continue
             count_forwards = getattr(method, "usual_forwards", method.most_forwards)
             total += count_forwards(self.n_players)
 
@@ -602,8 +617,10 @@ def segment_by_heatmap(session: ImageSession, players: Any) -> EngineCoroutine[I
     """
     target = session.classes[0]
     heatmap_request = players.prior.heat(session.view.image_CHW, target)
-    heatmap_HW, _ = yield from session.play(heatmap_request, Zero())
-    return session.with_players(players(session.view, heatmap_HW))
+    heatmap_HW, cost = yield from session.play(heatmap_request, Zero())
+    segmented = session.with_players(players(session.view, heatmap_HW))
+    segmented.prior_heatmap = (heatmap_HW, cost)
+    return segmented
 
 
 def must_store_regions(players: Players) -> bool:

@@ -65,6 +65,7 @@ class ImageSession:
             `evaluate_full_image` sets them.
         program_factory: Builds the program that evaluates coalitions under a masking. A dry run
             replaces it with a program that returns random outputs.
+        prior_heatmap: The heatmap (H, W) from which the players were just derived, with its cost.
     """
 
     def __init__(
@@ -84,6 +85,7 @@ class ImageSession:
         self.share_N = compute_area_fractions(regions_HW)
         self.program_factory: Callable[[Masking], CoalitionProgram] = CoalitionProgram
         self.classes: tuple[int, ...] = ()
+        self.prior_heatmap: tuple[Tensor, CoroutineCost] | None = None
         self._masking_inputs = dict(masking_inputs or {})
         self._prepared: dict[Masking, Any] = {}
         self._full_outputs: Outputs | None = None

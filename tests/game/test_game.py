@@ -192,12 +192,12 @@ def test_players_may_be_cut_by_the_heat_of_a_method(tiny_model):
     groups.check_settings()
     assert groups.measure_smallest_request()[0] == 2
     rows, forwards = rows_of(groups, sample())
-    assert forwards == 1 + 1 + 1 + 1 + 4 * 4  # full, prior, empty, gradcam, curves
+    assert forwards == 1 + 1 + 1 + 4 * 4  # The full image, the prior, the empty image, curves.
     assert forwards == groups.estimate_forwards(groups.expected_rows, {})
-    for (method, _), row in rows.items():
+    for row in rows.values():
         assert row["status"] == "ok" and row["n_players"] == 5
         np.testing.assert_allclose(row["fraction"], np.arange(6) / 5, atol=1e-4)
-        assert row["evaluations"] == 1 + (method == "gradcam")  # the cut counts, for each row
+        assert row["evaluations"] == 1  # The prior counts once, also in the row of Grad-CAM.
         assert decode_regions(row["regions"]).unique().tolist() == [0, 1, 2, 3, 4]
     heat = rows["gradcam", "insertion"]
     assert (np.diff(heat["scores"]) >= 0).all() and heat["order"][0] == 4
