@@ -29,6 +29,7 @@ import torch
 from torch import Tensor
 
 from ..answers import attach_question, request_question
+from ..components import get_component_name
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import has_interpreted_boxes
 from ..data.content import ANSWER_BOXES_INPUT, METRIC_BOXES_INPUT, PLAYERS_INPUT, add_inputs
@@ -212,7 +213,7 @@ class Explainer:
         columns = order.columns | metric_columns
 
         # MoXI's interactions need each player's value alone and the values along the order.
-        path_values_C = self._get_path_values(attribution, metric_columns)
+        path_values_C = self._get_path_values(attribution, objective, metric_columns)
         if attribution.order and attribution.singles_N is not None and path_values_C is not None:
             ends = games[self.masking].ends
             columns["interaction"] = compute_interactions(
@@ -220,18 +221,25 @@ class Explainer:
             ).numpy()
         return OrderResult(attribution, columns)
 
-    def _get_path_values(self, attribution: Attribution, metric_columns: Row) -> Tensor | None:
+    def _get_path_values(
+        self, attribution: Attribution, objective: Objective, metric_columns: Row
+    ) -> Tensor | None:
         """Return the set function's value after each step of an order, or None if it is unknown.
 
-        The values come from the search, or from the metric if it used the same masking. The result
-        may be a view of their data, so it must not be changed.
+        The values come from the search, or from the metric if its curve follows the order under the
+        same masking. The result may be a view of their data, so it must not be changed.
         """
         n_steps = len(attribution.order)
         if attribution.path is not None:
             return attribution.path.value_C[:n_steps]
-        if self.uses_one_masking and "log_odds" in metric_columns:
-            return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]
-        return None
+        if not self.uses_one_masking or "log_odds" not in metric_columns:
+            return None
+        if metric_columns.get("curve_masking") not in (None, get_component_name(self.masking)):
+            return None  # The metric has a masking of its own.
+        follows_order = getattr(self.judge, "follows_order", None)
+        if follows_order is not None and not follows_order(objective):
+            return None
+        return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -40,6 +40,10 @@ class Monotonicity(Component):
         """Return the largest number of forward passes: one per inner point of the curve."""
         return n_players - 1
 
+    def follows_order(self, objective: Objective) -> bool:
+        """Return True only for deletion, because insertion reverses the order."""
+        return objective == "deletion"
+
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Evaluate the curve, and return its columns with the monotonicity as `value`.
 

@@ -84,6 +84,10 @@ class PixelSteps(Component):
             return math.ceil(TYPICAL_IMAGE_PIXELS / self.pixels) - 1
         return max(self.insertion_steps or 0, self.deletion_steps or 0) - 1
 
+    def follows_order(self, objective: Objective) -> bool:
+        """Return False, because the steps of the curve are groups of pixels, not players."""
+        return False
+
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Evaluate the curve in a game whose players are the steps, with its AUC as `value`.
 

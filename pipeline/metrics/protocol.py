@@ -20,6 +20,8 @@ class Judge(Protocol):
     - `members`: The extensions of further files of a sample, such as `json` for boxes, that
       `game.view.sample` must contain.
     - `explains_again`: How many times the metric runs the explanation method again for an image.
+    - `follows_order(objective)`: Whether the curve in the column `log_odds` takes one player per
+      step, in the method's order. Only such a curve yields interactions. The default is True.
     - `fits(methods, n_players)`: Raises UsageError for methods that the metric cannot score.
     """
 

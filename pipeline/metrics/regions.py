@@ -54,6 +54,10 @@ class Regions(Component, place="judge"):
         """Return the number of forward passes for one curve: one per point between its ends."""
         return n_players - 1
 
+    def follows_order(self, objective: Objective) -> bool:
+        """Return whether the curve takes the players in the order of the method."""
+        return self.first == "most"
+
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Evaluate the curve, and return its columns with the AUC of `read` as `value`.
 
