@@ -10,6 +10,7 @@ Terms:
     context: Everything in an image that lies outside the boxes or the mask of its object.
     donor: An image of another class that provides the pixels of a control.
     host: An image of another class onto which a concept is pasted.
+    pilot: A few edits of the images that chose a concept, which decide how large a test will be.
 
     evidence: The cells of an image that contribute most to the model's prediction.
     group: Images with the same prediction and similar evidence.
@@ -20,7 +21,7 @@ Terms:
         the control.
     normalised effect: How far a change moves the mean log-odds of the group's class in the test
         images, from their own level (0) to the level of the group's images (1). The stored columns
-        call it `way`.
+        call it `way`. For a concept or a context, the scale begins at the level of the control.
     census: The search for the cues of the findings in all images with the same prediction.
     cure: The patches that must be hidden for a misclassified image to be classified correctly.
 

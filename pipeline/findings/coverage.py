@@ -42,9 +42,8 @@ def describe_coverage(
     paragraphs = [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
     if len(trials) or concepts:
         paragraphs.append(
-            f"The chance of any false finding is at most {FAMILYWISE_ALPHA:.0%} over all cues, and "
-            f"at most {FAMILYWISE_ALPHA:.0%} over all contexts and concepts. For the whole search, "
-            f"it is therefore at most {2 * FAMILYWISE_ALPHA:.0%}."
+            "The chance that the whole search reports any false finding is at most "
+            f"{FAMILYWISE_ALPHA:.0%}."
         )
     return paragraphs
 
@@ -94,7 +93,8 @@ def _describe_context(evidence: pa.Table, contexts: Sequence[Concept]) -> str:
         text = (
             f"The context was tested for {len(contexts)} classes; {n_annotated} of "
             f"{len(evidence)} images have boxes or masks. {requirement} Context is missed if it "
-            f"gives the class in fewer than about {MIN_PAIRS} images, or only beside the object."
+            f"gives the class in fewer than about {MIN_PAIRS} images, or if it only matters while "
+            "the object is visible."
         )
     if errors:
         text += f" The annotations of {len(errors)} images cannot be used. For example: {errors[0]}"

@@ -9,6 +9,8 @@ import numpy as np
 from scipy import special
 
 from ..statistics.certainty import estimate_mean, estimate_proportion
+from ..statistics.paired import apply_holm_correction
+from .rows import N_TEST_FAMILIES
 
 TESTS = ("alone", "removed", "added")
 """The edits: a region on a blank image, hidden in its own image, or pasted onto another image."""
@@ -117,6 +119,20 @@ def estimate_effect(test: str, pairs: Sequence[Mapping[str, Any]], confidence: f
         log_odds_change=Interval(difference.mean, difference.low, difference.high),
         p_value=difference.compute_p_value(),
     )
+
+
+def correct_p_values(p_values: Sequence[float], n_tests: int | None = None) -> list[float]:
+    """Correct the p values of one family of tests for all tests of a search.
+
+    Args:
+        p_values: The p values of all cues, or those of all contexts and concepts.
+        n_tests: The size of the family, if it also has tests that ended without a p value.
+
+    Returns:
+        The p values after Holm's correction within the family, and Bonferroni's between families.
+    """
+    corrected = apply_holm_correction(p_values, n_tests).tolist() if p_values else []
+    return [min(1.0, N_TEST_FAMILIES * p_value) for p_value in corrected]
 
 
 def estimate_rate_difference(

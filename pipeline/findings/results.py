@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -167,7 +168,12 @@ def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -
         (manifest.get(groups, ()), read_step_rows(run, manifest, step))
         for step, groups in (("context", "context_groups"), ("concepts", "concept_groups"))
     ]
-    return judge_concepts(steps, manifest.get("marks", {}), confidence)
+    evidence = read_step_rows(run, manifest, "evidence").select(["prediction", "log_odds"])
+    by_class = evidence.group_by("prediction").aggregate([("log_odds", "list")])
+    usual_log_odds = {
+        row["prediction"]: float(np.median(row["log_odds_list"])) for row in by_class.to_pylist()
+    }
+    return judge_concepts(steps, usual_log_odds, manifest.get("marks", {}), confidence)
 
 
 def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:

@@ -19,7 +19,13 @@ MIN_TRUSTED_VERSION = 4
 METHOD = "findings"
 """The column `method` of all rows. Up to version 5, it named the method whose orders were used."""
 FAMILYWISE_ALPHA = 0.05
-"""The probability of any false finding among all cues, and likewise among all concepts."""
+"""The largest probability that a search reports any false finding."""
+N_TEST_FAMILIES = 2
+"""The cues are one family of tests, and the contexts and concepts are the other. Their corrected p
+values are multiplied by this number, so that each family gets half of `FAMILYWISE_ALPHA`."""
+MANY_FLIPS_OVER_CHANCE = 8
+"""If an edit gives a class this many times as often as a random choice among the predicted classes,
+it needs less effect on the log-odds to be a finding. That is only possible with many classes."""
 ID_DIGITS = 4
 """The number of hexadecimal digits that tell the findings of one kind and class apart."""
 MAX_OBJECT_OUTSIDE = 0.5
@@ -47,13 +53,22 @@ Version 5 and earlier lack the last six keys.
 """
 STEP_DESCRIPTIONS = {
     "evidence": "Evidence: finding the regions that each prediction rests on.",
-    "context": "Context: hiding the object of each class's images.",
-    "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
-    "trials": "Trials: adding what similar images have in common to images of other classes.",
+    "context": (
+        "Context: hiding the object of each class's images.\n"
+        "The progress counts each class as one image."
+    ),
+    "concepts": (
+        "Concepts: grouping the regions of each class's images, and testing each group.\n"
+        "The progress counts each class as one image, and names it by its first image."
+    ),
+    "trials": (
+        "Trials: adding what similar images have in common to images of other classes.\n"
+        "The progress counts each group of similar images as one image."
+    ),
     "census": "Census: finding all images that have the cue of a finding.",
     "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
 }
-"""The line that is printed when a step starts, by the name of the step."""
+"""The text that is printed when a step starts, by the name of the step."""
 OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
     "put_control",  # The test images with the control added.

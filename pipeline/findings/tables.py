@@ -7,8 +7,15 @@ from ..report.tables import Table, format_interval
 from .concepts.verdicts import Concept
 from .effects import TESTS, Effect
 from .results import AnyFinding, StoredFindings
+from .rows import MANY_FLIPS_OVER_CHANCE
 from .verdicts import Finding, summarise_evidence_outside_boxes
-from .wording import CONTEXT_EXPLANATION, format_log_odds, format_percent, quote_class_name
+from .wording import (
+    CONTEXT_EXPLANATION,
+    describe_few_classes,
+    format_log_odds,
+    format_percent,
+    quote_class_name,
+)
 
 CUE_HEADINGS = (
     "prediction",
@@ -89,13 +96,14 @@ def build_context_table(stored: StoredFindings) -> Table:
         [
             stored.format_class(context.target),
             *format_effect(context.effects["alone"]),
+            f"{context.normalise_effect('alone'):z.0%}",
             context.id if context.is_relied_on else "-",
         ]
         for context in contexts
     ]
     records = [build_record(stored, context) for context in contexts]
     title = "How often each class is predicted with its object hidden"
-    return Table(["class", *EFFECT_HEADINGS, "finding"], cells, title, records)
+    return Table(["class", *EFFECT_HEADINGS, "strength", "finding"], cells, title, records)
 
 
 def describe_context_table(stored: StoredFindings) -> str:
@@ -109,10 +117,14 @@ def describe_context_table(stored: StoredFindings) -> str:
     """
     text = (
         f"{CONTEXT_EXPLANATION} A class is a finding if it is predicted clearly more often than "
-        "with the control."
+        "with the control. The strength compares the change of log-odds with the change that whole "
+        "images of the class make."
     )
-    for context in stored.concepts:
-        if context.kind == "context" and context.is_class_of_blank:
+    contexts = [concept for concept in stored.concepts if concept.kind == "context"]
+    if contexts and contexts[0].n_classes < MANY_FLIPS_OVER_CHANCE:
+        text += f" {describe_few_classes(contexts[0].n_classes)}"
+    for context in contexts:
+        if context.is_class_of_blank:
             name = quote_class_name(stored.format_class(context.target))
             text += (
                 f" A blank image is classified as {name}, so the context of that class must also "

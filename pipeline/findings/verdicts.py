@@ -13,10 +13,17 @@ from scipy.stats import binom
 
 from ..components import compute_fingerprint
 from ..statistics.certainty import estimate_mean, estimate_proportion
-from ..statistics.paired import apply_holm_correction
 from .cues import CUE_TYPES
+from .effects import correct_p_values
 from .groups import MIN_GROUP_SIZE
-from .rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, OUTCOME_COLUMNS, Group
+from .rows import (
+    CELLS_PER_SIDE,
+    FAMILYWISE_ALPHA,
+    ID_DIGITS,
+    MANY_FLIPS_OVER_CHANCE,
+    OUTCOME_COLUMNS,
+    Group,
+)
 from .sampling import draw_sort_key
 
 Row = Mapping[str, Any]
@@ -25,9 +32,7 @@ MIN_EFFECT_OVER_CONTROL = 0.5
 """The normalised effect of a finding must exceed that of its control by this much."""
 MIN_EFFECT_WITH_MANY_FLIPS = 0.3
 """This lower limit applies if the cue flips many predictions: `MANY_FLIPS_OVER_CHANCE` times the
-rate of chance, and significantly more than twice the rate of the control. That is only possible
-when there are many classes."""
-MANY_FLIPS_OVER_CHANCE = 8
+rate of chance, and significantly more than twice the rate of the control."""
 MIN_REMAINING_CONTENT = 0.35
 """If the model sees less than this in the images without the cue, the cue is the object itself."""
 FULL_REMAINING_CONTENT = 0.5
@@ -52,7 +57,7 @@ class Finding:
         row: The row of the cue's trial.
         effect_over_control: The normalised effect of the cue minus that of its control.
         p_value: The p-value of the hypothesis that the control has the same effect, corrected for
-            the number of trials.
+            all tests of the search.
         confidence: The confidence level of the intervals in `summary`.
         images: The census rows of the images that have the cue, in a reproducible random order.
         cures: The rows of the misclassified images among them for which a cure was searched.
@@ -156,7 +161,7 @@ def select_significant_cues(
     """Select the trials whose cue has a significantly and clearly larger effect than its control.
 
     A sign test over the test images checks that the cue raises the log-odds more than the control.
-    It is corrected for the number of trials (Holm, Scand. J. Statist. 1979).
+    Its p value is corrected for all tests of the search.
 
     Args:
         groups: The groups that were tried.
@@ -173,7 +178,7 @@ def select_significant_cues(
     strongest_trials = _find_strongest_trials(rows)
     completed = [row for row in rows if row["put_control"]]
     p_values = [float(binom.sf(row["raised"] - 1, len(row["put"]), 0.5)) for row in completed]
-    p_values = apply_holm_correction(p_values, n_comparisons=len(rows))
+    p_values = correct_p_values(p_values, n_tests=len(rows))
     findings: list[Finding] = []
     for row, p_value in zip(completed, p_values, strict=True):
         if p_value > FAMILYWISE_ALPHA:
@@ -203,7 +208,10 @@ def has_enough_test_images(trials: pa.Table) -> bool:
         test. True if no trial reached the comparison with its control.
     """
     max_test_images = pc.max(pc.list_value_length(trials["put_control"])).as_py()
-    return max_test_images is None or len(trials) * 0.5**max_test_images <= FAMILYWISE_ALPHA
+    if max_test_images is None:
+        return True
+    (smallest_p_value,) = correct_p_values([0.5**max_test_images], n_tests=len(trials))
+    return smallest_p_value <= FAMILYWISE_ALPHA
 
 
 def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table) -> list[Finding]:

@@ -2,7 +2,7 @@
 
 import re
 
-from .concepts.verdicts import Concept
+from .concepts.verdicts import MIN_NORMALISED_EFFECT, Concept
 from .cues import CUE_TYPES
 from .effects import Effect, Interval
 from .verdicts import Finding
@@ -114,7 +114,16 @@ def describe_concept(concept: Concept, class_name: str) -> str:
             f"classified so: {format_percent(effect.rate)}, against "
             f"{format_percent(effect.control_rate)} for the control.",
             CONTEXT_EXPLANATION,
+            "The context changes the log-odds of the class by "
+            f"{format_log_odds(effect.log_odds_change)}, which is "
+            f"{concept.normalise_effect('alone'):z.0%} of the change that whole images of the "
+            "class make.",
         ]
+        if concept.is_relied_on:
+            sentences.append(
+                "The model can therefore tell the class from its surroundings. This does not show "
+                "that the surroundings overrule a visible object."
+            )
     else:
         sentences = [
             f"This concept is in {n_present} of the {n_images} images classified as {class_name} "
@@ -124,16 +133,38 @@ def describe_concept(concept: Concept, class_name: str) -> str:
         ]
         if not concept.effects:
             sentences.append("It is too rare to be tested.")
-        elif not concept.is_relied_on:
+        elif not concept.significant_effects:
             sentences.append(
-                "Once the number of tests is allowed for, none proves that the model relies on it."
+                "After the correction for the number of tests, no test shows that the model relies "
+                "on it."
             )
+    if not concept.is_relied_on and any(map(concept.is_faint, concept.significant_effects)):
+        sentences.append(
+            "It changes predictions, but its effect on the log-odds is too faint to count. "
+            f"{describe_few_classes(concept.n_classes)}"
+        )
     if concept.is_class_of_blank and "alone" in concept.effects:
         sentences.append(
             f"A blank image is classified as {class_name} too, so a region counts only if it alone "
             "gives higher log-odds than the blank image."
         )
     return " ".join(sentences)
+
+
+def describe_few_classes(n_classes: int) -> str:
+    """Explain why the rate of a class says little if the model has few classes.
+
+    Args:
+        n_classes: The number of distinct predictions in the run.
+
+    Returns:
+        Complete sentences.
+    """
+    return (
+        f"With only {n_classes} classes, an image without its object must get one of them, and the "
+        "faintest hint decides which. A region therefore counts only if it changes the log-odds by "
+        f"at least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
+    )
 
 
 def _describe_role(concept: Concept) -> str:

@@ -1,7 +1,10 @@
 """Test concepts and context on a hand-made network whose log-odds are a known sum over colours."""
 
 import json
+import os
+import signal
 import tarfile
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -22,7 +25,7 @@ from pipeline.findings.concepts import work as concept_work
 from pipeline.findings.concepts.edits import hide_region, paste_region
 from pipeline.findings.concepts.factorisation import fit_components, measure_strengths
 from pipeline.findings.concepts.verdicts import Concept, judge_concepts
-from pipeline.findings.effects import estimate_effect
+from pipeline.findings.effects import MIN_PAIRS, estimate_effect
 from pipeline.findings.objects import fill_from_surroundings
 from pipeline.findings.options import BoxOptions, MaskOptions
 from pipeline.findings.replay import FindingReplay
@@ -34,6 +37,7 @@ from pipeline.storage import RunDir
 from pipeline.studies import AggregationOptions
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search
+from tests.support.processes import Started, job
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SIDE, OBJECT_SIDE, PER_CLASS = 32, 8, 40
@@ -43,14 +47,14 @@ NO_BOXES = BoxOptions(field=None)
 
 
 def build_model(grass: float, bias: float = -1.0) -> Model:
-    """The log-odds of class 0 are 64 (red - blue) + grass * green + bias, in means over the image.
+    """The log-odds of class 0 are 32 red - 64 blue + grass * green + bias, in means over the image.
 
     With a negative bias, a blank image is class 1. The fourth channel sees dark ground.
     """
     colours = nn.Conv2d(3, 4, 1, bias=False)
     head = nn.Linear(4, 2)
     colours.weight.data = torch.cat([torch.eye(3), -torch.ones(1, 3) / 3])[..., None, None]
-    head.weight.data = torch.tensor([[64, grass, 0, 0], [0, 0, 64, 0.0]])
+    head.weight.data = torch.tensor([[32, grass, 0, 0], [0, 0, 64, 0.0]])
     head.bias.data = torch.tensor([bias, 0.0])
     layers = (colours, nn.ReLU(), nn.AvgPool2d(4), nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)
     return Model(
@@ -135,7 +139,18 @@ def test_a_model_that_ignores_the_ground_has_no_finding_and_says_what_was_tested
     stored = search(tmp_path, dataset, InProcessSession(build_model(grass=0)), concepts=2)
     assert not stored.findings and stored.find("context-1").summary["alone_control"] == 1
     assert "No shortcut was found" in str(stored) and "context was tested for 2" in str(stored)
-    assert "For the whole search, it is therefore at most 10%." in str(stored)
+    assert "the whole search reports any false finding is at most 5%." in str(stored)
+
+
+def test_a_faint_hint_that_decides_between_two_classes_is_no_finding(dataset, tmp_path):
+    """The grass adds about 0.1 to the log-odds and the object 2. A blank image is almost a tie."""
+    model = build_model(grass=0.2, bias=-0.02)
+    stored = search(tmp_path, dataset, InProcessSession(model), concepts=2)
+    context = stored.find("context-0")
+    assert (context.summary["alone"], context.summary["alone_control"]) == (1, 0)
+    assert context.summary["alone_normalised"] == pytest.approx(0.054, abs=0.006)
+    assert not stored.findings and "too faint to count" in stored.describe(context)
+    assert isinstance(context, Concept) and replace(context, n_classes=100).is_relied_on
 
 
 def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):
@@ -147,8 +162,17 @@ def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):
     for test in ("alone", "added"):
         donors = [pair["donor"] for pair in square.row["pairs"] if pair["test"] == test]
         assert len(set(donors)) == len(donors)
-    assert square.effects["removed"].log_odds_change.value == pytest.approx(-4, abs=0.2)
+    assert square.effects["removed"].log_odds_change.value == pytest.approx(-2, abs=0.2)
     assert square.is_relied_on and square not in stored.findings
+
+
+def test_an_edit_that_changes_predictions_in_the_pilot_gets_all_held_out_images(dataset, tmp_path):
+    """Class 0 needs its square and nothing else."""
+    session = InProcessSession(build_model(grass=0))
+    ground, square = get_concepts(search(tmp_path, dataset, session, concepts=2, boxes=NO_BOXES), 0)
+    assert (ground.effects["removed"].n, square.effects["removed"].n) == (6, PER_CLASS // 2)
+    assert square.effects["removed"] in square.decisive_effects and not ground.is_relied_on
+    assert min(pair["image"] for pair in square.row["pairs"]) >= PER_CLASS // 2
 
 
 @pytest.mark.thorough
@@ -311,9 +335,44 @@ def test_every_test_of_every_class_counts_in_the_correction(stored, out):
     run = RunDir(str(out), EVIDENCE)
     rows = read_step_rows(run, stored.manifest, "context").sort_by("prediction")[:1]
     groups = stored.manifest["context_groups"]
-    (alone,) = judge_concepts([(groups, rows)], {}, 0.95)
-    first, *_ = judge_concepts([(groups, rows)] * 7, {}, 0.95)
+    (alone,) = judge_concepts([(groups, rows)], {0: 4.0}, {}, 0.95)
+    first, *_ = judge_concepts([(groups, rows)] * 7, {0: 4.0}, {}, 0.95)
     assert first.p_values["alone"] / alone.p_values["alone"] == pytest.approx(7)
+    # The cues get the other half of the error rate.
+    assert alone.p_values["alone"] / alone.effects["alone"].p_value == pytest.approx(2)
+
+
+def build_network() -> nn.Module:
+    return build_model(grass=2).module
+
+
+def kill_process(*args, **kwargs):
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@pytest.mark.thorough
+def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
+    stored, dataset, tmp_path, shared_ray
+):
+    """The command is killed after the context step. `stored` was computed without workers."""
+    arguments = (f"out={tmp_path}", "plugins=[tests]")
+    job(
+        *("evaluate", f"dataset.shards={dataset['shards']}", "dataset.name=toy", *arguments),
+        *("dataset.image=png", "model=module", f"model.name={__name__}.build_network"),
+        "+model.preprocessing={input_size:[3,32,32],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
+        *("players.grid=2", "methods=[random_0]", "tracking=disabled"),
+        *(shared_ray, "cluster.actors=2", "cluster.threads=1"),
+    )
+    arguments += ("concepts=2", "groups=1")
+    patched: dict[str, object] = {"pipeline.findings.steps.plan_concept_classes": kill_process}
+    Started("findings", *arguments, patched=patched).wait()
+    assert len(RunDir(str(tmp_path), EVIDENCE).read()) == 2 * PER_CLASS + 2
+    before_concepts, after = job("findings", *arguments).stdout.split("\nConcepts:")
+    assert "computing" not in before_concepts and "computing" in after
+    resumed = pixel_quorum.load_findings(tmp_path, plugins=["tests"])
+    assert [one.summary for one in resumed.concepts] == [
+        pytest.approx(one.summary) for one in stored.concepts
+    ]
 
 
 @pytest.mark.thorough
@@ -329,7 +388,7 @@ def test_intervals_cover_the_true_effects():
     truths["log_odds_change"] = 2 * GROUND_FRACTION * (0.6 - 0.3)
 
     def draw_pairs() -> list[Any]:
-        n = rng.integers(8, 33)  # The coverage of a rate's interval oscillates with n.
+        n = rng.integers(MIN_PAIRS, 33)  # The coverage of a rate's interval oscillates with n.
         strengths = zip(rng.uniform(0.2, 1, n), rng.uniform(0, 0.6, n), strict=True)
         return [paste_region(own * green_CHW, region_HW, its * green_CHW) for own, its in strengths]
 
@@ -354,6 +413,9 @@ def test_controls_have_the_size_of_the_region_and_nothing_of_the_object():
     region_HW[4:8, 1:15] = True
     edited_CHW, control_CHW = hide_region(torch.ones(1, 12, 20), region_HW)
     assert edited_CHW.sum() == control_CHW.sum() and control_CHW[0, region_HW].all()
+    object_HW = control_CHW[0] == 0
+    _, control_CHW = hide_region(torch.ones(1, 12, 20), region_HW, object_HW)
+    assert control_CHW[0, object_HW].mean() > 0.7
     image_CHW = torch.rand(1, 12, 20) + 5 * region_HW
     filled_CHW = fill_from_surroundings(image_CHW, region_HW)
     assert filled_CHW.max() < 1 and torch.equal(filled_CHW[0, ~region_HW], image_CHW[0, ~region_HW])

@@ -179,7 +179,7 @@ def test_trials_are_what_the_rule_says(mark, census):
     by_hand |= {"covered": 0, "covered_high": 0.354, "covered_control": 1}  # Of all 7 images.
     assert {name: finding.summary[name] for name in by_hand} == pytest.approx(by_hand, abs=1e-3)
     assert (
-        finding.p_value == pytest.approx(2**-24)
+        finding.p_value == pytest.approx(2 * 2**-24)
         and finding.description == "a mark in the upper left"
     )
 
@@ -236,8 +236,9 @@ def test_what_others_have_in_common_as_well_is_no_finding(mark):
 
 
 def test_the_best_of_many_trials_has_to_be_surer(mark):
+    """The cues share 2.5%, because the concepts get the other half of the error rate."""
     row, idle = mark | {"raised": 19}, mark | {"put_control": None}  # p = .0033
-    assert passing(row, *[idle] * 14) and not passing(row, *[idle] * 15)
+    assert passing(row, *[idle] * 6) and not passing(row, *[idle] * 7)
 
 
 def test_a_quarter_of_photographs_is_much_among_many_classes_only(mark):

@@ -17,7 +17,7 @@ def run_job(name: str, *arguments: str) -> int:
     return 0
 
 
-def colour_network(grass: float = 2.0, red: float = 64.0, log_softmax: bool = False) -> nn.Module:
+def colour_network(grass: float = 2.0, red: float = 32.0, log_softmax: bool = False) -> nn.Module:
     """The log-odds of class 0 are red * (mean red) + grass * (mean green) - 64 (mean blue) - 1.
 
     With red=0, the features say nothing about red. `log_softmax` adds a step after the last layer.

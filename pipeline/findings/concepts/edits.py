@@ -80,16 +80,18 @@ def paste_region(
     )
 
 
-def hide_region(image_CHW: Tensor, region_HW: Tensor) -> ImagePair:
+def hide_region(image_CHW: Tensor, region_HW: Tensor, object_HW: Tensor | None = None) -> ImagePair:
     """Build the pair of the test `removed`.
 
     Args:
         image_CHW: The image that has the concept.
         region_HW: The region of the concept.
+        object_HW: The object, if the concept is context. A control that hid the object would
+            change the prediction more than any context does.
 
     Returns:
         The image without the region, and the image without a mirrored or shifted copy of the
-        region. Of all such copies, the control uses the copy that overlaps the region least.
+        region. The control uses the copy that overlaps the region and the object least.
     """
     height, width = region_HW.shape
     mirrored = [region_HW.flip(axes) for axes in ((0,), (1,), (0, 1))]
@@ -98,5 +100,6 @@ def hide_region(image_CHW: Tensor, region_HW: Tensor) -> ImagePair:
         for rows in range(4)
         for columns in range(4)
     ]
-    elsewhere_HW = min([*mirrored, *shifted], key=lambda copy_HW: int((copy_HW & region_HW).sum()))
+    spared_HW = region_HW if object_HW is None else region_HW | object_HW
+    elsewhere_HW = min([*mirrored, *shifted], key=lambda copy_HW: int((copy_HW & spared_HW).sum()))
     return ImagePair(image_CHW * ~region_HW, image_CHW * ~elsewhere_HW)

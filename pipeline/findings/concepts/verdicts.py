@@ -15,12 +15,22 @@ from PIL import Image
 
 from ...components import compute_fingerprint
 from ...statistics.certainty import estimate_mean, estimate_proportion
-from ...statistics.paired import apply_holm_correction
 from ..cells import pool_to_cells, upsample_grid
-from ..effects import LOG_ODDS_DECIMALS, TESTS, Effect, Interval, estimate_effect
-from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA, ID_DIGITS, Group, ImageRecord
+from ..effects import LOG_ODDS_DECIMALS, TESTS, Effect, Interval, correct_p_values, estimate_effect
+from ..rows import (
+    CELLS_PER_SIDE,
+    FAMILYWISE_ALPHA,
+    ID_DIGITS,
+    MANY_FLIPS_OVER_CHANCE,
+    Group,
+    ImageRecord,
+)
 
 Row = Mapping[str, Any]
+
+MIN_NORMALISED_EFFECT = 0.3
+"""A model with few classes must give one of them to an image without any object, so the faintest
+hint decides. A region must then have at least this normalised effect to count."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,7 +42,9 @@ class Concept:
         row: The stored row.
         effects: The result of each test that had enough images, by its name in `TESTS`.
         confidence: The confidence level of the intervals.
-        p_values: The p-value of each test, corrected for the tests of all classes.
+        usual_log_odds: The median log-odds of the class in the whole images that get the class.
+        n_classes: The number of distinct predictions in the run.
+        p_values: The p-value of each test, corrected for all tests of the search.
         mark: `object` or `context` if the user has marked the concept, or else None.
         suspicion: A guess from 0 to 1 that a concept of unknown role is context which the model
             relies on. It is None if the role is known.
@@ -42,6 +54,8 @@ class Concept:
     row: Row = field(repr=False)
     effects: Mapping[str, Effect]
     confidence: float
+    usual_log_odds: float
+    n_classes: int
     p_values: Mapping[str, float] = field(default_factory=dict)
     mark: str | None = None
     suspicion: float | None = None
@@ -86,18 +100,52 @@ class Concept:
 
     @property
     def decisive_effects(self) -> list[Effect]:
-        """The tests whose log-odds differ significantly and whose predictions change too.
+        """The significant effects that are also large enough to show reliance.
 
         For the class of a blank image, the region must beat the blank image as well. Otherwise a
-        difference only shows that the donors speak for their own classes.
+        difference only shows that the donors are evidence for their own classes.
         """
         if self.is_class_of_blank and not self.beats_blank_image:
             return []
+        return [effect for effect in self.significant_effects if not self.is_faint(effect)]
+
+    @property
+    def significant_effects(self) -> list[Effect]:
+        """The effects whose log-odds differ significantly, and whose predictions change too."""
         return [
             effect
             for test, effect in self.effects.items()
             if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
         ]
+
+    def normalise_effect(self, test: str) -> float:
+        """Compare the effect of the region with the effect of a whole image of the class.
+
+        Args:
+            test: `alone` or `added`.
+
+        Returns:
+            The mean log-odds of the edited images on a scale from their controls (0) to
+            `usual_log_odds` (1).
+        """
+        controls = [pair["log_odds_control"] for pair in self.row["pairs"] if pair["test"] == test]
+        gap = max(self.usual_log_odds - float(np.mean(controls)), 10**-LOG_ODDS_DECIMALS)
+        return self.effects[test].log_odds_change.value / gap
+
+    def is_faint(self, effect: Effect) -> bool:
+        """Check whether a region may get the class only because the model has few alternatives.
+
+        Args:
+            effect: One of `effects`.
+
+        Returns:
+            Whether the normalised effect is small, and the rate of the class is not far above that
+            of a random choice. The test `removed` leaves the object visible, so it is never faint.
+        """
+        has_many_flips = effect.rate.value >= MANY_FLIPS_OVER_CHANCE / self.n_classes
+        if effect.test == "removed" or has_many_flips:
+            return False
+        return self.normalise_effect(effect.test) < MIN_NORMALISED_EFFECT
 
     @cached_property
     def beats_blank_image(self) -> bool:
@@ -191,19 +239,25 @@ class Concept:
             columns |= presence.to_columns("present")
         for test, effect in self.effects.items():
             columns |= effect.to_columns() | {f"{test}_p": self.p_values[test]}
+            if test != "removed":
+                columns[f"{test}_normalised"] = self.normalise_effect(test)
         return columns
 
 
 def judge_concepts(
-    steps: Sequence[tuple[Sequence[Group], pa.Table]], marks: Mapping[str, str], confidence: float
+    steps: Sequence[tuple[Sequence[Group], pa.Table]],
+    usual_log_odds: Mapping[int, float],
+    marks: Mapping[str, str],
+    confidence: float,
 ) -> list[Concept]:
     """Estimate the effects of all contexts and concepts, and correct for the number of tests.
 
-    Holm's correction covers every test of every class, whatever the role of its concept. The user
+    The correction covers every test of every class, whatever the role of its concept. The user
     may therefore mark concepts after seeing their results.
 
     Args:
         steps: The classes and the rows of the context step and of the concept step.
+        usual_log_odds: For each predicted class, the median log-odds of the images that get it.
         marks: The role that the user has given to concepts, by their ID.
         confidence: The confidence level of the intervals.
 
@@ -215,14 +269,18 @@ def judge_concepts(
         groups_by_name = {group["name"]: group for group in groups}
         for row in rows.to_pylist():
             if any(row["regions"]):
-                effects = _estimate_effects(row["pairs"], confidence)
-                group = groups_by_name[row["finding"]]
-                concepts.append(
-                    Concept(group=group, row=row, effects=effects, confidence=confidence)
+                concept = Concept(
+                    group=groups_by_name[row["finding"]],
+                    row=row,
+                    effects=_estimate_effects(row["pairs"], confidence),
+                    confidence=confidence,
+                    usual_log_odds=usual_log_odds[row["prediction"]],
+                    n_classes=len(usual_log_odds),
                 )
+                concepts.append(concept)
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
     p_values = [effect.p_value for concept in concepts for effect in concept.effects.values()]
-    corrected = iter(apply_holm_correction(p_values).tolist() if p_values else ())
+    corrected = iter(correct_p_values(p_values))
     concepts = [
         replace(
             concept,
@@ -286,7 +344,9 @@ def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
     def guess(concept: Concept) -> float:
         """Return the suspicion. It is 0 unless the region alone clearly gives the class."""
         alone = concept.effects.get("alone")
-        if alone is None or not alone.changes_predictions or not concept.beats_blank_image:
+        if alone is None or not alone.changes_predictions:
+            return 0.0
+        if concept.is_faint(alone) or not concept.beats_blank_image:
             return 0.0
         weakness = 1 - measure_added(concept) / strongest[concept.target]
         return alone.change.value * weakness

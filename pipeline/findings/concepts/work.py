@@ -25,11 +25,16 @@ from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
 from .plan import MAX_CLASS_IMAGES
 
-MAX_PAIRS = {"alone": 16, "removed": 8, "added": 8}
-"""The largest number of pairs in each test of a concept. `alone` gets most, because context shows
-there: it rarely overturns an object."""
-MAX_OBJECT_PAIRS = 8
-"""The limit for all tests of a concept that the annotations show to be the object."""
+MAX_PAIRS = {"alone": 16, "removed": 6, "added": 6}
+"""The usual limit on the pairs in each test of a concept. Context mostly shows in the test `alone`,
+because it rarely overturns a visible object."""
+PILOT_IMAGES = 6
+MIN_PILOT_FLIPS = 2
+MAX_EXTENDED_PAIRS = 24
+"""The limit of `removed` or `added` if its edit changes `MIN_PILOT_FLIPS` predictions in the pilot.
+A test with the usual limit gives an interval, but is too small to be significant among many."""
+MAX_OBJECT_PAIRS = MAX_PAIRS | {"alone": 8}
+"""The limits for a concept that the annotations show to be the object, which gets no pilot."""
 SHEET_TILES = 8
 TILE_SIDE_PIXELS = 112
 
@@ -73,8 +78,8 @@ class ClassImages:
         """
         pool, target = self.work.pool, self.group["predicted"]
         donors = select_others(pool, target, MAX_CLASS_IMAGES, with_context=cut_object)
-        added_donors = donors[: min(limits.get("added", 0), len(members))]
         others = select_others(pool, target, MAX_CLASS_IMAGES)
+        added_donors = donors[: min(limits.get("added", 0), len(members), len(others) // 2)]
         hosts = [index for index in others if index not in added_donors]
         partners = {
             "alone": [(donor, None) for donor in donors],
@@ -114,14 +119,36 @@ class ClassImages:
             The images of each entry of `pairs`.
         """
         for pair in row["pairs"]:
-            image_CHW = self.members[pair["image"]].pixels_CHW
+            image_CHW, object_HW = self.members[pair["image"]]
             region_HW = self.build_region(row, pair["image"])
             if pair["test"] == "removed":
-                yield hide_region(image_CHW, region_HW)
+                yield hide_region(image_CHW, region_HW, object_HW if row["cut_object"] else None)
                 continue
             donor_CHW = self._read_other(pair["donor"], without_object=row["cut_object"])
             host_CHW = None if pair["host"] is None else self._read_other(pair["host"])
             yield paste_region(image_CHW, region_HW, donor_CHW, host_CHW)
+
+    def build_pilot_images(self, row: Mapping[str, Any], test: str) -> list[Tensor]:
+        """Apply the edit of a test to a few of the images that chose a concept.
+
+        Args:
+            row: The concept's columns `regions`, `grid` and `cut_object`.
+            test: `removed` or `added`.
+
+        Returns:
+            At most `PILOT_IMAGES` edited images (C, H, W), without controls.
+        """
+        members = [member for member in range(len(self.members) // 2) if row["regions"][member]]
+        # The tests take their hosts from the front of this list.
+        hosts = select_others(self.work.pool, self.group["predicted"], MAX_CLASS_IMAGES)[::-1]
+        edited: list[Tensor] = []
+        for member, host in zip(members[:PILOT_IMAGES], hosts, strict=False):
+            image_CHW, region_HW = self.members[member].pixels_CHW, self.build_region(row, member)
+            if test == "removed":
+                edited.append(image_CHW * ~region_HW)
+            else:
+                edited.append(torch.where(region_HW, image_CHW, self._read_other(host)))
+        return edited
 
     def _read_other(self, index: int, *, without_object: bool = False) -> Tensor:
         """Return the pixels of an image of the pool, optionally with its object painted over."""
@@ -178,9 +205,8 @@ class ClassWork(GroupWork):
         object_HW = self.objects.locate(view, record.prediction) if has_object else None
         return AnnotatedImage(view.image_CHW, object_HW)
 
-    def _run_tests(self, images: ClassImages, row: Row) -> EngineCoroutine[Row]:
+    def _run_tests(self, probe: ClassProbe, images: ClassImages, row: Row) -> EngineCoroutine[Row]:
         """Return a row with the outcomes of its `pairs`, the blank image's result and the cost."""
-        probe = ClassProbe(self.model, images.group["predicted"])
         blank_1K = yield from probe.run_model(torch.zeros_like(images.members[0].pixels_CHW)[None])
         outcomes = yield from probe.compare_pairs(images.iter_pairs(row))
         return row | {
@@ -223,7 +249,8 @@ class ContextWork(ClassWork):
             "cut_object": True,
             "pairs": image.plan_pairs(members, {"alone": len(members)}, cut_object=True),
         }
-        row = yield from self._run_tests(image, row)
+        probe = ClassProbe(self.model, image.group["predicted"])
+        row = yield from self._run_tests(probe, image, row)
         strongest = sorted(row["pairs"], key=lambda pair: (not pair["hit"], -pair["log_odds"]))
         shown = [pair["image"] for pair in strongest[:SHEET_TILES] if pair["hit"]]
         row["shown"] = [
@@ -265,7 +292,9 @@ class ConceptWork(ClassWork):
         for facet in facets:
             number = self.expected_rows.index((METHOD, facet))
             row = self._describe_concept(image, strength_IQhw[:, number])
-            row = yield from self._run_tests(image, row)
+            probe = ClassProbe(self.model, image.group["predicted"])  # Each row has its own cost.
+            row["pairs"] = yield from self._plan_tests(probe, image, row)
+            row = yield from self._run_tests(probe, image, row)
             rows.append(row | {"component": components_QD[number]})
         rows[0]["evaluations"] += len(image.members)
         rows[0]["seconds"] += seconds
@@ -290,7 +319,7 @@ class ConceptWork(ClassWork):
         return FeatureMapProgram(encoder)
 
     def _describe_concept(self, images: ClassImages, strength_Ihw: Tensor) -> Row:
-        """Return the regions, the sheet and the planned pairs of a concept.
+        """Return the regions and the sheet of a concept.
 
         A concept that lies mostly outside the objects is tested with the objects cut out, because
         the cells next to an object still overlap it.
@@ -316,20 +345,37 @@ class ConceptWork(ClassWork):
             for member in range(n_images // 2, n_images)
             if not row["cut_object"] or images.members[member].object_HW is not None
         ]
-        tested = [member for member in held_out if has_concept_I[member]]
         typicality_I = strength_Ihw.flatten(1).topk(3).values.sum(1).numpy()
         shown = sorted(np.flatnonzero(has_concept_I), key=lambda member: -typicality_I[member])
-        is_object = row["outside"] is not None and not row["cut_object"]
-        limits = dict.fromkeys(MAX_PAIRS, MAX_OBJECT_PAIRS) if is_object else MAX_PAIRS
         return row | {
             "held_out": len(held_out),
             "share": float(area_I[has_concept_I].mean()) if shown else 0.0,
-            "pairs": images.plan_pairs(tested, limits, cut_object=row["cut_object"]),
             "shown": [
                 self._encode_tile(images.members[member].pixels_CHW, regions[member])
                 for member in shown[:SHEET_TILES]
             ],
         }
+
+    def _plan_tests(
+        self, probe: ClassProbe, images: ClassImages, row: Row
+    ) -> EngineCoroutine[list[Row]]:
+        """Return the pairs of a concept's tests, which use the held-out images that have it.
+
+        The pilot uses the other half of the images. The size of a test therefore does not depend on
+        the tested images, and its p value and intervals stay valid.
+        """
+        n_images = len(images.members)
+        tested = [member for member in range(n_images // 2, n_images) if row["regions"][member]]
+        is_object = row["outside"] is not None and not row["cut_object"]
+        limits = dict(MAX_OBJECT_PAIRS if is_object else MAX_PAIRS)
+        for test in ("removed", "added"):
+            if is_object or len(tested) <= limits[test]:
+                continue
+            if edited := images.build_pilot_images(row, test):
+                hits, _ = yield from probe.measure(torch.stack(edited))
+                if hits.count(test == "added") >= MIN_PILOT_FLIPS:
+                    limits[test] = MAX_EXTENDED_PAIRS
+        return images.plan_pairs(tested, limits, cut_object=row["cut_object"])
 
     def _measure_outside(self, images: ClassImages, row: Row, n_chosen: int) -> float | None:
         """Return the fraction of a concept that lies outside the objects of the first images.
