@@ -211,6 +211,7 @@ def _check_softmax(report: CheckReport, logits_BK: Tensor) -> None:
     elif top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
             f"The softmax is saturated (largest probability {top_probability:.4f}), so probability "
-            "curves are step functions. Use log-odds instead (judge=regions judge.read=log_odds), "
-            "or lower model.scale for a model with prototypes."
+            "curves are step functions. When you compare methods with `run` or `evaluate`, use "
+            "log-odds instead (judge=regions judge.read=log_odds). For a model with prototypes, "
+            "lower model.scale."
         )
