@@ -35,9 +35,9 @@ PUBLISHED_ACCURACIES: dict[str, dict[Objective, float]] = {
 """The paper's text gives these for ViT-T/16, and none for other models."""
 COMMON_OVERRIDES = (
     *("dataset=imagenet", "players=patch14", "target=label", "engine.ranking=fp32"),
-    "plugins=[benchmarks]",
-    "judge._target_=benchmarks.reproduction.first_steps.FirstSteps",
-    *(f"+judge.{objective}={picks}" for objective, picks in PICKS.items()),
+    *("plugins=[benchmarks]", "hydra.searchpath=[pkg://benchmarks.reproduction.conf]"),
+    "judge=first_steps",
+    *(f"judge.{objective}={picks}" for objective, picks in PICKS.items()),
 )
 
 
@@ -273,7 +273,7 @@ def build_fig7_table() -> PaperTable:
         VIT_TINY.build_run(
             ["moxi_insertion", "rollout"],
             _limit_picks("moxi_insertion", "insertion"),
-            "++judge.deletion=1",  # The figure has no deletion curve.
+            "judge.deletion=1",  # The figure has no deletion curve.
         ),
         name="moxi_fig7_1000",
         images=ImageList(VIT_TINY.model, is_correct_in_imagenette),

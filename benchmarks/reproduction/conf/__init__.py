@@ -1,0 +1,1 @@
+"""The presets of the components that only the tables of papers use."""
