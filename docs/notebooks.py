@@ -18,8 +18,6 @@ CELL_TIMEOUT_SECONDS = 900
 def execute_notebook(notebook: nbformat.NotebookNode, directory: Path) -> None:
     """Run all cells in a new kernel, and replace their outputs.
 
-    Warnings are left out, because they name paths on this machine.
-
     Args:
         notebook: The notebook, which is changed in place.
         directory: The working directory of the kernel.
@@ -29,9 +27,22 @@ def execute_notebook(notebook: nbformat.NotebookNode, directory: Path) -> None:
     """
     client = NotebookClient(notebook, timeout=CELL_TIMEOUT_SECONDS, record_timing=False)
     client.execute(cwd=str(directory))
+
+
+def remove_local_paths(notebook: nbformat.NotebookNode, directory: Path) -> None:
+    """Drop the warnings, which name installed files, and make the printed paths relative.
+
+    Args:
+        notebook: An executed notebook, which is changed in place.
+        directory: The directory in which it was executed.
+    """
     for cell in notebook.cells:
-        if cell.cell_type == "code":
-            cell.outputs = [output for output in cell.outputs if output.get("name") != "stderr"]
+        if cell.cell_type != "code":
+            continue
+        cell.outputs = [output for output in cell.outputs if output.get("name") != "stderr"]
+        for output in cell.outputs:
+            if output.output_type == "stream":
+                output.text = output.text.replace(f"{directory.resolve()}/", "")
 
 
 def main() -> None:
@@ -40,6 +51,7 @@ def main() -> None:
         notebook = nbformat.read(path, as_version=4)
         with tempfile.TemporaryDirectory() as directory:
             execute_notebook(notebook, Path(directory))
+            remove_local_paths(notebook, Path(directory))
         nbformat.write(notebook, path)
 
 

@@ -18,7 +18,7 @@ from mkdocs.structure.pages import Page
 from mkdocs.utils import get_relative_url
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE_PATTERNS = ("*.md", "docs/**/*.md", "docs/*.ipynb")
+PAGE_PATTERNS = ("README.md", "CONTRIBUTING.md", "CHANGELOG.md", "docs/**/*.md", "docs/*.ipynb")
 ASSETS = {
     "assets/extra.css": "docs/website/extra.css",
     # `make docs` takes these scripts from npm, so that a reader's browser needs no other host.

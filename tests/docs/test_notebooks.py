@@ -1,0 +1,105 @@
+"""Run the notebooks in a Jupyter kernel. The second one also tests the tutorial of repair.md."""
+
+import base64
+import json
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import nbformat
+import pytest
+import torch
+
+import pixel_quorum
+from docs.notebooks import execute_notebook
+from tests.docs.test_docs import DOCS, blocks, commands
+from tests.repair.support import run_job
+from tests.support.inline_workers import use_inline_workers
+from tests.support.processes import ROOT
+
+TUTORIAL = DOCS / "repair.md"
+
+
+@pytest.fixture
+def execute(tmp_path, monkeypatch):
+    """A function that runs a notebook and further cells in an empty folder, and returns outputs."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.delenv("MPLBACKEND", raising=False)
+
+    def collect_outputs(name: str, *further_code: str) -> list:
+        notebook = nbformat.read(DOCS / name, as_version=4)
+        notebook.cells += map(nbformat.v4.new_code_cell, further_code)
+        execute_notebook(notebook, tmp_path)
+        return [output for cell in notebook.cells for output in cell.get("outputs", ())]
+
+    return collect_outputs
+
+
+def list_tutorial_commands() -> list[list[str]]:
+    return [words for words in commands(TUTORIAL) if "runs/marked" in " ".join(words)]
+
+
+def join_text(outputs: list) -> str:
+    return "".join(output.get("text", "") for output in outputs)
+
+
+def count_figures(outputs: list) -> int:
+    images = [output.get("data", {}).get("image/png", "") for output in outputs]
+    return sum(base64.b64decode(image).startswith(b"\x89PNG") for image in images)
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("resnet18")
+def test_the_search_beats_a_random_heatmap_and_each_figure_is_shown_once(execute):
+    outputs = execute("explain.ipynb")
+    text = join_text(outputs)
+    assert count_figures(outputs) == 2
+    assert re.search(r"^bow tie: \d of 49 patches", text, re.MULTILINE)
+    search, gradcam, noise = map(float, re.findall(r"insertion AUC (\S+)", text))
+    assert search > gradcam > noise
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("one_thread")
+def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, monkeypatch, capsys):
+    _, reading = blocks(TUTORIAL, "python")
+    outputs = execute("audit-and-repair.ipynb", reading)
+    assert count_figures(outputs) == 1
+
+    repair = pixel_quorum.load_repair("runs/marked")
+    (finding_id,) = repair.findings
+    assert finding_id.startswith("mark-3-") and finding_id in join_text(outputs)
+    assert repair.numbers[f"{finding_id}/added/before"] > 0.9
+    assert repair.numbers[f"{finding_id}/added/after"] < 0.05
+    assert repair.numbers[f"{finding_id}/added/accuracy/after"] > 0.8
+
+    assert Path(repair.weights).samefile("runs/marked/repairs/1/weights.pth")
+    before, after = torch.load("marked.pth"), torch.load(repair.weights)
+    # Loading resets the step counters of batch norms, which no forward pass reads.
+    weights = [name for name in before if not name.endswith("num_batches_tracked")]
+    changed = [name for name in weights if not torch.equal(before[name], after[name])]
+    assert changed == ["11.weight", "11.bias"]
+    assert f"original: {[3] * 10}" in join_text(outputs)
+
+    # The tutorial goes on with two nightly checks.
+    monkeypatch.syspath_prepend(Path.cwd())
+    monkeypatch.delitem(sys.modules, "marked_digits", raising=False)
+    use_inline_workers(monkeypatch)
+    *_, check, later_check = list_tutorial_commands()
+    verdict = Path("runs/nightly/verdict.json")
+    assert run_job(*check) == 0 and json.loads(verdict.read_text())["verdict"] == "pass"
+    assert run_job(*later_check) == 3
+    assert "the shortcut has returned" in capsys.readouterr().out
+
+
+def test_the_tutorial_has_the_script_and_the_commands_of_the_notebook():
+    cells = nbformat.read(DOCS / "audit-and-repair.ipynb", as_version=4).cells
+    sources = [cell.source for cell in cells if cell.cell_type == "code"]
+    script, _ = blocks(TUTORIAL, "python")
+    assert sources[0] == f"%%writefile marked_digits.py\n{script.rstrip()}"
+
+    code = "\n".join(sources).replace("{finding.id}", "mark-3-xxxx")
+    texts = re.findall(r'^run\(f?"+(.*?)"', code, re.DOTALL | re.MULTILINE)
+    assert [shlex.split(" ".join(text.split())) for text in texts] == list_tutorial_commands()[:2]
