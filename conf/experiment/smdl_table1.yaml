@@ -3,12 +3,9 @@
 # use the paper's datasets. The players of the run are groups of cells, ranked by the Grad-CAM
 # heatmap, and smdl_iclr searches these groups. Each <baseline>_ours method forms its groups from
 # the heatmap of that baseline instead.
-# Prefer smdl_table1_resnet18, which takes any dataset and model. This file keeps two settings that
-# put SMDL at a disadvantage, so that its stored runs resume:
-# - The <baseline>_ours rows are scored on a pooled heatmap, not on their own groups. Add
-#   methods.<baseline>_ours.sharp=true for each of them.
-# - The model's entropy replaces the paper's evidential network. Add
-#   methods.smdl_iclr.score.terms.confidence.weight=0, or give that term a head.
+# The confidence term has the weight 0, because it needs an evidential network. If you have a head
+# from `pixel-quorum evidential`, set head and weight=1 in methods.smdl_iclr.score.terms.confidence.
+# This experiment computes each baseline twice. smdl_table1_resnet18 computes one baseline once.
 defaults:
   - override /dataset: webdataset
   - override /players: groups_cub
@@ -24,6 +21,9 @@ dataset:
 players:
   prior: ${methods.gradcam}
 methods:
+  smdl_iclr: {score: {terms: {confidence: {weight: 0.0}}}}
+  lime_slico: {sharp: true}
+  kernel_shap_slico: {sharp: true}
   saliency_ours: &ours
     _target_: pipeline.methods.own_players.OwnPlayers
     method: ${methods.smdl_iclr}
@@ -33,6 +33,7 @@ methods:
       cells: ${players.cells}
       size: ${players.size}
     masking: ${masking}
+    sharp: true  # Score the order on its own groups, like the order of smdl_iclr.
   lime_ours:
     <<: *ours
     players: {<<: *groups, prior: "${methods.lime_slico}"}

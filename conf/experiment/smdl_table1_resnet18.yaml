@@ -20,4 +20,4 @@ players:
 judge:
   insertion_steps: 25
 engine:
-  ranking: auto
+  ranking: int8  # A GPU ranks in fp32 instead. `benchmarks.papers smdl_fast_ranking` checks the effect.

@@ -2,15 +2,15 @@
 # Table 2 of the SMDL paper (ICLR 2024): explains the label of the CUB images that the model
 # misclassifies. To restrict the table to these images, run
 #   pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
-# Prefer smdl_table2_resnet18, which takes any dataset and model. So that its stored runs resume,
-# this file keeps the two settings that smdl_table1.yaml describes. It also scores under the mean
-# colour, but the authors measure their highest confidences under black. Add judge=smdl_mistakes.
+# The curves hide pixels in black, as the authors do for their highest confidences. They measure the
+# column Insertion under the mean colour, which judge=smdl_iclr gives. The confidence term has the
+# weight 0, as smdl_table1.yaml explains.
 defaults:
   - override /dataset: webdataset
   - override /model: timm
   - override /players: groups_cub
   - override /masking: black
-  - override /judge: smdl_iclr
+  - override /judge: smdl_mistakes
   - override /methods: [gradcam_pp, smdl_iclr, scorecam, hsic_grid8]
 
 out: runs/smdl_table2_cub
@@ -27,6 +27,7 @@ judge:
 players:
   prior: ${methods.gradcam_pp}
 methods:
+  smdl_iclr: {score: {terms: {confidence: {weight: 0.0}}}}
   scorecam_ours: &ours
     _target_: pipeline.methods.own_players.OwnPlayers
     method: ${methods.smdl_iclr}
@@ -36,12 +37,13 @@ methods:
       cells: ${players.cells}
       size: ${players.size}
     masking: ${masking}
+    sharp: true  # Score the order on its own groups, like the order of smdl_iclr.
   hsic_ours:
     <<: *ours
     players: {<<: *groups, prior: "${methods.hsic_grid8}"}
 table:
   title: ICLR 2024, Table 2, ResNet-101
-  source: what the paper prints
+  source: what the paper prints, whose Insertion is under the mean colour
   columns:
     - {head: 0 - 25 %, objective: insertion, read: highest_25}
     - {head: 0 - 50 %, objective: insertion, read: highest_50}

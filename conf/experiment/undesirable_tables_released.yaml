@@ -14,3 +14,7 @@ methods:
 dataset:
   limit: 200
   seed: 0
+engine:
+  # A CPU batch holds the masks of two images, and an image that is left over costs as much as two.
+  # With many images in flight, that happens rarely.
+  images_in_flight: 16
