@@ -115,12 +115,8 @@ class Engine:
         self.tokens_per_batch = tokens_per_batch or default_tokens
         self.counters = Counters()
         self.in_flight = 0
-        max_tokens = MAX_CPU_BUDGET_GROWTH * self.tokens_per_batch if on_cpu else None
-        self._budgets: defaultdict[Program, TokenBudget] = defaultdict(
-            lambda: TokenBudget(
-                self.tokens_per_batch, growing=tokens_per_batch is None, max_tokens=max_tokens
-            )
-        )
+        self._has_fixed_budget = tokens_per_batch is not None
+        self._budgets: dict[Program, TokenBudget] = {}
         self._pools: defaultdict[PoolKey, deque[QueuedRows]] = defaultdict(deque)
         self._current_key: Any = None
         self._flops_per_row: defaultdict[Program, dict[int, float]] = defaultdict(dict)
@@ -257,6 +253,18 @@ class Engine:
             _Batch(program, length, entries, pieces, outputs, start, end, forwards)
         )
 
+    def _get_budget(self, program: Program) -> TokenBudget:
+        """Return the token budget of a program, which is created for its first batch."""
+        if program not in self._budgets:
+            tokens, growing = self.tokens_per_batch, not self._has_fixed_budget
+            max_tokens = MAX_CPU_BUDGET_GROWTH * tokens if self.model.device.type == "cpu" else None
+            # Such a batch pays for one whole pass, and its time depends too much on its rows to
+            # compare sizes.
+            if growing and getattr(program, "can_share_passes", False) and self.model.shares_passes:
+                tokens, growing = max_tokens or tokens, False
+            self._budgets[program] = TokenBudget(tokens, growing, max_tokens)
+        return self._budgets[program]
+
     def _count_pooled_tokens(self, key: PoolKey) -> int:
         """Return the number of tokens that wait in a pool."""
         _, length = key
@@ -271,7 +279,7 @@ class Engine:
         """
         program, length = key
         pool = self._pools[key]
-        free_rows = max(1, self._budgets[program].tokens // length)
+        free_rows = max(1, self._get_budget(program).tokens // length)
         entries: list[QueuedRows] = []
         pieces: list[BatchRows] = []
         while pool and free_rows:
@@ -322,7 +330,7 @@ class Engine:
         self.counters.batches += 1
         self.counters.tokens += n_rows * tokens_per_row
         self.counters.seconds += seconds
-        self._budgets[batch.program].record_batch(n_rows * batch.length, seconds)
+        self._get_budget(batch.program).record_batch(n_rows * batch.length, seconds)
         try:
             answers = batch.program.answer(batch.outputs, batch.pieces)
         except Exception as error:
@@ -362,7 +370,7 @@ class Engine:
         """
         n_rows = sum(len(entry.indices) for entry in entries)
         if n_rows > 1 and is_out_of_memory(error):
-            self._budgets[program].halve(length * n_rows)
+            self._get_budget(program).halve(length * n_rows)
             release_cached_memory(self.model.device)
             self._pools[program, length].extendleft(reversed(entries))
             return

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 from textwrap import shorten
-from typing import Any, NamedTuple
+from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
@@ -76,8 +76,11 @@ class CoalitionProgram:
 
     Attributes:
         masking: The masking of the hidden players. All images with equal maskings share batches.
+        can_share_passes: Tells the engine that the rows are similar images, whose common parts some
+            models compute only once.
     """
 
+    can_share_passes: ClassVar[bool] = True
     masking: Masking
 
     def lengths(self, model: Model, rows: CoalitionRows) -> int | np.ndarray:

@@ -39,6 +39,7 @@ class PackedConv(nn.Module):
         self.activation_args = conv.activation_args if type(conv) is FusedConv else NO_ACTIVATION
         self._geometry = (conv.padding, conv.stride, conv.dilation, conv.groups)
         self._weight: Tensor = conv.weight.data
+        self._packed_weights: dict[bool, Tensor] = {}
         self._bias = conv.bias
         is_plain = conv.groups == 1 and conv.dilation == (1, 1)
         self.window = Window(conv.kernel_size, conv.stride, conv.padding) if is_plain else None  # type: ignore[arg-type]
@@ -53,7 +54,7 @@ class PackedConv(nn.Module):
         Returns:
             The output feature maps.
         """
-        return self._convolve(x_BCHW, residual_BCHW, self._geometry)
+        return self._convolve(x_BCHW, residual_BCHW, are_windows=False)
 
     def convolve_windows(self, x_BCHW: Tensor, residual_BCHW: Tensor | None = None) -> Tensor:
         """Convolve windows that lie side by side, without overlap or padding.
@@ -65,17 +66,21 @@ class PackedConv(nn.Module):
         Returns:
             Feature maps with one position for each window.
         """
-        assert self.window is not None
-        return self._convolve(x_BCHW, residual_BCHW, ((0, 0), self.window.size, (1, 1), 1))
+        return self._convolve(x_BCHW, residual_BCHW, are_windows=True)
 
-    def _convolve(self, x_BCHW: Tensor, residual_BCHW: Tensor | None, geometry: tuple) -> Tensor:
-        """Call oneDNN with a padding, a stride, a dilation and a number of groups."""
-        if not self._weight.is_mkldnn:  # The best layout depends on the size of the input.
-            self._weight = torch.ops.mkldnn._reorder_convolution_weight(
+    def _convolve(
+        self, x_BCHW: Tensor, residual_BCHW: Tensor | None, *, are_windows: bool
+    ) -> Tensor:
+        """Call oneDNN, after packing the weights if this kind of input is new."""
+        geometry = self._geometry
+        if are_windows:
+            geometry = ((0, 0), self._weight.shape[2:], (1, 1), 1)
+        if are_windows not in self._packed_weights:  # The best layout depends on the input's size.
+            self._packed_weights[are_windows] = torch.ops.mkldnn._reorder_convolution_weight(
                 self._weight, *geometry, list(x_BCHW.shape)
             )
         convolve = torch.ops.mkldnn._convolution_pointwise
-        operands = (self._weight, self._bias, *geometry)
+        operands = (self._packed_weights[are_windows], self._bias, *geometry)
         if residual_BCHW is None:
             return convolve(x_BCHW, *operands, *self.activation_args)
         return convolve.binary(x_BCHW, residual_BCHW, *operands, "add", None, "relu", [], None)

@@ -22,7 +22,9 @@ from .shared_maps import MAX_ROWS, SharedMaps, Window, find_shared_pixels
 
 logger = logging.getLogger(__name__)
 
-MAX_STORED_FRACTION = 0.8
+MAX_STORED_PIXELS = 0.4
+"""A batch with a larger fraction of distinct pixels, such as one or two images, is not shared."""
+MAX_STORED_FRACTION = 0.75
 """With more distinct vectors, gathering their windows costs more than sharing saves."""
 MAX_TRIAL_COST = 0.8
 """A network shares its passes only if the trial then takes at most this fraction of the FLOPs."""
@@ -54,11 +56,12 @@ class SharingNetwork(nn.Module):
         """
         if len(x_BCHW) > MAX_ROWS:
             return torch.cat([self(part_BCHW) for part_BCHW in x_BCHW.split(MAX_ROWS)])
-        if len(x_BCHW) < 2:
+        pixels = find_shared_pixels(x_BCHW.detach())
+        if pixels.sharing.stored_fraction > MAX_STORED_PIXELS:
             return self.packed(x_BCHW)
         interpreter = _SharingInterpreter(self.packed)
         interpreter.extra_traceback = False  # The engine recognises errors by their messages.
-        return interpreter.run(find_shared_pixels(x_BCHW.detach()))
+        return interpreter.run(pixels)
 
 
 @torch.no_grad()

@@ -273,6 +273,19 @@ def test_a_budget_ends_at_the_size_beyond_which_batches_are_no_faster(fastest, m
 
 def test_on_a_cpu_a_budget_grows_to_four_times_what_it_begins_with():
     model = Model(module=torch.nn.Linear(1, 1), preprocessing={})
-    grows, given = (Engine(model, tokens_per_batch=t)._budgets[Squares()] for t in (None, 50))
+    grows, given = (Engine(model, tokens_per_batch=t)._get_budget(Squares()) for t in (None, 50))
     assert (grows.growing, grows.max_tokens) == (True, 4 * grows.tokens)
     assert (given.growing, given.tokens) == (False, 50)
+
+
+def test_only_the_coalitions_of_a_model_that_shares_passes_start_with_the_largest_batches(
+    tiny_model, monkeypatch
+):
+    def get_tokens(program, given=None):
+        return Engine(tiny_model, tokens_per_batch=given)._get_budget(program).tokens
+
+    coalitions = CoalitionProgram(Zero())
+    usual = get_tokens(coalitions)
+    monkeypatch.setattr(Model, "shares_passes", True)
+    assert get_tokens(coalitions) == 4 * usual
+    assert get_tokens(Squares()) == usual and get_tokens(coalitions, 50) == 50

@@ -19,8 +19,8 @@ COALITIONS = {
     "insertions": torch.eye(N_PLAYERS).bool()[::4],
     "removals": ~torch.eye(N_PLAYERS).bool()[::4],
     "more than 64": ~torch.eye(N_PLAYERS).bool().repeat(2, 1)[:65],
-    "equal": torch.ones(3, N_PLAYERS).bool(),
-    "random": torch.rand(5, N_PLAYERS, generator=torch.Generator().manual_seed(0)) < 0.5,
+    "equal": torch.ones(4, N_PLAYERS).bool(),
+    "random": torch.rand(16, N_PLAYERS, generator=torch.Generator().manual_seed(0)) < 0.5,
 }
 
 
