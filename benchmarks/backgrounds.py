@@ -86,8 +86,8 @@ def draw_samples(
         label = index % n_classes
         kind = label if has_shortcut and rng.random() < SHORTCUT_SHARE else rng.integers(n_classes)
         source, background = (
-            sources[rng.integers(len(sources))]
-            for sources in (classes[label], classes[n_classes + kind])
+            sources[int(rng.integers(len(sources)))]
+            for sources in (classes[label], classes[n_classes + int(kind)])
         )
         width, height = rng.integers(IMAGE_SIDE * 4 // 10, IMAGE_SIDE * 7 // 10, 2).tolist()
         left, top = (int(rng.integers(IMAGE_SIDE - side)) for side in (width, height))

@@ -7,11 +7,10 @@ from ..report.tables import Table, format_interval
 from .concepts.verdicts import Concept
 from .effects import TESTS, Effect
 from .results import AnyFinding, StoredFindings
-from .rows import MANY_FLIPS_OVER_CHANCE
 from .verdicts import Finding, summarise_evidence_outside_boxes
 from .wording import (
     CONTEXT_EXPLANATION,
-    describe_few_classes,
+    FEW_CLASSES_EXPLANATION,
     format_log_odds,
     format_percent,
     quote_class_name,
@@ -121,8 +120,8 @@ def describe_context_table(stored: StoredFindings) -> str:
         "images of the class make."
     )
     contexts = [concept for concept in stored.concepts if concept.kind == "context"]
-    if contexts and contexts[0].n_classes < MANY_FLIPS_OVER_CHANCE:
-        text += f" {describe_few_classes(contexts[0].n_classes)}"
+    if any(context.is_too_faint for context in contexts):
+        text += f" {FEW_CLASSES_EXPLANATION}"
     for context in contexts:
         if context.is_class_of_blank:
             name = quote_class_name(stored.format_class(context.target))

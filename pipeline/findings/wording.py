@@ -26,6 +26,11 @@ CONTEXT_EXPLANATION = (
     "The control hides the same rectangles in images of other classes, whose own objects are "
     "painted over."
 )
+FEW_CLASSES_EXPLANATION = (
+    "The model has few classes, and must give one of them even to an image without any object, so "
+    "the faintest hint can decide. A region therefore counts only if it changes the log-odds by at "
+    f"least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
+)
 _EDITS = {
     "alone": "Alone on a blank image, it gives {name} in {rate} of {n} images",
     "removed": "When it is hidden, {rate} of {n} images are still classified as {name}",
@@ -138,33 +143,17 @@ def describe_concept(concept: Concept, class_name: str) -> str:
                 "After the correction for the number of tests, no test shows that the model relies "
                 "on it."
             )
-    if not concept.is_relied_on and any(map(concept.is_faint, concept.significant_effects)):
-        sentences.append(
-            "It changes predictions, but its effect on the log-odds is too faint to count. "
-            f"{describe_few_classes(concept.n_classes)}"
-        )
+    if concept.is_too_faint:
+        sentences += [
+            "It changes predictions, but its effect on the log-odds is too faint to count.",
+            FEW_CLASSES_EXPLANATION,
+        ]
     if concept.is_class_of_blank and "alone" in concept.effects:
         sentences.append(
             f"A blank image is classified as {class_name} too, so a region counts only if it alone "
             "gives higher log-odds than the blank image."
         )
     return " ".join(sentences)
-
-
-def describe_few_classes(n_classes: int) -> str:
-    """Explain why the rate of a class says little if the model has few classes.
-
-    Args:
-        n_classes: The number of distinct predictions in the run.
-
-    Returns:
-        Complete sentences.
-    """
-    return (
-        f"With only {n_classes} classes, an image without its object must get one of them, and the "
-        "faintest hint decides which. A region therefore counts only if it changes the log-odds by "
-        f"at least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
-    )
 
 
 def _describe_role(concept: Concept) -> str:

@@ -150,7 +150,11 @@ def test_a_faint_hint_that_decides_between_two_classes_is_no_finding(dataset, tm
     assert (context.summary["alone"], context.summary["alone_control"]) == (1, 0)
     assert context.summary["alone_normalised"] == pytest.approx(0.054, abs=0.006)
     assert not stored.findings and "too faint to count" in stored.describe(context)
-    assert isinstance(context, Concept) and replace(context, n_classes=100).is_relied_on
+    assert isinstance(context, Concept) and replace(context, n_choices=100).is_relied_on
+    # The same effect counts if the model gives a blank image a class that the dataset lacks.
+    rows = read_step_rows(RunDir(str(tmp_path), EVIDENCE), stored.manifest, "context")
+    step = (stored.manifest["context_groups"], rows.sort_by("prediction")[:1])
+    assert judge_concepts([step], {0: context.usual_log_odds}, {}, 0.95)[0].is_relied_on
 
 
 def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):

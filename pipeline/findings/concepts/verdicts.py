@@ -43,7 +43,8 @@ class Concept:
         effects: The result of each test that had enough images, by its name in `TESTS`.
         confidence: The confidence level of the intervals.
         usual_log_odds: The median log-odds of the class in the whole images that get the class.
-        n_classes: The number of distinct predictions in the run.
+        n_choices: The number of distinct predictions in the run, if a blank image gets one of them.
+            None means that the model has other classes to give to an image without an object.
         p_values: The p-value of each test, corrected for all tests of the search.
         mark: `object` or `context` if the user has marked the concept, or else None.
         suspicion: A guess from 0 to 1 that a concept of unknown role is context which the model
@@ -55,7 +56,7 @@ class Concept:
     effects: Mapping[str, Effect]
     confidence: float
     usual_log_odds: float
-    n_classes: int
+    n_choices: int | None
     p_values: Mapping[str, float] = field(default_factory=dict)
     mark: str | None = None
     suspicion: float | None = None
@@ -118,6 +119,11 @@ class Concept:
             if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
         ]
 
+    @property
+    def is_too_faint(self) -> bool:
+        """Whether there are significant effects, but all of them are faint."""
+        return bool(self.significant_effects) and all(map(self.is_faint, self.significant_effects))
+
     def normalise_effect(self, test: str) -> float:
         """Compare the effect of the region with the effect of a whole image of the class.
 
@@ -142,10 +148,10 @@ class Concept:
             Whether the normalised effect is small, and the rate of the class is not far above that
             of a random choice. The test `removed` leaves the object visible, so it is never faint.
         """
-        has_many_flips = effect.rate.value >= MANY_FLIPS_OVER_CHANCE / self.n_classes
-        if effect.test == "removed" or has_many_flips:
+        if effect.test == "removed" or self.n_choices is None:
             return False
-        return self.normalise_effect(effect.test) < MIN_NORMALISED_EFFECT
+        has_many_flips = effect.rate.value >= MANY_FLIPS_OVER_CHANCE / self.n_choices
+        return not has_many_flips and self.normalise_effect(effect.test) < MIN_NORMALISED_EFFECT
 
     @cached_property
     def beats_blank_image(self) -> bool:
@@ -275,7 +281,7 @@ def judge_concepts(
                     effects=_estimate_effects(row["pairs"], confidence),
                     confidence=confidence,
                     usual_log_odds=usual_log_odds[row["prediction"]],
-                    n_classes=len(usual_log_odds),
+                    n_choices=len(usual_log_odds) if row["without"] in usual_log_odds else None,
                 )
                 concepts.append(concept)
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
