@@ -29,12 +29,26 @@ class Prediction(NamedTuple):
 
 
 def is_correct(prediction: Prediction) -> bool:
-    """Return whether an image has a label that the model predicts."""
+    """Decide whether an image qualifies for an `ImageList`.
+
+    Args:
+        prediction: The model's prediction for the image.
+
+    Returns:
+        Whether the image has a label that the model predicts.
+    """
     return prediction.is_correct is True
 
 
 def is_mistake(prediction: Prediction) -> bool:
-    """Return whether an image has a label that the model does not predict."""
+    """Decide whether an image qualifies for an `ImageList`.
+
+    Args:
+        prediction: The model's prediction for the image.
+
+    Returns:
+        Whether the image has a label that the model does not predict.
+    """
     return prediction.is_correct is False
 
 

@@ -95,8 +95,8 @@ class Measurement:
         directory = RunDir(str(self.out / source.run.name), ROW_KINDS[source.run.job])
         if not directory.list_parts():
             return {}
-        selectors = {"method": source.method} | ({"objective": objective} if objective else {})
-        rows = directory.read(**selectors).to_pylist()
+        selectors = {"objective": objective} if objective else {}
+        rows = directory.read(columns=None, method=source.method, **selectors).to_pylist()
         # A failed row lacks the columns that its metric would have set, but shares the fingerprint.
         fingerprints = {
             row["fingerprint"]

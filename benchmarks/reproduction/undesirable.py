@@ -19,7 +19,14 @@ MAX_PROBABILITY = 0.9
 
 
 def has_probability_to_gain(prediction: Prediction) -> bool:
-    """Return whether the top class has a probability of at most `MAX_PROBABILITY`."""
+    """Decide whether an image qualifies for an `ImageList`.
+
+    Args:
+        prediction: The model's prediction for the image.
+
+    Returns:
+        Whether the top class has a probability of at most `MAX_PROBABILITY`.
+    """
     return prediction.probability <= MAX_PROBABILITY
 
 

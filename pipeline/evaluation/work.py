@@ -40,6 +40,7 @@ from ..masking import Masking
 from ..masking.token_drop import TokenDrop
 from ..masking.zero import Zero
 from ..methods import Attribution, Method, compute_interactions
+from ..methods.base import use_for_all_objectives
 from ..metrics import Judge
 from ..metrics.direction import get_declared_directions
 from ..models import Model
@@ -166,7 +167,7 @@ class Explainer:
         if is_prior and session.prior_heatmap is not None:
             heat_HW, cost = session.prior_heatmap
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
-            explanation = dict.fromkeys(method.objectives, ranked)
+            explanation = use_for_all_objectives(ranked, method.objectives)
         else:
             explanation, cost = yield from session.play(method.explain(game), self.masking)
         orders = {}
@@ -559,13 +560,12 @@ class CurvesWork(Explainer, Work):
         total = END_POINT_FORWARDS
         if to_search and not self.uses_one_masking:
             total += 1  # Each masking has its own fully hidden image.
-        # A known row would supply the players.
-        computes_prior = self.prior is not None and len(to_search) == len(requested)
-        if computes_prior:
+        needs_players = len(to_search) == len(requested)  # A known row would supply them.
+        if self.prior is not None and needs_players:
             total += self.prior.most_forwards(1)
         for name in _group_by_method(to_search):
             method = self.methods[name]
-            if computes_prior and self._is_prior(method):
+            if needs_players and self._is_prior(method):
                 continue
             count_forwards = getattr(method, "usual_forwards", method.most_forwards)
             total += count_forwards(self.n_players)

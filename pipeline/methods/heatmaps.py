@@ -49,7 +49,19 @@ class HeatMap(ScoringMethod):
         return use_for_all_objectives(attribution, self.objectives)
 
     def rank_by_heatmap(self, heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
-        """Rank the players by this method's heatmap, as `rank_players_by_heatmap` describes."""
+        """Rank the players by this method's heatmap.
+
+        Args:
+            heat_HW: The result of `heat`.
+            regions_HW: The player of each pixel.
+            evaluations: The number of forward passes that the heatmap cost.
+
+        Returns:
+            The attribution of `rank_players_by_heatmap`.
+
+        Raises:
+            ValueError: If the heatmap is constant or not finite.
+        """
         return rank_players_by_heatmap(heat_HW, regions_HW, evaluations)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
