@@ -29,7 +29,7 @@ from pixel_quorum.studies import AggregationOptions
 
 from pixel_quorum.jobs import evaluate
 
-MEMORY_POLL_INTERVAL_S = 0.25
+MEMORY_POLL_INTERVAL_S = 1.0
 
 
 def measure_search(

@@ -21,6 +21,7 @@ from typing import Any
 import numpy as np
 import torch
 import webdataset
+from pixel_quorum.findings.options import FindingsOptions
 from pixel_quorum.methods.gradcam import GradCam
 from pixel_quorum.models import Model
 from sklearn.cluster import SpectralClustering
@@ -45,13 +46,16 @@ MAX_CLUSTERED_IMAGES = 1000
 """The clustering compares all images of a class with each other, so a large class is cut short."""
 
 
-def search_for_shortcut(task: ShortcutTask, n_images: int, directory: Path) -> dict[str, Any]:
+def search_for_shortcut(
+    task: ShortcutTask, n_images: int, directory: Path, options: FindingsOptions
+) -> dict[str, Any]:
     """Train a network, and look for its shortcut with the findings and with Grad-CAM.
 
     Args:
         task: The task to train on.
         n_images: The number of test images.
         directory: The directory for the weights, the images and the run.
+        options: The options of the search.
 
     Returns:
         The network's reliance on the shortcut, the descriptions of the findings, the precision and
@@ -64,7 +68,7 @@ def search_for_shortcut(task: ShortcutTask, n_images: int, directory: Path) -> d
     pixels_nHWC, label_n, has_shortcut_n = task.draw_dataset(n_images, training=False)
     _write_shard(directory / "images.tar", pixels_nHWC, label_n)
     with redirect_stdout(sys.stderr):
-        stored, cost = measure_search(_build_overrides(task, directory))
+        stored, cost = measure_search(_build_overrides(task, directory), options)
 
     first_images = [int(row["key"]) for finding in stored.findings[:1] for row in finding.images]
     n_hits = has_shortcut_n[first_images].sum()
@@ -177,7 +181,14 @@ def main() -> None:
     parser.add_argument(
         "--images", type=int, nargs="+", help="Numbers of test images (default: 50 for each class)."
     )
+    parser.add_argument(
+        "--concepts",
+        type=int,
+        default=FindingsOptions.concepts,
+        help="The concepts of each class. Without boxes they cannot be findings, so 0 saves time.",
+    )
     options = parser.parse_args()
+    search_options = FindingsOptions(concepts=options.concepts)
     torch.set_num_threads(1)
     results: list[dict[str, Any]] = []
     for seed in range(options.first, options.first + options.networks):
@@ -185,7 +196,7 @@ def main() -> None:
         for n_images in options.images or [IMAGES_PER_CLASS * task.classes]:
             result_path = options.out / f"{seed}-{options.marks}-{n_images}" / "result.json"
             if not result_path.exists():
-                result = search_for_shortcut(task, n_images, result_path.parent)
+                result = search_for_shortcut(task, n_images, result_path.parent, search_options)
                 partial_path = result_path.with_suffix(".partial")
                 partial_path.write_text(json.dumps(vars(task) | {"images": n_images} | result))
                 partial_path.rename(result_path)
