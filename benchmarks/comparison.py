@@ -65,7 +65,7 @@ def choose_curve_steps(n_players: int) -> tuple[int, ...]:
     return tuple(sorted({max(1, round(fraction * n_players)) for fraction in fractions.tolist()}))
 
 
-def compute_quality(aucs: Mapping[str, float]) -> float:
+def _compute_quality(aucs: Mapping[str, float]) -> float:
     """Return the mean of the insertion AUC and of 1 minus the deletion AUC."""
     return (aucs["insertion"] + 1 - aucs["deletion"]) / 2
 
@@ -92,7 +92,7 @@ def build_table(results: Results, masking_names: Sequence[str], title: str) -> T
         gains = []
         for column in AUC_COLUMNS:
             quality_n2 = np.array(
-                [[compute_quality(row[column]) for row in pair] for pair in pairs]
+                [[_compute_quality(row[column]) for row in pair] for pair in pairs]
             )
             gains = (quality_n2[:, 0] - quality_n2[:, 1]).tolist()
             cells.append(f"{quality_n2[:, 0].mean():.3f}")

@@ -92,7 +92,9 @@ class OrderMeasurement:
             method. `total_forwards` counts an order that serves both objectives once.
         """
         explanation = yield from self.method.explain(game)
-        orders = {objective: result.order for objective, result in explanation.items()}
+        orders: dict[Objective, list[int]] = {
+            objective: result.order for objective, result in explanation.items()
+        }
         forwards = {objective: result.evaluations for objective, result in explanation.items()}
         forwards_by_order = {tuple(orders[objective]): forwards[objective] for objective in orders}
         row: Row = {"forwards": forwards, "total_forwards": sum(forwards_by_order.values())}

@@ -96,7 +96,9 @@ def main() -> None:
     default_methods = ["moxi_fast", "moxi_fast(quality=draft)"]
     options = build_parser(__doc__, images=50, methods=default_methods).parse_args()
     methods = {name: parse_method(name) for name in options.methods}
-    lines = [(name, objective) for name in methods for objective in methods[name].objectives]
+    lines: list[tuple[str, Objective]] = [
+        (name, objective) for name in methods for objective in methods[name].objectives
+    ]
     exact_names = [EXACT_SEARCHES[objective] for _, objective in lines]
     methods = {name: parse_method(name) for name in exact_names} | methods
     bench = load_bench(options, PatchGrid(grid=options.grid))

@@ -41,18 +41,18 @@ COMMON_OVERRIDES = (
 )
 
 
-def read_accuracy(row: Row) -> float | None:
+def _read_accuracy(row: Row) -> float | None:
     """Return whether the label is predicted after the picks, or None for a misclassified image."""
     return row["value"] if row["prediction"] == row["label"] else None
 
 
-def read_patch_count(row: Row) -> int:
+def _read_patch_count(row: Row) -> int:
     """Return the patches until the prediction changes, but at most the number of picks."""
     return row["flip"] or PICKS[row["objective"]]
 
 
 ACCURACIES: dict[Objective, Measure] = {
-    objective: Measure(name, objective, read_accuracy, is_proportion=True, digits=2)
+    objective: Measure(name, objective, _read_accuracy, is_proportion=True, digits=2)
     for objective, name in zip(
         OBJECTIVES, ("accuracy, 4% visible", "accuracy, 10% masked"), strict=True
     )
@@ -61,7 +61,7 @@ PATCH_COUNTS: dict[Objective, Measure] = {
     objective: Measure(
         f"patches until {outcome}, up to {PICKS[objective]}",
         objective,
-        read_patch_count,
+        _read_patch_count,
         within=(1, PICKS[objective]),
         digits=1,
     )
@@ -258,7 +258,7 @@ def build_fig6_table() -> PaperTable:
     return PaperTable("MoXI, Fig. 6: ViT-T/16, with MoXI as the reference", lines)
 
 
-def is_correct_in_imagenette(prediction: Prediction) -> bool:
+def _is_correct_in_imagenette(prediction: Prediction) -> bool:
     """Return whether the model predicts an image's label, which is a class of Imagenette."""
     return is_correct(prediction) and prediction.top_class in IMAGENETTE_CLASSES
 
@@ -276,7 +276,7 @@ def build_fig7_table() -> PaperTable:
             "judge.deletion=1",  # The figure has no deletion curve.
         ),
         name="moxi_fig7_1000",
-        images=ImageList(VIT_TINY.model, is_correct_in_imagenette),
+        images=ImageList(VIT_TINY.model, _is_correct_in_imagenette),
     )
     runs = {
         n_classes: replace(

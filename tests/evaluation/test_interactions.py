@@ -32,7 +32,7 @@ def compute_interactions(model, judge):
 
     def explain():
         yield from session.evaluate_full_image(Zero(), None)
-        games = {Zero(): (yield from session.open_game(Zero()))}
+        games = {explainer.masking: (yield from session.open_game(Zero()))}
         return (yield from explainer.explain_and_score(session, games, MoxiMinus(), OBJECTIVES))
 
     (results,) = Engine(model).run([explain()], in_flight=1)
