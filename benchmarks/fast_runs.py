@@ -90,7 +90,7 @@ def measure_command(
         The wall seconds, and the CPU seconds of all processes.
 
     Raises:
-        SystemExit: If the command fails.
+        SystemExit: If the command fails, or if a worker dies, whose lost work would be counted.
     """
     cpu_by_process: dict[psutil.Process, float] = {}
     start = time.monotonic()
@@ -108,8 +108,8 @@ def measure_command(
                     with suppress(psutil.Error):
                         cpu_by_process[process] = sum(process.cpu_times()[:2])
             time.sleep(POLL_S)
-    if command.returncode:
-        raise SystemExit(f"The command failed. See {log_path}.")
+    if command.returncode or b"worker died" in log_path.read_bytes():
+        raise SystemExit(f"The command or one of its workers failed. See {log_path}.")
     return {"wall": time.monotonic() - start, "cpu": sum(cpu_by_process.values())}
 
 
