@@ -2,7 +2,7 @@
 
 The effect of a shortcut in one pair is 1 if only the edited image gets the class, -1 if only its
 control does, and otherwise 0. The quantity `shortcut` is the growth of this effect, pair by pair.
-It is measured from the baseline, or from an earlier checkpoint that had lost the shortcut.
+It is measured from the baseline, or from an earlier checkpoint in which the shortcut was weaker.
 """
 
 from collections.abc import Sequence
@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
-from ..findings.effects import estimate_rate_difference
 from ..repair.measure import CHANGE_RANGE, EDITS, describe_control
 from ..repair.retests import (
     Checkpoint,
@@ -52,12 +51,16 @@ def check_shortcuts(
         reference: The baseline.
         checkpoint: The new checkpoint.
         tolerance: The largest acceptable growth of an effect.
-        confidence: The confidence level at which a shortcut counts as lost.
+        confidence: The confidence level at which an earlier checkpoint counts as weaker.
 
     Returns:
         The quantities and the notes.
     """
-    earlier = [entry for entry in read_checkpoints(out) if entry.baseline == checkpoint.baseline]
+    earlier = [
+        entry
+        for entry in read_checkpoints(out)
+        if entry.baseline == checkpoint.baseline and entry.weights != checkpoint.weights
+    ]
     check = ShortcutCheck()
     for source, finding in reference.list_findings():
         key = get_finding_key(finding)
@@ -73,12 +76,9 @@ def check_shortcuts(
                 check.quantities.append(_build_quantity(finding.id, test, np.zeros(0), tolerance))
                 continue
             against = "the baseline"
-            for other in reversed(earlier):
-                pairs = other.outcomes.get(key, {}).get(test, ())
-                is_other = other.weights != checkpoint.weights and len(pairs) == len(before)
-                if is_other and _has_lost_shortcut(test, before, pairs, confidence):
-                    before, against = pairs, f"the earlier checkpoint {other.model}"
-                    break
+            if weakest := _find_weakest_checkpoint(earlier, key, test, before, confidence):
+                before = weakest.outcomes[key][test]
+                against = f"the earlier checkpoint {weakest.model} ({weakest.weights})"
             growth_n = _compute_effects(test, now) - _compute_effects(test, before)
             check.quantities.append(_build_quantity(finding.id, test, growth_n, tolerance))
             (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
@@ -134,14 +134,21 @@ def _compute_effects(test: str, pairs: Pairs) -> np.ndarray:
     return control_hit_n - hit_n if test == "removed" else hit_n - control_hit_n
 
 
-def _has_lost_shortcut(test: str, before: Pairs, after: Pairs, confidence: float) -> bool:
-    """Return whether an effect has fallen significantly, and can no longer be told from 0."""
-    effect_n = _compute_effects(test, after)
-    _, highest_growth = compute_difference_interval(
-        effect_n - _compute_effects(test, before), confidence=confidence, within=CHANGE_RANGE
-    )
-    remaining = estimate_rate_difference(effect_n > 0, effect_n < 0, confidence)
-    return highest_growth < 0 and remaining.low <= 0
+def _find_weakest_checkpoint(
+    checkpoints: Sequence[Checkpoint], key: str, test: str, baseline: Pairs, confidence: float
+) -> Checkpoint | None:
+    """Return the checkpoint with the smallest effect, if any is significantly below `baseline`."""
+    weaker: list[tuple[float, Checkpoint]] = []
+    for checkpoint in checkpoints:
+        pairs = checkpoint.outcomes.get(key, {}).get(test, ())
+        if len(pairs) == len(baseline):
+            growth_n = _compute_effects(test, pairs) - _compute_effects(test, baseline)
+            _, high = compute_difference_interval(
+                growth_n, confidence=confidence, within=CHANGE_RANGE
+            )
+            if high < 0:
+                weaker.append((growth_n.mean(), checkpoint))
+    return min(weaker, key=lambda entry: entry[0])[1] if weaker else None
 
 
 def _build_quantity(finding_id: str, test: str, growth_n: np.ndarray, tolerance: float) -> Quantity:

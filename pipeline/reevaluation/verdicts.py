@@ -21,8 +21,9 @@ A re-evaluation tests many quantities, and a single regression raises an alarm. 
 therefore survive Holm's correction for all quantities. A pass needs no correction, because every
 quantity has to pass.
 
-The tests of a finding have a fixed, small number of images, so an interval inside the tolerance may
-be out of reach. Such a quantity also passes if its mean is within the tolerance.
+The tests of a finding have a fixed, small number of images, so an interval on one side of the
+tolerance may be out of reach. Such a quantity passes if its mean is within the tolerance. It is a
+regression if its mean is beyond the tolerance and its interval lies above 0.
 """
 
 import math
@@ -171,6 +172,8 @@ def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> lis
 def compute_p_value(quantity: Quantity) -> float:
     """Test the null hypothesis that the true mean lies exactly on the limit of the tolerance.
 
+    For a quantity of fixed size, the null hypothesis is a true mean of 0.
+
     Args:
         quantity: The differences and their tolerance.
 
@@ -187,7 +190,8 @@ def compute_p_value(quantity: Quantity) -> float:
         return 1.0
     if quantity.is_binary:
         return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), tolerance)))
-    return estimate_mean(values_n).compute_p_value(math.copysign(tolerance, mean))
+    limit = 0.0 if quantity.has_fixed_size else math.copysign(tolerance, mean)
+    return estimate_mean(values_n).compute_p_value(limit)
 
 
 def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
@@ -246,7 +250,7 @@ def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdi
     """Return the verdict and its reason for a quantity that cannot get more images."""
     if math.isnan(mean):
         return INCONCLUSIVE, "the test could not be repeated"
-    if low > tolerance:
+    if mean > tolerance and low > 0:
         return REGRESSION, "the shortcut has returned or grown by more than the tolerance"
     if mean > tolerance:
         return INCONCLUSIVE, "the shortcut has grown, but this may be chance"

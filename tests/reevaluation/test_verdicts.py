@@ -132,3 +132,12 @@ def test_as_many_images_as_are_asked_for_decide_most_of_the_time(share):
         for _ in range(200)
     ]
     assert np.mean([one.word == "pass" for one in again]) > 0.7
+
+
+@pytest.mark.parametrize(
+    ("n_returned", "word"), [(2, "pass"), (3, "inconclusive"), (9, "regression")]
+)
+def test_a_rare_shortcut_that_returns_is_a_regression_among_many_quantities(n_returned, word):
+    growth = quantity(np.arange(80) < n_returned, has_fixed_size=True, within=(-2, 2))
+    others = [quantity(spread(0, 0.01, 50)) for _ in range(10)]
+    assert decide_quantities([growth, *others], RULE)[0].word == word
