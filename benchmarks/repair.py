@@ -7,26 +7,29 @@
         --settings dataset.boxes=data/imagenette/boxes.csv
 
 `watermark` repairs the first finding for "carton". It then draws the true watermark, which the
-repair has never been given, on the report images without one and on the images of `--unseen`.
+repair has never been given, on the images of `--unseen`.
 `tench` repairs the context of "tench", for which the repair's own report has the figures.
 
-Every step resumes. The figures are printed, and written to <out>/benchmark.json.
+The search and the repair resume. The figures are printed, and written to <out>/benchmark.json.
 """
 
 import argparse
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import torch
 from PIL import Image, ImageOps
 from pixel_quorum.data.images import read_sample_image
 from pixel_quorum.findings.build import build
+from pixel_quorum.findings.effects import estimate_rate_difference
 from pixel_quorum.findings.results import AnyFinding
 from pixel_quorum.findings.work import StepWork
-from pixel_quorum.repair.plan import plan_images
+from pixel_quorum.models import Model
 from pixel_quorum.repair.source import FindingsSource
+from pixel_quorum.statistics.certainty import estimate_proportion
 from pixel_quorum.studies.work import load_configured_model
 
 from pixel_quorum import load_repair
@@ -37,6 +40,8 @@ from .watermark import IMAGE_SIDE, render_watermark
 
 TARGETS = {"watermark": 478, "tench": 0}
 """The ImageNet classes "carton" and "tench"."""
+CONFIDENCE = 0.95
+N_RESAMPLES = 2000
 
 
 def run_repair(out: str, finding: AnyFinding) -> dict[str, Any]:
@@ -60,97 +65,73 @@ def run_repair(out: str, finding: AnyFinding) -> dict[str, Any]:
     return settings
 
 
-def iter_images(work: StepWork, keys: set[str] | None) -> Iterator[tuple[Image.Image, int]]:
-    """Read labelled images in the form that `benchmarks.watermark` stores.
-
-    Args:
-        work: The work that reads the dataset.
-        keys: The keys of the images, or None for all.
-
-    Yields:
-        Each image and its label.
-    """
-    for ref in work.data.index():
-        if keys is None or ref.key in keys:
-            sample = work.read_sample(ref)
-            image = read_sample_image(sample, 3)
-            assert isinstance(image, Image.Image) and sample.label is not None
-            yield ImageOps.fit(image, (IMAGE_SIDE, IMAGE_SIDE)), sample.label
-
-
 @torch.inference_mode()
-def measure_watermark(
-    work: StepWork, keys: set[str] | None, weights: str, font: str, cache: Path
-) -> dict[str, float]:
+def measure_watermark(work: StepWork, repaired: Model, font: str) -> dict[str, Any]:
     """Classify images with and without the true watermark, before and after the repair.
 
     Args:
-        work: The work with the original model and the images.
-        keys: The keys of the images, or None for all.
-        weights: The file of the repaired weights.
+        work: The work with the original model and labelled images.
+        repaired: The repaired model, which differs only in its last layer.
         font: A font file that has Chinese characters.
-        cache: The file that keeps the features of the images.
 
     Returns:
-        The number of images, the rates, and the fraction of the lost accuracy that comes back.
+        The number of images, and the rates with their confidence intervals. `recovered` is the
+        fraction of the accuracy that the watermark costs which comes back.
     """
-    if not cache.exists():
-        watermark, features, labels = render_watermark(font), [], []
-        for image, label in iter_images(work, keys):
-            marked = image.copy()
-            marked.paste("white", mask=watermark)
-            x_2CHW = torch.stack([work.model.transform(image), work.model.transform(marked)])
-            features.append(work.model.encode(x_2CHW))
-            labels.append(label)
-        torch.save((torch.stack(features), torch.tensor(labels)), cache.with_suffix(".part"))
-        cache.with_suffix(".part").replace(cache)
-    features_N2D, label_N = torch.load(cache)
-    source = FindingsSource.open(str(cache.parent), ()).settings
-    repaired = load_configured_model(
-        {**source, "model": source["model"] | {"weights": weights}}, "cpu"
-    )
-    figures: dict[str, float] = {"images": len(label_N)}
+    watermark, features, labels = render_watermark(font), [], []
+    for ref in work.data.index():
+        sample = work.read_sample(ref)
+        image = read_sample_image(sample, 3)
+        assert isinstance(image, Image.Image)
+        clean = ImageOps.fit(image, (IMAGE_SIDE, IMAGE_SIDE))
+        marked = clean.copy()
+        marked.paste("white", mask=watermark)
+        x_2CHW = torch.stack([work.model.transform(clean), work.model.transform(marked)])
+        features.append(work.model.encode(x_2CHW))
+        labels.append(sample.label)
+    hits: dict[str, np.ndarray] = {}
     for name, model in (("before", work.model), ("after", repaired)):
-        clean_N, marked_N = model.classify(features_N2D).argmax(2).T
-        figures[f"clean_{name}"] = float((clean_N == label_N).double().mean())
-        figures[f"marked_{name}"] = float((marked_N == label_N).double().mean())
-        figures[f"carton_{name}"] = float((marked_N == TARGETS["watermark"]).double().mean())
-    lost = figures["clean_before"] - figures["marked_before"]
-    return figures | {"recovered": (figures["marked_after"] - figures["marked_before"]) / lost}
+        clean_N, marked_N = model.classify(torch.cat(features)).argmax(1).view(-1, 2).T.numpy()
+        hits[f"clean_{name}"] = clean_N == labels
+        hits[f"marked_{name}"] = marked_N == labels
+        hits[f"carton_{name}"] = marked_N == TARGETS["watermark"]
+    n = len(labels)
+    gained_N = hits["marked_after"].astype(float) - hits["marked_before"]
+    lost_N = hits["clean_before"].astype(float) - hits["marked_before"]
+    resampled_RN = np.random.default_rng(0).integers(n, size=(N_RESAMPLES, n))
+    ratio_R = gained_N[resampled_RN].sum(1) / lost_N[resampled_RN].sum(1)
+    bounds = np.quantile(ratio_R, [(1 - CONFIDENCE) / 2, (1 + CONFIDENCE) / 2])
+    return {
+        "images": n,
+        **{name: estimate_proportion(int(x.sum()), n, CONFIDENCE) for name, x in hits.items()},
+        "clean_change": estimate_rate_difference(
+            hits["clean_after"], hits["clean_before"], CONFIDENCE
+        ),
+        "recovered": (gained_N.sum() / lost_N.sum(), *bounds),
+    }
 
 
-def measure_unseen(
-    options: argparse.Namespace, finding: AnyFinding, settings: Mapping[str, Any]
-) -> dict[str, Any]:
-    """Run `measure_watermark` on the report images without a watermark, and on `--unseen`.
+def measure_unseen(out: str, datasets: Sequence[str], font: str) -> dict[str, Any]:
+    """Run `measure_watermark` with the weights that a repair has written.
 
     Args:
-        options: The arguments of the program.
-        finding: The finding that was repaired.
-        settings: The result of `run_repair`.
+        out: The run directory of the search and the repair.
+        datasets: Folders or tars of labelled ImageNet images that the run does not contain.
+        font: A font file that has Chinese characters.
 
     Returns:
-        The figures of each set of images.
+        The figures of each dataset.
     """
-    source = FindingsSource.open(options.out, ())
-    plan = plan_images(source.stored, [finding], settings["images"])
-    report_keys = {image.record.key for image in plan if image.role == "report"}
-    sets: dict[str, tuple[Any, set[str] | None]] = {
-        "report": (source.settings["dataset"], {k for k in report_keys if k.startswith("plain")})
-    }
-    if options.unseen:
-        sets["unseen"] = (evaluate.main.settings([options.unseen])["dataset"], None)
-    weights = load_repair(options.out).weights
-    assert weights is not None
+    settings = FindingsSource.open(out, ()).settings
+    model_settings = settings["model"] | {"weights": load_repair(out).weights}
+    repaired = load_configured_model({**settings, "model": model_settings}, "cpu")
     return {
-        name: measure_watermark(
-            build({**source.settings, "dataset": dataset}),
-            keys,
-            weights,
-            options.font,
-            Path(options.out, f"features-{name}.pt"),
+        dataset: measure_watermark(
+            build({**settings, "dataset": evaluate.main.settings([dataset])["dataset"]}),
+            repaired,
+            font,
         )
-        for name, (dataset, keys) in sets.items()
+        for dataset in datasets
     }
 
 
@@ -159,6 +140,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
 
     Args:
         arguments: The command line, or None for `sys.argv`.
+
+    Raises:
+        SystemExit: If the search does not find the shortcut.
     """
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
@@ -169,15 +153,17 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--model", default="resnet18", help="An ImageNet model.")
     parser.add_argument("--settings", nargs="*", default=[], help="Further settings of the search.")
     parser.add_argument("--font", help="A font file that has Chinese characters.")
-    parser.add_argument("--unseen", help="Further labelled ImageNet images, for `watermark`.")
+    parser.add_argument(
+        "--unseen", nargs="*", default=[], help="Other labelled ImageNet images, for `watermark`."
+    )
     parser.add_argument("--searched", action="store_true", help="Use the findings that out has.")
     options = parser.parse_args(arguments)
     if options.shortcut == "watermark" and not options.font:
         parser.error("watermark needs --font.")
 
     if not options.searched:
-        given = [options.images, f"model={options.model}", f"out={options.out}"]
-        measure_search([*given, *options.settings])
+        overrides = [options.images, f"model={options.model}", f"out={options.out}"]
+        measure_search([*overrides, *options.settings])
     findings = FindingsSource.open(options.out, ()).stored.findings
     candidates = [
         finding
@@ -190,7 +176,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     settings = run_repair(options.out, candidates[0])
     figures: dict[str, Any] = {"accepted": settings["tolerance"]["accuracy"] < 1}
     if options.shortcut == "watermark":
-        figures |= measure_unseen(options, candidates[0], settings)
+        figures |= measure_unseen(options.out, options.unseen, options.font)
     print(json.dumps(figures, indent=1))
     figures["repair"] = load_repair(options.out).numbers
     Path(options.out, "benchmark.json").write_text(json.dumps(figures, indent=1), encoding="utf-8")

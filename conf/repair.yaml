@@ -9,7 +9,7 @@ out: ???  # The run directory, which must hold the findings of `audit` or `findi
 findings: []  # The IDs of the findings or concepts to repair, such as 'findings=[context-0]'. The report shows them.
 to: null  # A new or empty directory for the weights and the report. null takes the next free one of <out>/repairs/1, 2, ...
 export: false  # With true, the counter-examples are written as a WebDataset, and the last layer is not refitted.
-images: 2000  # The size of the random sample of the run's images. A third fits the layer, a sixth chooses it, and half measure it.
+images: 2000  # The size of the random sample of the run's images. Half of them fit the layer, and the other half measure it.
 tolerance:  # A repair that costs more is refused. 0.01 is one percentage point.
   accuracy: 0.01  # The fall of the accuracy on unedited images. Without labels, the fraction of changed predictions.
   recall: 0.1  # The fall of the recall of a class whose shortcut is repaired.

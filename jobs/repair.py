@@ -3,8 +3,9 @@
 The command builds counter-examples from the chosen findings of `audit` or `findings`, and fits the
 last layer to them in closed form. On images that the fit did not see, it compares the shortcuts,
 the accuracy and the recall before and after. It writes the new weights into a directory of their
-own, or refuses with exit status 3 if they cost more than a tolerance. If the layer cannot be
-refitted, it writes the counter-examples as a WebDataset. Run the command again to resume.
+own, or refuses with exit status 3 if they cost more than a tolerance or leave the shortcut in
+place. If the layer cannot be refitted, it writes the counter-examples as a WebDataset. Run the
+command again to resume.
 
     pixel-quorum repair out=runs/mine 'findings=[mark-1-5d7f]'
     pixel-quorum repair out=runs/mine 'findings=[context-0,context-701]' tolerance.accuracy=0.02
@@ -48,7 +49,7 @@ def main(settings: dict[str, Any]) -> None:
 
     Raises:
         UsageError: If the findings cannot be repaired with these settings.
-        SystemExit: With status 3 if the repair costs more than a tolerance.
+        SystemExit: With status 3 if the repair is refused.
     """
     from pixel_quorum.repair.steps import repair_model
     from pixel_quorum.run.session import RunSession
@@ -63,7 +64,8 @@ def main(settings: dict[str, Any]) -> None:
     ):
         result = repair_model(settings, session, read_options(RepairOptions, settings))
         report_path = result.write_report()
-    texts = {"status": result.status, "summary": " ".join([*result.summary, *result.sentences])}
+    details = " ".join(f"{topic.heading}. {topic.text}" for topic in result.topics)
+    texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}
     tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
     print(f"\n{result}\nreport: {report_path}")
     if result.status == "refused":

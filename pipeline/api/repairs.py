@@ -14,7 +14,7 @@ def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
         directory: The path or URL of a repair, or of a run directory to read its newest repair.
 
     Returns:
-        The outcome. `print` shows it as sentences and a table, `weights` is the file of the
+        The outcome. `print` shows it as sentences and tables, `weights` is the file of the
         repaired model, and `numbers` has every rate before and after.
 
     Raises:

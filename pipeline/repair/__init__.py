@@ -5,13 +5,15 @@ The terms of the package `findings` apply, and these:
     counter-example: A pair that is used to fit the layer. The edited image should get the outputs
         of its control.
     role: The only use of an image and of everything that is made from it. `fit` images determine
-        the candidates for the layer, `choice` images select one, and `report` images measure it.
+        the new layer, and `report` images measure it.
     view: An image as it is, mirrored or cropped. The layer should keep its outputs for all views.
 
 `steps` runs a repair. `plan` assigns the roles, `edits` builds the pairs, and `work` computes their
-features on the workers. On the driver, `features` reads them, `fit` solves for the layer, `measure`
-compares it with the original, and `weights` or `export` writes the outcome, which `result`
-describes. `retests` repeats the stored tests of findings for `pixel-quorum reevaluate`.
+features on the workers. On the driver, `features` reads them, and `fit` chooses among the layers of
+`cue_fit` and `region_fit`. `measure` compares the new layer with the original, and `weights` or
+`export` writes the outcome, which `result` describes. `retests` repeats the stored tests of
+findings for `pixel-quorum reevaluate`.
 
-In shape suffixes, N counts images, V views, M pairs, D features and K classes.
+In shape suffixes, N counts images, V views, M pairs, Q cues, K classes and D features. E is
+D + 1, the features with a constant for the bias.
 """

@@ -1,6 +1,5 @@
 """Build the pairs and the training images of one finding from any image."""
 
-from functools import cached_property
 from typing import NamedTuple
 
 import numpy as np
@@ -14,6 +13,11 @@ from ..findings.replay import FindingReplay
 from ..findings.rows import CELLS_PER_SIDE
 from ..game.session import EngineCoroutine
 from ..players import View
+from .overlay import Overlay
+
+OVERLAY_SHARE = 0.9
+"""The share of a pattern's counter-examples that get its `Overlay`. The others get the rougher
+estimate of the finding, because its tests are repeated with that estimate."""
 
 
 class Pair(NamedTuple):
@@ -21,7 +25,8 @@ class Pair(NamedTuple):
 
     Attributes:
         test: `added`, `alone` or `removed` as in the tests of findings. A counter-example of a cue
-            has the test `cue`, and its control is the same image without the cue.
+            has the test `cue`, and its control is the same image without the cue. A
+            counter-example with the test `object` lacks a region, and its control has it.
         edited_CHW: The edited image.
         control_CHW: The control.
     """
@@ -29,15 +34,6 @@ class Pair(NamedTuple):
     test: str
     edited_CHW: Tensor
     control_CHW: Tensor
-
-
-class _UnprotectedBatch(ImageBatch):
-    """Images whose objects a pattern covers too, as a real watermark does."""
-
-    @cached_property
-    def object_B1HW(self) -> Tensor:
-        """A weight of 0 everywhere."""
-        return torch.zeros_like(self.pixels_BCHW[:, :1])
 
 
 class CueEditor:
@@ -52,9 +48,10 @@ class CueEditor:
 
     def __init__(self, replay: FindingReplay):
         self.target = replay.finding.target
-        self._kind = replay.finding.kind
-        self._n_positions = len(replay.finding.group["tried"]) if self._kind == "moving mark" else 1
+        kind = replay.finding.kind
+        self._n_positions = len(replay.finding.group["tried"]) if kind == "moving mark" else 1
         self._detector, self._control = replay.fitted_cue
+        self._overlay = Overlay.estimate(replay.cue_images_BCHW) if kind == "pattern" else None
 
     def detect(self, image_CHW: Tensor) -> bool:
         """Check whether an image has the cue.
@@ -89,22 +86,27 @@ class CueEditor:
         Args:
             image_CHW: Any image.
             mirrored_CHW: Its mirror image.
-            rng: The generator for the position of a moving mark.
+            rng: The generator for the position of a moving mark and the form of a pattern.
 
         Returns:
             Two pairs of the test `cue`. The first is not mirrored.
         """
-        cue = self._detector.cue
+        cue, overlay = self._detector.cue, self._overlay
         if self.detect(image_CHW):
-            without_CHW = cue.remove_from(_build_batch(image_CHW))[0]
+            if overlay:
+                without_CHW = overlay.remove_from(image_CHW)
+            else:
+                without_CHW = cue.remove_from(_build_batch(image_CHW))[0]
             mirrored_pair = Pair("cue", mirrored_CHW, without_CHW.flip(-1))
             return [Pair("cue", image_CHW, without_CHW), mirrored_pair]
-        first, second = rng.integers(self._n_positions, size=2).tolist()
-        batch_type = _UnprotectedBatch if self._kind == "pattern" else ImageBatch
-        return [
-            Pair("cue", _add_cue(cue, image_CHW, first), image_CHW),
-            Pair("cue", _add_cue(cue, mirrored_CHW, second, batch_type), mirrored_CHW),
-        ]
+        pairs: list[Pair] = []
+        for clean_CHW in (image_CHW, mirrored_CHW):
+            if overlay and rng.random() < OVERLAY_SHARE:
+                with_cue_CHW = overlay.add_to(clean_CHW)
+            else:
+                with_cue_CHW = _add_cue(cue, clean_CHW, int(rng.integers(self._n_positions)))
+            pairs.append(Pair("cue", with_cue_CHW, clean_CHW))
+        return pairs
 
 
 class RegionImages(NamedTuple):
@@ -170,23 +172,35 @@ class RegionEditor:
         pairs = {
             "alone": paste_region(image_CHW, region_HW, donor_CHW),
             "added": paste_region(image_CHW, region_HW, donor_CHW, host.pixels_CHW),
-            "removed": hide_region(image_CHW, region_HW),
+            "removed": hide_region(image_CHW, region_HW, images.image.object_HW),
         }
         return [Pair(test, *pairs[test]) for test in self._tests]
 
-    def build_counter_examples(self, images: RegionImages) -> list[Pair]:
-        """Build the test pairs, and variants that keep the fit from learning the blank shape.
+    def build_counter_examples(self, images: RegionImages, colour_C11: Tensor) -> list[Pair]:
+        """Build the test pairs, and show the region without the object and the reverse.
+
+        The missing part is filled in several ways, so that the fit cannot rely on one filling.
 
         Args:
             images: The result of `locate`.
+            colour_C11: A further plain colour for the missing part.
 
         Returns:
-            The pairs and their mirror images.
+            The pairs.
         """
+        image, region_HW, donor_CHW, _ = images
+        image_CHW = image.pixels_CHW
         pairs = self.build_test_pairs(images)
+        blank_control_CHW = pairs[0].control_CHW
+        coloured_CHW = torch.where(region_HW, image_CHW, colour_C11)
+        pairs.append(Pair("alone", coloured_CHW.flip(-1), blank_control_CHW))
+        pairs.append(Pair("object", image_CHW * ~region_HW, image_CHW))
         if self._finding.kind == "context":
-            pairs.append(Pair("alone", images.image.remove_object(), images.donor_CHW))
-        return pairs + [Pair(test, *(side.flip(-1) for side in sides)) for test, *sides in pairs]
+            pairs.append(Pair("alone", image.remove_object(), blank_control_CHW))
+        if image.object_HW is not None:  # Otherwise, the donor would bring its own object along.
+            exchanged_CHW = torch.where(region_HW, donor_CHW, image_CHW)
+            pairs.append(Pair("object", exchanged_CHW.flip(-1), image_CHW))
+        return pairs
 
     def build_training_images(self, images: RegionImages) -> tuple[Tensor, Tensor]:
         """Exchange the region with that of other images, and keep the objects.
@@ -213,16 +227,12 @@ class RegionEditor:
         return AnnotatedImage(view.image_CHW, objects.locate(view, view.sample.label))
 
 
-def _build_batch(
-    image_CHW: Tensor, copies: int = 1, batch_type: type[ImageBatch] = ImageBatch
-) -> ImageBatch:
+def _build_batch(image_CHW: Tensor, copies: int = 1) -> ImageBatch:
     """Return a batch with copies of one image, in which no region is preferred as the evidence."""
     evidence_Bcc = torch.zeros(copies, CELLS_PER_SIDE, CELLS_PER_SIDE)
-    return batch_type(image_CHW.expand(copies, -1, -1, -1), evidence_Bcc)
+    return ImageBatch(image_CHW.expand(copies, -1, -1, -1), evidence_Bcc)
 
 
-def _add_cue(
-    cue: Cue, image_CHW: Tensor, position: int, batch_type: type[ImageBatch] = ImageBatch
-) -> Tensor:
+def _add_cue(cue: Cue, image_CHW: Tensor, position: int) -> Tensor:
     """Add a cue to one image. A moving mark takes its position from the index in a batch."""
-    return cue.add_to(_build_batch(image_CHW, position + 1, batch_type))[position].clone()
+    return cue.add_to(_build_batch(image_CHW, position + 1))[position].clone()

@@ -21,11 +21,13 @@ class PairFeatures(NamedTuple):
         edited_MD: The features of the edited images.
         control_MD: The features of their controls.
         image_M: The index of the image from which each pair was built.
+        tiles: For each pair, the data URIs of its two images, or none.
     """
 
     edited_MD: Tensor
     control_MD: Tensor
     image_M: Tensor
+    tiles: Sequence[Sequence[str]] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +57,7 @@ class RoleFeatures:
         Args:
             rows: The successful rows of the step `features`.
             plan: The images of the repair.
-            role: `fit`, `choice` or `report`.
+            role: `fit` or `report`.
 
         Returns:
             The features, or None if no image has this role.
@@ -68,6 +70,7 @@ class RoleFeatures:
         rows = rows.take([row_by_name[image.record[:2]] for image in images])
         views: list[Tensor] = []
         sides = defaultdict[tuple[str, str], list[tuple[Tensor, ...]]](list)
+        tiles = defaultdict[tuple[str, str], list[Sequence[str]]](list)
         for index, image_pairs in enumerate(rows["pairs"].to_pylist()):
             vectors = rows["features"][index].values
             values = vectors.flatten().to_numpy().astype(np.float64)
@@ -77,6 +80,7 @@ class RoleFeatures:
                 sides[pair["finding"], pair["test"]].append(
                     (features_BD[pair["edited"]], features_BD[pair["control"]], torch.tensor(index))
                 )
+                tiles[pair["finding"], pair["test"]].append(pair["tiles"])
         return cls(
             views_NVD=torch.stack(views),
             class_N=torch.tensor([get_class(image.record) for image in images]),
@@ -84,10 +88,28 @@ class RoleFeatures:
             has_cue_N=torch.tensor(rows["has_cue"].to_pylist()),
             is_sampled_N=torch.tensor([image.is_sampled for image in images]),
             pairs={
-                name: PairFeatures(*map(torch.stack, zip(*entries, strict=True)))
+                name: PairFeatures(*map(torch.stack, zip(*entries, strict=True)), tiles=tiles[name])
                 for name, entries in sides.items()
             },
         )
+
+    def select(self, is_selected_N: Tensor) -> Self:
+        """Take some of the images, with the pairs that were built from them.
+
+        Args:
+            is_selected_N: A boolean mask.
+
+        Returns:
+            The features of these images, without tiles. A test that has no pairs left is omitted.
+        """
+        new_index_N = is_selected_N.cumsum(0) - 1
+        pairs = {
+            name: PairFeatures(edited_MD[kept_M], control_MD[kept_M], new_index_N[image_M[kept_M]])
+            for name, (edited_MD, control_MD, image_M, _) in self.pairs.items()
+            if (kept_M := is_selected_N[image_M]).any()
+        }
+        tensors = {name: value for name, value in vars(self).items() if name != "pairs"}
+        return type(self)(**{name: x[is_selected_N] for name, x in tensors.items()}, pairs=pairs)
 
     def select_class(self, target: int) -> Tensor:
         """Mark the images on which the recall of a class is measured.

@@ -1,7 +1,8 @@
 """Compare the new layer with the original on the report images, and decide on its cost."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 from torch import Tensor
@@ -13,12 +14,15 @@ from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from ..statistics.certainty import compute_difference_interval, estimate_proportion
 from .features import PairFeatures, RoleFeatures
-from .fit import Layer
+from .fit import MAX_USEFUL_REMAINDER
+from .layer import Layer
 from .options import RepairTolerance
-from .result import Measurement
+from .result import Example, Measurement, Topic
 
 CHANGE_RANGE = (-2.0, 2.0)
 """The possible changes of an effect, which is itself a difference of two rates."""
+MAX_EXAMPLES = 3
+HAS_GROWN = "The shortcut has grown."
 EDITS = {
     "alone": "shown alone on a blank image",
     "added": "added to images of other classes",
@@ -31,27 +35,39 @@ REGION_CONTROLS = {
 }
 
 
-@dataclass
+class Assessment(NamedTuple):
+    """What the report images say about the cost of a repair, or about one finding.
+
+    Attributes:
+        topics: The measurements with their explanations.
+        summary: Sentences for the top of the report.
+        objections: A sentence for each tolerance that is exceeded, or that cannot be checked.
+        has_failed: Whether each test of a finding still shows most of its effect.
+    """
+
+    topics: Sequence[Topic]
+    summary: Sequence[str]
+    objections: Sequence[str] = ()
+    has_failed: bool = False
+
+
+@dataclass(frozen=True)
 class LayerComparison:
-    """The measurements of two layers on the report images.
+    """The comparison of two layers on the report images.
 
     Attributes:
         layers: The original layer and the new layer.
         report: The features of the role `report`.
         stored: The results of the search, which name the classes.
         confidence: The confidence level of the intervals.
-        measurements: The rates that have been measured so far.
-        sentences: What has become of the findings that have been measured so far.
     """
 
     layers: tuple[Layer, Layer]
     report: RoleFeatures
     stored: StoredFindings
     confidence: float
-    measurements: list[Measurement] = field(default_factory=list)
-    sentences: list[str] = field(default_factory=list)
 
-    def measure_costs(self, targets: Sequence[int], tolerance: RepairTolerance) -> list[str]:
+    def assess_costs(self, targets: Sequence[int], tolerance: RepairTolerance) -> Assessment:
         """Measure accuracy and recall on unedited images.
 
         Without labels, the original predictions take their place.
@@ -61,104 +77,164 @@ class LayerComparison:
             tolerance: What the repair may cost.
 
         Returns:
-            A sentence for each tolerance that is exceeded, or that cannot be checked.
+            The costs, and any objections to them.
         """
-        report = self.report
-        has_labels = bool(report.has_label_N.any())
-        is_counted_N = report.is_sampled_N & (report.has_label_N | (not has_labels))
-        quantity = "accuracy" if has_labels else "agreement with the original predictions"
-        subsets = [("accuracy", f"clean {quantity}", is_counted_N & ~report.has_cue_N)]
-        if has_labels and (is_counted_N & report.has_cue_N).any():
-            subsets.append(("accuracy_all", "accuracy on all images", is_counted_N))
-            title = "accuracy on images that have the cue"
-            subsets.append(("accuracy_with_cue", title, is_counted_N & report.has_cue_N))
-        for target in targets:
-            title = f"recall of {self.stored.format_class(target)}"
-            subsets.append((f"recall/{target}", title, report.select_class(target)))
-
-        limits = {"accuracy": "accuracy", "accuracy_all": "accuracy", "recall": "recall"}
+        measurements: list[Measurement] = []
+        summary: list[str] = []
         objections: list[str] = []
-        for name, title, is_used_N in subsets:
+        for name, title, is_used_N, setting in self._list_costs(targets):
             if not is_used_N.any():
-                self.sentences.append(f"The {title} is unknown, because no report image shows it.")
+                summary.append(f"The {title} is unknown, because no report image can show it.")
                 if name == "accuracy":
                     objections.append("No report image is free of the cue, so the cost is unknown.")
                 continue
+            report = self.report
             hits = self._find_hits(report.views_NVD[is_used_N, 0], report.class_N[is_used_N])
-            loss = -self._add_measurement(name, title, hits).change[0]
-            setting = limits.get(name.partition("/")[0])
+            measurements.append(rate := self._compare_rates(name, title, hits))
+            loss = -rate.change[0]
             if setting and loss > (limit := getattr(tolerance, setting)) + 1e-9:
                 objections.append(
-                    f"The {title} falls by {100 * loss:.1f} points on {len(hits[0])} images, "
-                    f"but tolerance.{setting}={limit:g} allows {100 * limit:g}."
+                    f"The {title} falls by {100 * loss:.1f} points on {rate.n} images, but "
+                    f"tolerance.{setting}={limit:g} allows {100 * limit:g}."
                 )
-        return objections
+            elif name == "accuracy" or setting == "recall":
+                summary.append(
+                    f"The {title} was {rate.before[0]:.1%} before the repair and is "
+                    f"{rate.after[0]:.1%} after it, on {rate.n} images."
+                )
+        topic = Topic(
+            heading="The cost of the repair", text=self._explain_costs(), measurements=measurements
+        )
+        return Assessment([topic], summary, objections)
 
-    def measure_finding(self, finding: AnyFinding, *, is_chosen: bool) -> None:
+    def assess_finding(self, finding: AnyFinding, *, is_chosen: bool) -> Assessment:
         """Measure each test of a finding, and say what has become of it.
 
         Args:
             finding: The finding.
             is_chosen: Whether the finding is one of those that are repaired.
-        """
-        heading = finding.id if is_chosen else f"{finding.id} (not chosen)"
-        tests = {
-            test: pairs
-            for (finding_id, test), pairs in self.report.pairs.items()
-            if finding_id == finding.id and len(pairs.image_M) >= MIN_PAIRS
-        }
-        if not tests:
-            self.sentences.append(
-                f"{heading}: It was not tested, as fewer than {MIN_PAIRS} report images suit it."
-            )
-        for test, pairs in tests.items():
-            self.sentences.append(f"{heading}: {self._measure_test(finding, test, pairs)}")
-            is_labelled_M = self.report.has_label_N[pairs.image_M]
-            if is_chosen and not isinstance(finding, Concept) and is_labelled_M.any():
-                label_M = self.report.class_N[pairs.image_M]
-                self._add_measurement(
-                    f"{finding.id}/{test}/accuracy",
-                    f"{finding.id} {test}: accuracy",
-                    self._find_hits(pairs.edited_MD[is_labelled_M], label_M[is_labelled_M]),
-                )
 
-    def _measure_test(self, finding: AnyFinding, test: str, pairs: PairFeatures) -> str:
-        """Add the measurements of one test, and return the sentences that describe them."""
-        name, title = f"{finding.id}/{test}", f"{finding.id} {test}"
+        Returns:
+            One topic for each test. The summary mentions a finding that was not chosen only if it
+            has grown.
+        """
         class_name = quote_class_name(self.stored.format_class(finding.target))
+        heading = f"{finding.id}: {finding.description} as a sign of {class_name}"
+        heading += "" if is_chosen else " (not chosen for the repair)"
+        topics: list[Topic] = []
+        summary: list[str] = []
+        effects: list[Measurement] = []
+        for (finding_id, test), pairs in self.report.pairs.items():
+            if finding_id != finding.id or len(pairs.image_M) < MIN_PAIRS:
+                continue
+            edited, control, effect = self._measure_test(finding, test, class_name, pairs)
+            effects.append(effect)
+            verdict = _judge_change(effect)
+            outcome = (
+                f"{verdict} When {finding.description} is {EDITS[test]}, {edited.before[0]:.0%} "
+                f"of {edited.n} images were classified as {class_name} before the repair, and "
+                f"{edited.after[0]:.0%} are after it."
+            )
+            if is_chosen or verdict == HAS_GROWN:
+                summary.append(f"{finding.id}: {outcome}")
+            measurements = [edited, control, effect]
+            if is_chosen and not isinstance(finding, Concept):
+                measurements += self._measure_edited_accuracy(f"{edited.name}/accuracy", pairs)
+            text = f"{outcome} The control is {describe_control(finding, test)}."
+            examples = self._select_examples(finding.target, test, pairs)
+            topics.append(
+                Topic(heading=heading, text=text, measurements=measurements, examples=examples)
+            )
+        if not topics:
+            text = f"It was not tested, because fewer than {MIN_PAIRS} report images suit it."
+            topics.append(Topic(heading=heading, text=text))
+        return Assessment(topics, summary, has_failed=all(map(_is_mostly_left, effects)))
+
+    def _list_costs(self, targets: Sequence[int]) -> Iterator[tuple[str, str, Tensor, str | None]]:
+        """Yield the name, the title, the images and the tolerance of each unedited rate."""
+        report = self.report
+        has_labels = bool(report.has_label_N.any())
+        is_counted_N = report.is_sampled_N & (report.has_label_N | (not has_labels))
+        title = "clean accuracy" if has_labels else "agreement with the original predictions"
+        yield "accuracy", title, is_counted_N & ~report.has_cue_N, "accuracy"
+        if has_labels and (has_cue_N := is_counted_N & report.has_cue_N).any():
+            yield "accuracy_with_cue", "accuracy on images that have the cue", has_cue_N, None
+            yield "accuracy_all", "accuracy on all images", is_counted_N, "accuracy"
+        for target in targets:
+            title = f"recall of {quote_class_name(self.stored.format_class(target))}"
+            yield f"recall/{target}", title, report.select_class(target), "recall"
+
+    def _explain_costs(self) -> str:
+        """Return sentences on what the rates of unedited images mean, and on what they miss."""
+        report = self.report
+        sentences = [
+            "These rates come from unedited images. The recall of a class is the fraction of its "
+            "images that get this class."
+        ]
+        if report.has_cue_N.any():
+            sentences.append("An image is clean if it does not have a cue that was repaired.")
+        if not report.has_label_N.any():
+            sentences.append("The images have no labels, so the original predictions stand in.")
+        n_shown, n_classes = len(report.class_N.unique()), len(self.layers[0].weight_KD)
+        if n_shown < n_classes:
+            sentences.append(
+                f"The images show {n_shown} of the model's {n_classes} classes, so they cannot "
+                "show a cost for the other classes."
+            )
+        return " ".join(sentences)
+
+    def _measure_test(
+        self, finding: AnyFinding, test: str, class_name: str, pairs: PairFeatures
+    ) -> tuple[Measurement, Measurement, Measurement]:
+        """Return the rate of the class in the edited images, that in the controls, and the gap."""
+        name = f"{finding.id}/{test}"
         edited_hits = self._find_hits(pairs.edited_MD, finding.target)
         control_hits = self._find_hits(pairs.control_MD, finding.target)
-        edited = self._add_measurement(name, f"{title}: gets the class", edited_hits)
-        control = self._add_measurement(f"{name}/control", f"{title}: control", control_hits)
 
-        # The effect is the difference from the control, signed so that reliance is positive.
+        # The effect is signed so that reliance on the shortcut is positive.
         sides = (control_hits, edited_hits) if test == "removed" else (edited_hits, control_hits)
         before, after = (
             estimate_rate_difference(*hits, self.confidence) for hits in zip(*sides, strict=True)
         )
         before_M, after_M = (more.astype(float) - less for more, less in zip(*sides, strict=True))
-        low, high = compute_difference_interval(
-            after_M - before_M, confidence=self.confidence, within=CHANGE_RANGE
+        effect = Measurement(
+            name=f"{name}/effect",
+            title="the gap, which is the effect of the shortcut",
+            n=len(before_M),
+            before=before,
+            after=after,
+            change=_estimate_effect_change(after_M - before_M, self.confidence),
         )
-        bounds = CHANGE_RANGE if np.isnan(low) else (low, high)
-        change = Interval(after.value - before.value, *bounds)
-        self.measurements.append(
-            Measurement(
-                name=f"{name}/effect",
-                title=f"{title}: effect over the control",
-                n=edited.n,
-                before=before,
-                after=after,
-                change=change,
-            )
-        )
-        control_words = describe_control(finding, test)
         return (
-            f"{_judge_change(before, after, change)} When {finding.description} is {EDITS[test]}, "
-            f"{edited.before[0]:.0%} of {edited.n} images were classified as {class_name} before "
-            f"the repair, and {edited.after[0]:.0%} after it. The control is {control_words}. It "
-            f"gives {control.before[0]:.0%} before and {control.after[0]:.0%} after."
+            self._compare_rates(name, f"edited images classified as {class_name}", edited_hits),
+            self._compare_rates(
+                f"{name}/control", f"controls classified as {class_name}", control_hits
+            ),
+            effect,
         )
+
+    def _measure_edited_accuracy(self, name: str, pairs: PairFeatures) -> list[Measurement]:
+        """Return the accuracy on images to which a cue was added, or nothing without labels."""
+        is_labelled_M = self.report.has_label_N[pairs.image_M]
+        if not is_labelled_M.any():
+            return []
+        label_M = self.report.class_N[pairs.image_M]
+        hits = self._find_hits(pairs.edited_MD[is_labelled_M], label_M[is_labelled_M])
+        return [self._compare_rates(name, "accuracy on the edited images", hits)]
+
+    def _select_examples(self, target: int, test: str, pairs: PairFeatures) -> list[Example]:
+        """Return the first pairs that showed the shortcut, whatever the repair has done to them."""
+        before_M, after_M = (
+            layer.compute_logits(pairs.edited_MD).argmax(1) for layer in self.layers
+        )
+        control_M = self.layers[0].compute_logits(pairs.control_MD).argmax(1)
+        with_M, without_M = (control_M, before_M) if test == "removed" else (before_M, control_M)
+        examples = [
+            Example(*tiles, *(self.stored.format_class(int(top[i])) for top in (before_M, after_M)))
+            for i, tiles in enumerate(pairs.tiles)
+            if tiles and with_M[i] == target and without_M[i] != target
+        ]
+        return examples[:MAX_EXAMPLES]
 
     def _find_hits(self, features_BD: Tensor, expected: Tensor | int) -> list[np.ndarray]:
         """Return for each layer which images get the expected class."""
@@ -167,11 +243,11 @@ class LayerComparison:
             for layer in self.layers
         ]
 
-    def _add_measurement(self, name: str, title: str, hits: Sequence[np.ndarray]) -> Measurement:
-        """Record and return the rates of the hits before and after the repair."""
+    def _compare_rates(self, name: str, title: str, hits: Sequence[np.ndarray]) -> Measurement:
+        """Return the rates of the hits before and after the repair."""
         before_B, after_B = hits
         n = len(before_B)
-        measurement = Measurement(
+        return Measurement(
             name=name,
             title=title,
             n=n,
@@ -179,8 +255,6 @@ class LayerComparison:
             after=estimate_proportion(int(after_B.sum()), n, self.confidence),
             change=estimate_rate_difference(after_B, before_B, self.confidence),
         )
-        self.measurements.append(measurement)
-        return measurement
 
 
 def describe_control(finding: AnyFinding, test: str) -> str:
@@ -198,10 +272,25 @@ def describe_control(finding: AnyFinding, test: str) -> str:
     return CUE_TYPES[finding.kind].control_description
 
 
-def _judge_change(before: Interval, after: Interval, change: Interval) -> str:
+def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval:
+    """Return the mean of the changes of the pairs' effects, with its confidence interval."""
+    if np.abs(change_M).max() <= 1:  # This interval stays valid if few or no pairs have changed.
+        return estimate_rate_difference(change_M > 0, change_M < 0, confidence)
+    low, high = compute_difference_interval(change_M, confidence=confidence, within=CHANGE_RANGE)
+    return Interval(float(change_M.mean()), *(CHANGE_RANGE if np.isnan(low) else (low, high)))
+
+
+def _is_mostly_left(effect: Measurement) -> bool:
+    """Return whether an effect is still significant, and nearly as large as before the repair."""
+    after = Interval(*effect.after)
+    return after.low > 0 and after.value > MAX_USEFUL_REMAINDER * effect.before[0]
+
+
+def _judge_change(effect: Measurement) -> str:
     """Return a sentence on how the effect of a shortcut has changed."""
+    before, after, change = (Interval(*x) for x in (effect.before, effect.after, effect.change))
     if change.low > 0:
-        return "The shortcut has grown."
+        return HAS_GROWN
     if after.low > 0:
         return (
             "The shortcut is weaker, but remains." if change.high < 0 else "The shortcut remains."

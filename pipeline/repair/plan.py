@@ -1,4 +1,4 @@
-"""Divide the images of a run into three roles, and decide which pairs are built from each."""
+"""Divide the images of a run into two roles, and decide which pairs are built from each."""
 
 from collections.abc import Sequence
 from itertools import cycle
@@ -10,7 +10,7 @@ from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import has_context, shuffle_images
 
-ROLE_CYCLE = ("report", "fit", "report", "choice", "report", "fit")
+ROLES = ("report", "fit")
 """The images of each class take these roles in turn."""
 MAX_CLASS_IMAGES = 240
 """This many images of a finding's class are used, even if the random sample has fewer."""
@@ -37,7 +37,7 @@ class PlannedImage(NamedTuple):
 
     Attributes:
         record: The image, without the cells of its evidence.
-        role: `fit`, `choice` or `report`.
+        role: `fit` or `report`.
         is_sampled: Whether it belongs to the random sample of all images, which accuracies use.
         edits: The pairs to build. Their donors and hosts have the same role.
     """
@@ -141,10 +141,10 @@ def plan_images(
     }
     free = [image for image in images if image.content.split()[0] not in cue_sources]
     free.sort(key=get_class)
-    roles = dict(zip(free, cycle(ROLE_CYCLE), strict=False))
+    roles = dict(zip(free, cycle(ROLES), strict=False))
     plan = [PlannedImage(image, roles.get(image, "fit"), image in sampled, []) for image in images]
     for finding in chosen:
-        for role in ("fit", "choice", "report"):
+        for role in ROLES:
             _plan_edits(plan, finding, role)
     for finding in others:
         _plan_edits(plan, finding, "report", MAX_PAIRS_OF_OTHER_FINDINGS)

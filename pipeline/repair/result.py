@@ -1,10 +1,11 @@
 """The outcome of a repair, as data, tables and sentences. This module does not run a model."""
 
 import json
+import textwrap
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Literal, Self
+from typing import Literal, NamedTuple, Self
 
 from ..report import Section, page
 from ..report.tables import Table
@@ -14,6 +15,7 @@ from ..storage import Storage
 RESULT_FILE = "repair.json"
 REPAIRS_DIRECTORY = "repairs"
 """The folder of a run directory in which repairs are numbered from 1."""
+TEXT_WIDTH = 100
 Estimate = Sequence[float]
 """A value, followed by the lower and the upper bound of its confidence interval."""
 
@@ -39,85 +41,41 @@ class Measurement:
     change: Estimate
 
 
-@dataclass(frozen=True, kw_only=True)
-class RepairResult:
-    """The outcome of `pixel-quorum repair`. `print` shows it as sentences and a table.
-
-    The field names are the keys of repair.json.
+class Example(NamedTuple):
+    """A test image on which the original model showed a shortcut. It is stored in JSON as a list.
 
     Attributes:
-        status: Whether weights were written, withheld for their cost, or replaced by images.
-        fingerprint: A hash of everything that determines the outcome.
-        model: The name of the original model.
-        findings: The IDs of the findings that were chosen.
-        directory: The directory of the outcome.
-        summary: Sentences on the outcome and on what to do next.
-        weights: The location of the repaired weights, or None if there are none.
-        shards: The tars with the training images, if they were exported.
-        images: The number of images with each role.
-        regularisation: The fields of the chosen `Regularisation`.
-        confidence: The confidence level of the intervals.
-        measurements: The rates before and after the repair.
-        sentences: What became of each finding, and what its control is.
+        edited: The edited image, as a data URI.
+        control: Its control, likewise.
+        before: The name of the class that the original model gives the edited image.
+        after: The name of the class that the repaired model gives it.
     """
 
-    status: Literal["repaired", "refused", "exported"]
-    fingerprint: str
-    model: str
-    findings: Sequence[str]
-    directory: str
-    summary: Sequence[str]
-    weights: str | None = None
-    shards: Sequence[str] = ()
-    images: Mapping[str, int] = field(default_factory=dict)
-    regularisation: Mapping[str, float] = field(default_factory=dict)
-    confidence: float = 0.95
+    edited: str
+    control: str
+    before: str
+    after: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class Topic:
+    """One part of the outcome: the cost of the repair, or one test of one finding.
+
+    Attributes:
+        heading: What the part is about.
+        text: Sentences that explain the measurements.
+        measurements: The rates before and after the repair.
+        examples: A few of the test's images.
+    """
+
+    heading: str
+    text: str
     measurements: Sequence[Measurement] = ()
-    sentences: Sequence[str] = ()
+    examples: Sequence[Example] = ()
 
     def __str__(self) -> str:
-        table = [self.build_table().to_text(), self.legend] if self.measurements else []
-        return "\n\n".join([*table, *self.sentences, "\n".join(self.summary)])
-
-    @classmethod
-    def load(cls, directory: Storage) -> Self | None:
-        """Read repair.json.
-
-        Args:
-            directory: The directory of a repair.
-
-        Returns:
-            The result, or None if the file is missing or damaged.
-        """
-        values = directory.read_optional_json(RESULT_FILE, dict)
-        try:
-            values["measurements"] = [Measurement(**entry) for entry in values["measurements"]]
-            return cls(**values)
-        except (KeyError, TypeError):
-            return None
-
-    @property
-    def legend(self) -> str:
-        """A few sentences on the images and the intervals of the table."""
-        return (
-            f"The layer was fitted to {self.images['fit']} images and chosen on "
-            f"{self.images['choice']} others. The table uses {self.images['report']} further "
-            f"images. Brackets show {100 * self.confidence:g}% confidence intervals. A control is "
-            "a comparable edit without the shortcut, so a shortcut is gone when an edit gives the "
-            "class no more often than its control does."
-        )
-
-    @property
-    def numbers(self) -> dict[str, float]:
-        """The measurements by names such as `accuracy/after` and `accuracy/after_low`."""
-        return {
-            f"{measurement.name}/{column}{suffix}": value
-            for measurement in self.measurements
-            for column in ("before", "after", "change")
-            for suffix, value in zip(
-                ("", "_low", "_high"), getattr(measurement, column), strict=True
-            )
-        }
+        table = [self.build_table().to_text()] if self.measurements else []
+        return "\n".join([self.heading, textwrap.fill(self.text, TEXT_WIDTH), *table])
 
     def build_table(self) -> Table:
         """Return the measurements in percent."""
@@ -131,7 +89,91 @@ class RepairResult:
             ]
             for measurement in self.measurements
         ]
-        return Table(("", "images", "before, %", "after, %", "change, points"), rows)
+        return Table(("rate", "images", "before, %", "after, %", "change, points"), rows)
+
+
+@dataclass(frozen=True, kw_only=True)
+class RepairResult:
+    """The outcome of `pixel-quorum repair`. `print` shows it as sentences and tables.
+
+    The field names are the keys of repair.json.
+
+    Attributes:
+        status: Whether weights were written, refused, or replaced by images.
+        fingerprint: A hash of everything that determines the outcome.
+        model: The name of the original model.
+        dataset: The name of the dataset.
+        findings: The IDs of the findings that were chosen.
+        directory: The directory of the outcome.
+        summary: Sentences on the outcome and on what to do next.
+        weights: The location of the repaired weights, or None if there are none.
+        shards: The tars with the training images, if they were exported.
+        images: The number of images with each role.
+        regularisation: The fields of the chosen `Candidate`.
+        confidence: The confidence level of the intervals.
+        topics: What became of each finding, and what the repair costs.
+    """
+
+    status: Literal["repaired", "refused", "exported"]
+    fingerprint: str
+    model: str
+    dataset: str
+    findings: Sequence[str]
+    directory: str
+    summary: Sequence[str]
+    weights: str | None = None
+    shards: Sequence[str] = ()
+    images: Mapping[str, int] = field(default_factory=dict)
+    regularisation: Mapping[str, float] = field(default_factory=dict)
+    confidence: float = 0.95
+    topics: Sequence[Topic] = ()
+
+    def __str__(self) -> str:
+        legend = [textwrap.fill(self.legend, TEXT_WIDTH)] if self.topics else []
+        return "\n\n".join([*map(str, self.topics), *legend, "\n".join(self.summary)])
+
+    @classmethod
+    def load(cls, directory: Storage) -> Self | None:
+        """Read repair.json.
+
+        Args:
+            directory: The directory of a repair.
+
+        Returns:
+            The result, or None if the file is missing or damaged.
+        """
+        values = directory.read_optional_json(RESULT_FILE, dict)
+        try:
+            for topic in values["topics"]:
+                topic["measurements"] = [Measurement(**entry) for entry in topic["measurements"]]
+                topic["examples"] = [Example(*entry) for entry in topic["examples"]]
+            return cls(**values | {"topics": [Topic(**topic) for topic in values["topics"]]})
+        except (KeyError, TypeError):
+            return None
+
+    @property
+    def legend(self) -> str:
+        """A few sentences on the images and the intervals of the tables."""
+        return (
+            f"The layer was fitted to {self.images['fit']} images. All rates come from "
+            f"{self.images['report']} other images, which the fit did not see. "
+            f"Brackets show {100 * self.confidence:g}% confidence intervals. A control is "
+            "a comparable edit without the shortcut, so a shortcut is gone when an edit gives the "
+            "class no more often than its control does."
+        )
+
+    @property
+    def numbers(self) -> dict[str, float]:
+        """The measurements by names such as `accuracy/after` and `accuracy/after_low`."""
+        return {
+            f"{measurement.name}/{column}{suffix}": value
+            for topic in self.topics
+            for measurement in topic.measurements
+            for column in ("before", "after", "change")
+            for suffix, value in zip(
+                ("", "_low", "_high"), getattr(measurement, column), strict=True
+            )
+        }
 
     def save(self) -> None:
         """Write repair.json into `directory`."""
@@ -148,7 +190,7 @@ class RepairResult:
         html = render_template(Path(__file__).with_name("section.html"), result=self)
         return page.write_report(
             Storage(self.directory),
-            [Section(html=html, models=[self.model], datasets=[])],
+            [Section(html=html, models=[self.model], datasets=[self.dataset])],
             confidence=self.confidence,
             title=f"Repair of {self.model}",
         )
@@ -156,5 +198,5 @@ class RepairResult:
 
 def _format_percent(estimate: Estimate, sign: str = "") -> str:
     """Format a fraction and its interval as percentages, such as "14.2 [10.7, 18.6]"."""
-    value, low, high = (format(100 * number, f"{sign}.1f") for number in estimate)
+    value, low, high = (format(100 * number, f"{sign}z.1f") for number in estimate)
     return f"{value} [{low}, {high}]"

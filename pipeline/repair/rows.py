@@ -7,12 +7,13 @@ import pyarrow as pa
 
 from ..storage import RowKind
 
-ROWS_VERSION = 1
+ROWS_VERSION = 2
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""
 PAIR_TYPE = pa.struct(
     [
         *((name, pa.string()) for name in ("finding", "test")),
         *((name, pa.int32()) for name in ("edited", "control")),  # Indices into `features`.
+        ("tiles", pa.list_(pa.string())),  # Small copies of both images for the report, or none.
     ]
 )
 TRAINING_IMAGE_TYPE = pa.struct(

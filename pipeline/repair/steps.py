@@ -18,7 +18,7 @@ from ..models import Model
 from ..storage import Storage
 from .export import export_training_images
 from .features import RoleFeatures
-from .fit import LayerFit
+from .fit import N_FOLDS, LayerFit
 from .measure import LayerComparison
 from .options import RepairOptions
 from .plan import PlannedImage, plan_images, select_findings
@@ -29,7 +29,7 @@ from .weights import RefittableNetwork, UnfittableModelError
 
 WORK_DIRECTORY = "work"
 """The run directory of the intermediate rows, inside `REPAIRS_DIRECTORY`."""
-MIN_PAIRS_BY_ROLE = {"fit": 2, "choice": 1, "report": MIN_PAIRS}
+MIN_PAIRS_BY_ROLE = {"fit": N_FOLDS, "report": MIN_PAIRS}
 """The number of images of each role from which a chosen finding needs pairs."""
 
 
@@ -93,6 +93,7 @@ def repair_model(
         status="refused",
         fingerprint=fingerprint,
         model=model.name,
+        dataset=source.stored.evidence["dataset"][0].as_py(),
         findings=step_input["chosen"],
         directory=directory.location().rstrip("/"),
         summary=["The repair was interrupted. Run the same command again."],
@@ -128,41 +129,54 @@ class _Repair:
     draft: RepairResult
 
     def refit(self, network: RefittableNetwork) -> RepairResult:
-        """Fit and measure a new last layer, and save it unless it costs too much."""
+        """Fit and measure a new last layer, and save it unless it is useless or costs too much."""
         print("Computing the features of clean images and of counter-examples ...", flush=True)
         rows = self._compute("features")
-        fit, choice, report = (self._collect_features(rows, role) for role in MIN_PAIRS_BY_ROLE)
+        fit, report = (self._collect_features(rows, role) for role in MIN_PAIRS_BY_ROLE)
         print("Fitting the last layer ...", flush=True)
         original = network.read_layer()
         targets = {finding.id: finding.target for finding in self.chosen}
         tolerance = self.options.tolerance
         layer_fit = LayerFit(network.model, original, targets)
-        layer, regularisation = layer_fit.fit_and_choose(fit, choice, tolerance)
+        layer, regularisation = layer_fit.fit_and_choose(fit, tolerance)
 
         stored = self.source.stored
         comparison = LayerComparison((original, layer), report, stored, self.options.confidence)
-        objections = comparison.measure_costs(sorted(set(targets.values())), tolerance)
-        for finding in (*self.chosen, *(f for f in stored.findings if f.id not in targets)):
-            comparison.measure_finding(finding, is_chosen=finding.id in targets)
-        counts = (len(features.class_N) for features in (fit, choice, report))
+        costs = comparison.assess_costs(sorted(set(targets.values())), tolerance)
+        others = [finding for finding in stored.findings if finding.id not in targets]
+        repairs = [comparison.assess_finding(finding, is_chosen=True) for finding in self.chosen]
+        assessments = [
+            *repairs,
+            costs,
+            *(comparison.assess_finding(finding, is_chosen=False) for finding in others),
+        ]
+        outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
+        counts = (len(features.class_N) for features in (fit, report))
         result = replace(
             self.draft,
             images=dict(zip(MIN_PAIRS_BY_ROLE, counts, strict=True)),
             regularisation=regularisation._asdict(),
-            measurements=comparison.measurements,
-            sentences=comparison.sentences,
+            topics=[topic for assessment in assessments for topic in assessment.topics],
         )
-        if objections:
+        headline = "The repair was refused, so no weights were written."
+        if all(repair.has_failed for repair in repairs):
+            reason = (
+                "The new layer leaves most of the shortcut. The last layer's inputs may not tell "
+                "the shortcut from the object. Set export=true to get images for your own training."
+            )
+            return replace(result, summary=[headline, reason, *outcomes])
+        if costs.objections:
             advice = (
                 "Raise the tolerance to accept this cost, or set export=true to get images for "
                 "your own training."
             )
-            headline = "The repair was refused, so no weights were written."
-            return replace(result, summary=[headline, *objections, advice])
+            return replace(result, summary=[headline, *costs.objections, *outcomes, advice])
         setting, weights = network.save(layer, self._claim_directory(), self.settings["plugins"])
         summary = [
-            "The last layer was refitted within the tolerances. The original is unchanged.",
-            f"Use the repaired model with {shlex.quote(f'model.{setting}={weights}')}",
+            "The last layer was refitted, and the cost is within the tolerances.",
+            *outcomes,
+            "The original weights are unchanged. Use the repaired model with "
+            + shlex.quote(f"model.{setting}={weights}"),
         ]
         return replace(result, status="repaired", weights=weights, summary=summary)
 

@@ -16,6 +16,7 @@ from torch.nn.functional import interpolate
 from ..data import SampleRef
 from ..findings.class_probe import ClassProbe
 from ..findings.concepts.verdicts import Concept
+from ..findings.concepts.work import TILE_SIDE_PIXELS
 from ..findings.replay import FindingReplay
 from ..findings.work import StepWork
 from ..game.session import EngineCoroutine
@@ -29,7 +30,7 @@ from .rows import REPAIR
 CROP_FRACTIONS = (0.85, 0.7)
 """The side of each cropped view, relative to the image."""
 N_VIEWS = 2 + len(CROP_FRACTIONS)
-"""The views of a `fit` or `choice` image. A `report` image is only seen as it is."""
+"""The views of a `fit` image. A `report` image is only seen as it is."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -123,8 +124,11 @@ class FeatureWork(PlannedWork):
                 elif not is_detected and not is_of_class:
                     new_pairs = [editor.build_test_pair(image.image_CHW, rng)]
             elif images := (yield from self._locate_region(editor, image, planned, edit)):
-                build = editor.build_test_pairs if is_report else editor.build_counter_examples
-                new_pairs = build(images)
+                if is_report:
+                    new_pairs = editor.build_test_pairs(images)
+                else:
+                    colour_C11 = self.model.normalise(rng.random())
+                    new_pairs = editor.build_counter_examples(images, colour_C11)
             pairs += [(edit.finding, pair) for pair in new_pairs]
 
         # A view that is also one side of a pair is evaluated only once.
@@ -139,6 +143,9 @@ class FeatureWork(PlannedWork):
                 "test": pair.test,
                 "edited": indices[id(pair.edited_CHW)],
                 "control": indices[id(pair.control_CHW)],
+                "tiles": _encode_tiles(probe, pair)
+                if is_report and finding_id in self.chosen
+                else [],
             }
             for finding_id, pair in pairs
         ]
@@ -194,6 +201,13 @@ def _build_views(image_CHW: Tensor, rng: np.random.Generator) -> list[Tensor]:
         crop_1CHW = source_CHW[None, :, top : top + height, left : left + width]
         views.append(interpolate(crop_1CHW, size, mode="bilinear")[0])
     return views
+
+
+def _encode_tiles(probe: ClassProbe, pair: Pair) -> list[str]:
+    """Return small copies of an edited image and its control, as data URIs."""
+    pixels_2CHW = torch.stack([pair.edited_CHW, pair.control_CHW])
+    size = (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS)
+    return probe.encode_for_report(interpolate(pixels_2CHW, size, mode="area"))
 
 
 def _encode_png(view: View) -> bytes:

@@ -12,6 +12,8 @@ import webdataset
 import pixel_quorum
 from pipeline.errors import UsageError
 from pipeline.findings import steps
+from pipeline.repair.fit import Candidate, LayerFit
+from pipeline.repair.layer import Layer
 from pipeline.repair.plan import get_class, plan_images
 from tests.findings.test_concepts import write_dataset
 from tests.repair.support import colour_network, run_job
@@ -73,8 +75,10 @@ def test_the_reported_rates_are_those_of_the_saved_weights_on_report_images(out,
     numbers = repaired.numbers
     assert numbers["context-0/alone/before"] > 0.3 and numbers["context-0/alone/after"] == 0
     assert numbers["accuracy/after"] == numbers["recall/0/after"] == 1
-    assert "no longer detectable" in str(repaired) and "The control is" in str(repaired)
-    assert "no longer detectable" in (out / "repairs/1/report/index.html").read_text()
+    text = " ".join(str(repaired).split())
+    assert "no longer detectable" in text and "The control is" in text
+    page = (out / "repairs/1/report/index.html").read_text()
+    assert "no longer detectable" in page and page.count("<small>its control") == 3
     (logged,) = out.glob("wandb/offline-run-*")
     assert "context-0/alone/after_high" in json.dumps(read_wandb_run(logged)["state"])
 
@@ -85,7 +89,7 @@ def test_no_image_and_no_partner_serves_two_roles(out):
     assert len({image.record.content for image in plan}) == len(plan)
     assert sum(image.is_sampled for image in plan) == 12
     roles = Counter(image.role for image in plan if get_class(image.record) == 0)
-    assert roles["report"] == 20 and roles["fit"] > roles["choice"] > 5
+    assert roles == {"report": 20, "fit": 20}
     for image in plan:
         for edit in image.edits:
             assert plan[edit.donor or 0].role == plan[edit.host or 0].role == image.role
@@ -124,11 +128,23 @@ def test_a_repair_is_refused_if_the_shortcut_is_all_that_the_features_show(tmp_p
     out = search(tmp_path, weights)
     assert run_job("repair", f"out={out}", CONTEXT, PLUGINS) == 3
     refused = pixel_quorum.load_repair(out)
-    assert refused.status == "refused" and "tolerance.accuracy=0.01" in str(refused)
+    assert refused.status == "refused" and "leaves most of the shortcut" in str(refused)
     assert refused.weights is None and not list(out.rglob("*.pth"))
     torch.save(colour_network().state_dict(), tmp_path / "original.pth")
     with pytest.raises(UsageError, match="weights have changed"):
         run_job("repair", f"out={out}", CONTEXT, PLUGINS)
+
+
+def test_a_repair_that_costs_more_than_a_tolerance_is_refused(out, tmp_path, monkeypatch):
+    def never_predict_class_0(fit, *_):
+        weight_KD, bias_K = fit.original
+        return Layer(weight_KD, bias_K - torch.tensor([100, 0])), Candidate(1, 1, 0)
+
+    monkeypatch.setattr(LayerFit, "fit_and_choose", never_predict_class_0)
+    arguments = ("repair", f"out={out}", CONTEXT, PLUGINS, f"to={tmp_path}", "tolerance.recall=1")
+    assert run_job(*arguments, "tolerance.accuracy=0.49") == 3 and not list(tmp_path.glob("*.pth"))
+    assert "accuracy falls by 50.0 points on 40 images" in str(pixel_quorum.load_repair(tmp_path))
+    assert run_job(*arguments, "tolerance.accuracy=0.5") == 0 and list(tmp_path.glob("*.pth"))
 
 
 def test_a_model_without_a_linear_end_gets_training_images(tmp_path):

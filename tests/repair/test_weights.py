@@ -1,4 +1,4 @@
-"""Test that each library loads repaired weights in its usual way, and the fit on a known answer."""
+"""Test that each library loads repaired weights in its usual way."""
 
 from pathlib import Path
 
@@ -8,13 +8,10 @@ import torch
 import torchvision
 import transformers
 
-from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
-from pipeline.repair.features import PairFeatures, RoleFeatures
-from pipeline.repair.fit import Layer, LayerFit
-from pipeline.repair.options import RepairTolerance
+from pipeline.repair.layer import Layer
 from pipeline.repair.weights import RefittableNetwork
 from pipeline.storage import Storage
 
@@ -73,29 +70,3 @@ def test_transformers_loads_the_directory(tmp_path):
     torch.testing.assert_close(network(x_BCHW).logits, expected_BK, atol=1e-3, rtol=1e-3)
     assert network.config.id2label[1] == "dog"
     assert transformers.AutoImageProcessor.from_pretrained(tmp_path / "new").size["height"] == 32
-
-
-@pytest.mark.parametrize("has_bias", [True, False])
-def test_a_cue_in_its_own_direction_is_removed_for_all_classes_at_no_cost(has_bias):
-    def draw(n: int) -> RoleFeatures:
-        views_NVD = torch.randn(n, 4, 8).double() * torch.tensor([1.0] * 7 + [0.0])
-        clean_ND = views_NVD[:, 0]
-        return RoleFeatures(
-            views_NVD=views_NVD,
-            class_N=original.compute_logits(clean_ND).argmax(1),
-            has_label_N=torch.ones(n, dtype=torch.bool),
-            has_cue_N=torch.zeros(n, dtype=torch.bool),
-            is_sampled_N=torch.ones(n, dtype=torch.bool),
-            pairs={("mark", "cue"): PairFeatures(clean_ND + cue_D, clean_ND, torch.arange(n))},
-        )
-
-    cue_D = 3 * torch.eye(8)[7].double()
-    weight_KD = torch.randn(5, 8).double()
-    weight_KD[:, 7] = torch.tensor([4, 2, -2, 1, 0])
-    original = Layer(weight_KD, torch.randn(5).double() if has_bias else None)
-    fit = LayerFit(Model(module=torch.nn.Identity(), preprocessing={}), original, {"mark": 0})
-    layer, _ = fit.fit_and_choose(draw(100), draw(50), RepairTolerance())
-    unseen_ND = draw(200).views_NVD[:, 0]
-    expected_NK = original.compute_logits(unseen_ND).softmax(1)
-    for features_ND in (unseen_ND, unseen_ND + cue_D):
-        assert (layer.compute_logits(features_ND).softmax(1) - expected_NK).abs().max() < 0.02

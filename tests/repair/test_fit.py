@@ -1,0 +1,101 @@
+"""Test the fits of the last layer and the estimate of an overlay on known answers."""
+
+import pytest
+import torch
+from torch import Tensor
+from torch.nn.functional import interpolate
+
+from pipeline.models import Model
+from pipeline.repair.features import PairFeatures, RoleFeatures
+from pipeline.repair.fit import LayerFit
+from pipeline.repair.layer import Layer
+from pipeline.repair.options import RepairTolerance
+from pipeline.repair.overlay import Overlay
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+MODEL = Model(module=torch.nn.Identity(), preprocessing={})
+AXES = torch.eye(8).double()
+
+
+@pytest.fixture(autouse=True)
+def seeded():
+    with torch.random.fork_rng():
+        torch.manual_seed(0)
+        yield
+
+
+def refit(original: Layer, views_NVD: Tensor, class_N: Tensor, pairs: dict) -> Layer:
+    """Repair findings of class 0, with clean and labelled images."""
+    is_true_N = torch.ones(len(class_N), dtype=torch.bool)
+    features = RoleFeatures(
+        views_NVD=views_NVD,
+        class_N=class_N,
+        has_label_N=is_true_N,
+        has_cue_N=~is_true_N,
+        is_sampled_N=is_true_N,
+        pairs={
+            name: PairFeatures(*sides, torch.arange(len(sides[0]))) for name, sides in pairs.items()
+        },
+    )
+    fit = LayerFit(MODEL, original, {finding_id: 0 for finding_id, _ in pairs})
+    return fit.fit_and_choose(features, RepairTolerance())[0]
+
+
+def predict(layer: Layer, features_ND: Tensor) -> Tensor:
+    return layer.compute_logits(features_ND).argmax(1)
+
+
+@pytest.mark.parametrize("has_bias", [True, False])
+def test_a_cue_in_its_own_direction_is_removed_for_all_classes_at_no_cost(has_bias):
+    weight_KD = torch.randn(5, 8).double()
+    weight_KD[:, 7] = torch.tensor([4, 2, -2, 1, 0])
+    original = Layer(weight_KD, torch.randn(5).double() if has_bias else None)
+    views_NVD, unseen_NVD = torch.randn(2, 150, 4, 8).double() * (1 - AXES[7])
+    clean_ND, unseen_ND = views_NVD[:, 0], unseen_NVD[:, 0]
+    pairs = {("mark", "cue"): (clean_ND + 3 * AXES[7], clean_ND)}
+    layer = refit(original, views_NVD, predict(original, clean_ND), pairs)
+    expected_NK = original.compute_logits(unseen_ND).softmax(1)
+    for features_ND in (unseen_ND, unseen_ND + 3 * AXES[7]):
+        assert (layer.compute_logits(features_ND).softmax(1) - expected_NK).abs().max() < 0.02
+
+
+@pytest.mark.parametrize("with_cue", [False, True])
+def test_a_context_is_removed_and_the_object_takes_over_its_share(with_cue):
+    # Axes 0 to 2 are the objects of the classes, 3 is the context of class 0, and 7 is a cue.
+    original = Layer(4 * AXES[:3], torch.tensor([-2.0, 0, 0]).double())
+    original.weight_KD[0] = 1.5 * AXES[0] + 4 * AXES[3] + 10 * AXES[7]
+    class_N = torch.arange(3).repeat_interleave(30)
+    scenes_ND = AXES[class_N] + AXES[3] * (class_N == 0)[:, None]
+    views_NVD, unseen_NVD = scenes_ND[:, None] + 0.03 * torch.randn(2, 90, 4, 8).double()
+    members_MD = views_NVD[:30, 0]
+    pairs = {
+        ("context", "alone"): (members_MD - AXES[0], members_MD - AXES[0] - AXES[3]),
+        ("context", "object"): (members_MD - AXES[3], members_MD),
+    }
+    if with_cue:
+        pairs["mark", "cue"] = (views_NVD[:, 0] + AXES[7], views_NVD[:, 0])
+    layer = refit(original, views_NVD, class_N, pairs)
+
+    unseen_ND = unseen_NVD[:, 0]
+    context_MD, object_MD = unseen_ND[:30] - AXES[0], unseen_ND[:30] - AXES[3]
+    assert (predict(original, context_MD) == 0).all() and not (
+        predict(layer, context_MD) == 0
+    ).any()
+    assert (predict(original, object_MD) == 0).sum() < 10 and (predict(layer, object_MD) == 0).all()
+    assert torch.equal(predict(layer, unseen_ND), class_N)
+    assert torch.equal(predict(layer, unseen_ND + AXES[7]), class_N) == with_cue
+    assert with_cue or torch.equal(layer.weight_KD[1:], original.weight_KD[1:])
+
+
+@pytest.mark.parametrize("colour", [2.5, -2.5])
+def test_an_overlay_is_recovered_without_the_images_below_it(colour):
+    images_BCHW = interpolate(torch.randn(17, 3, 6, 6), (64, 64), mode="bilinear")
+    opacity_HW = torch.zeros(64, 64)
+    opacity_HW[10:14, 8:56] = opacity_HW[20:56, 30:33] = 0.5
+    marked_BCHW = images_BCHW.lerp(torch.tensor(colour), opacity_HW)
+    overlay = Overlay.estimate(marked_BCHW[1:])
+    unseen_CHW, marked_CHW = images_BCHW[0], marked_BCHW[0]
+    size = (marked_CHW - unseen_CHW).norm()
+    assert (unseen_CHW + marked_BCHW[1:].mean(0) - marked_CHW).norm() > 0.5 * size
+    assert (overlay.add_to(unseen_CHW) - marked_CHW).norm() < 0.35 * size
+    torch.testing.assert_close(overlay.remove_from(overlay.add_to(unseen_CHW)), unseen_CHW)
