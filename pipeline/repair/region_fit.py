@@ -56,7 +56,9 @@ def fit_class_row(
     """
     standardiser = Standardiser.from_features(fit.views_NVD.flatten(0, 1), layer)
     sets = [bounds for bounds in _iter_bounds(model, layer, fit, ids, target) if len(bounds.low_B)]
-    features_BD, low_B, high_B = (torch.cat([bounds[i] for bounds in sets]) for i in range(3))
+    features_BD = torch.cat([bounds.features_BD for bounds in sets])
+    low_B = torch.cat([bounds.low_B for bounds in sets])
+    high_B = torch.cat([bounds.high_B for bounds in sets])
     weight_B = torch.cat([torch.full_like(low, weight / len(low)) for _, low, _, weight in sets])
     inputs_BE = standardiser.standardise(features_BD)
     ridge = RIDGE_WEIGHT * penalty

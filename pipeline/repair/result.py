@@ -147,7 +147,8 @@ class RepairResult:
             for topic in values["topics"]:
                 topic["measurements"] = [Measurement(**entry) for entry in topic["measurements"]]
                 topic["examples"] = [Example(*entry) for entry in topic["examples"]]
-            return cls(**values | {"topics": [Topic(**topic) for topic in values["topics"]]})
+            values["topics"] = [Topic(**topic) for topic in values["topics"]]
+            return cls(**values)
         except (KeyError, TypeError):
             return None
 
