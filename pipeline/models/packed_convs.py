@@ -39,7 +39,7 @@ class PackedConv(nn.Module):
         self.activation_args = conv.activation_args if type(conv) is FusedConv else NO_ACTIVATION
         self._geometry = (conv.padding, conv.stride, conv.dilation, conv.groups)
         self._weight: Tensor = conv.weight.data
-        self._packed_weights: dict[bool, Tensor] = {}
+        self._packed_weights: dict[int, Tensor] = {}
         self._bias = conv.bias
         is_plain = conv.groups == 1 and conv.dilation == (1, 1)
         self.window = Window(conv.kernel_size, conv.stride, conv.padding) if is_plain else None  # type: ignore[arg-type]
@@ -75,12 +75,15 @@ class PackedConv(nn.Module):
         geometry = self._geometry
         if are_windows:
             geometry = ((0, 0), self._weight.shape[2:], (1, 1), 1)
-        if are_windows not in self._packed_weights:  # The best layout depends on the input's size.
-            self._packed_weights[are_windows] = torch.ops.mkldnn._reorder_convolution_weight(
+        # oneDNN needs other layouts for windows, and for batches with fewer rows than threads. It
+        # would convert a wrong layout in every call, which takes longer than the convolution.
+        kind = 0 if are_windows else min(len(x_BCHW), torch.get_num_threads()).bit_length()
+        if kind not in self._packed_weights:
+            self._packed_weights[kind] = torch.ops.mkldnn._reorder_convolution_weight(
                 self._weight, *geometry, list(x_BCHW.shape)
             )
         convolve = torch.ops.mkldnn._convolution_pointwise
-        operands = (self._packed_weights[are_windows], self._bias, *geometry)
+        operands = (self._packed_weights[kind], self._bias, *geometry)
         if residual_BCHW is None:
             return convolve(x_BCHW, *operands, *self.activation_args)
         return convolve.binary(x_BCHW, residual_BCHW, *operands, "add", None, "relu", [], None)

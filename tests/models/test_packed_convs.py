@@ -69,3 +69,13 @@ def test_the_layers_of_a_network_that_cannot_be_traced_are_packed():
     assert type(packed[0]) is packed_convs.PackedConv and type(network[0]) is nn.Conv2d
     with torch.inference_mode():
         torch.testing.assert_close(packed(-X_BCHW), network(-X_BCHW))
+
+
+def test_batches_with_fewer_rows_than_threads_get_their_own_weight_layout(monkeypatch):
+    monkeypatch.setattr(torch, "get_num_threads", lambda: 2)
+    conv = nn.Conv2d(3, 4, 3)
+    packed = packed_convs.PackedConv(conv)
+    with torch.inference_mode():
+        for n_rows, n_layouts in ((2, 1), (5, 1), (1, 2)):
+            torch.testing.assert_close(packed(X_BCHW[:n_rows]), conv(X_BCHW[:n_rows]))
+            assert len(packed._packed_weights) == n_layouts
