@@ -81,7 +81,7 @@ def settle_ranking(
     if requested == "auto" and not for_gpu and _is_sharing_as_fast(work):
         return Choice(
             "fp32",
-            "Candidates are ranked in fp32, which is as fast as a copy here, because this network "
+            "Candidates are ranked in fp32, about as fast as a copy here, because this network "
             "recomputes only what a changed player affects.",
         )
     print("Preparing a fast copy of the model ...", file=sys.stderr, flush=True)
