@@ -193,7 +193,7 @@ def test_players_cut_by_heat_are_explained_from_python(tiny_model):
     assert not np.array_equal(*found.regions)
     np.testing.assert_array_equal(found.regions[0], plain.regions[0])
     assert [one["insertion"].evaluations for one in found.attributions] == [10 + 1] * 2
-    assert plain.attributions[0]["insertion"].evaluations == 1 + 1
+    assert plain.attributions[0]["insertion"].evaluations == 1  # The heatmap is computed once.
     assert plain.order[0] == [0, 1, 2, 3]  # by mean heat: the groups' own order
 
 
