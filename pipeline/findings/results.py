@@ -169,7 +169,8 @@ def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -
         for step, groups in (("context", "context_groups"), ("concepts", "concept_groups"))
     ]
     evidence = read_step_rows(run, manifest, "evidence").select(["prediction", "log_odds"])
-    by_class = evidence.group_by("prediction").aggregate([("log_odds", "list")])
+    # The rows of earlier releases have no log-odds, and no concepts that would need them.
+    by_class = evidence.drop_null().group_by("prediction").aggregate([("log_odds", "list")])
     usual_log_odds = {
         row["prediction"]: float(np.median(row["log_odds_list"])) for row in by_class.to_pylist()
     }
