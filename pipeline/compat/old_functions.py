@@ -12,7 +12,8 @@ from torchcam.methods.core import _CAM
 
 from ..components import build_component, get_component_name
 from ..game import Game
-from ..methods import HeatMap, MultiPointGradientMethod, require_gradient
+from ..methods import HeatMap, MultiPointGradientMethod, rank_players_by_heatmap, require_gradient
+from ..methods.base import use_for_all_objectives
 from ..methods.subset import Subset
 from ..metrics.curves import compute_auc
 from ..models import Model
@@ -48,13 +49,21 @@ def explain_by_heatmap(method: Any, game: Game) -> Generator[Any, Any, Any]:
     """Rank the players by a method's heatmap, as `HeatMap.explain` does for its subclasses.
 
     Args:
-        method: An object with a `heat` coroutine.
+        method: An object with `heat`, `most_forwards` and `objectives`. It need not inherit from
+            `HeatMap`.
         game: The game of one image.
 
+    Yields:
+        The requests of `heat`.
+
     Returns:
-        A coroutine that returns the attribution.
+        The same attribution for each objective.
     """
-    return HeatMap.explain(method, game)
+    assert game.view is not None and game.regions_HW is not None
+    heat_HW = yield from method.heat(game.view.image_CHW, game.target)
+    n_forwards = method.most_forwards(game.n_players)
+    attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+    return use_for_all_objectives(attribution, method.objectives)
 
 
 def request_heatmap(method: Any, image_CHW: Tensor, target: int) -> Generator[Any, Any, Tensor]:
