@@ -74,7 +74,7 @@ class CueRegression:
             self._needed_EK += edited_ME.T @ needed_MK / len(edited_ME)
 
     def solve(self, penalty: float, strengths: tuple[float, ...]) -> list[Layer]:
-        """Compute the new layer for one penalty and several strengths.
+        """Refit the last layer by ridge regression, and scale the change by each strength.
 
         Args:
             penalty: The factor on the regularisation.

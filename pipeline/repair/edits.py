@@ -81,7 +81,7 @@ class CueEditor:
     def build_counter_examples(
         self, image_CHW: Tensor, mirrored_CHW: Tensor, rng: np.random.Generator
     ) -> list[Pair]:
-        """Show an image and its mirror image with the cue and without it.
+        """Build image pairs for the fit: an image and its mirror image with and without the cue.
 
         Args:
             image_CHW: Any image.
@@ -177,7 +177,7 @@ class RegionEditor:
         return [Pair(test, *pairs[test]) for test in self._tests]
 
     def build_counter_examples(self, images: RegionImages, colour_C11: Tensor) -> list[Pair]:
-        """Build the test pairs, and show the region without the object and the reverse.
+        """Build image pairs for the fit: those of the tests, the region alone, the object alone.
 
         The missing part is filled in several ways, so that the fit cannot rely on one filling.
 

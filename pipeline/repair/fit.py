@@ -163,7 +163,7 @@ class _Judge:
         self._original_errors = dict(self._iter_errors(fit.original))
 
     def measure(self, layer: Layer, score: _Score) -> None:
-        """Add the measurements of a layer to its candidate's score."""
+        """Run a candidate last layer on the held-out images, and append its errors to `score`."""
         for name, error_M in self._iter_errors(layer):
             score.errors[name].append(torch.stack([self._original_errors[name], error_M]))
         images = self._held_out
@@ -218,7 +218,7 @@ def _raise_classes(layer: Layer, classes: list[int], offset: float) -> Layer:
 
 
 def _soften_decision(logits_BK: Tensor, class_B: Tensor | int) -> Tensor:
-    """Return the probability of a class against its best rival. The top class exceeds 0.5."""
+    """Return the sigmoid of a class's logit minus the largest other logit."""
     index_B1 = torch.as_tensor(class_B).expand(logits_BK.shape[:-1])[..., None]
     rival_B = logits_BK.scatter(-1, index_B1, -torch.inf).amax(-1)
     return (logits_BK.gather(-1, index_B1)[..., 0] - rival_B).sigmoid()

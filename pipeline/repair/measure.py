@@ -151,7 +151,11 @@ class LayerComparison:
         return Assessment(topics, summary, has_failed=all(map(_is_mostly_left, effects)))
 
     def _list_costs(self, targets: Sequence[int]) -> Iterator[tuple[str, str, Tensor, str | None]]:
-        """Yield the name, the title, the images and the tolerance of each unedited rate."""
+        """Yield the accuracies and recalls on unedited images, which a repair may lower.
+
+        Each entry has the rate's name, its title, a mask of the images that it counts, and the name
+        of the `tolerance` setting that limits its fall, or None if there is no limit.
+        """
         report = self.report
         has_labels = bool(report.has_label_N.any())
         is_counted_N = report.is_sampled_N & (report.has_label_N | (not has_labels))
@@ -273,7 +277,7 @@ def describe_control(finding: AnyFinding, test: str) -> str:
 
 
 def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval:
-    """Return the mean of the changes of the pairs' effects, with its confidence interval."""
+    """Return how much a repair changes the gap between edits and controls, with an interval."""
     if np.abs(change_M).max() <= 1:  # This interval stays valid if few or no pairs have changed.
         return estimate_rate_difference(change_M > 0, change_M < 0, confidence)
     low, high = compute_difference_interval(change_M, confidence=confidence, within=CHANGE_RANGE)
