@@ -39,7 +39,8 @@ from pipeline.storage import open_rows
 
 STEPS = ("audit", "release", "check", "greedy")
 ROOT = Path(__file__).resolve().parents[1]
-POLL_INTERVAL_S = 0.5
+POLL_INTERVAL_S = 2.0
+"""Reading the memory of all processes takes 50 ms, which the measured job then lacks."""
 ROWS_PER_BATCH = 16
 EVIDENCE_ANNOUNCEMENT = "Searching "
 """The start of the line that an audit prints once its model and its fast copy are ready."""

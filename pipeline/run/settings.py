@@ -32,6 +32,9 @@ WORKER_ENVIRONMENT = {
     "MALLOC_MMAP_MAX_": "0",
     "MALLOC_TRIM_THRESHOLD_": str(2**31 - 1),
     "MALLOC_TOP_PAD_": str(64 << 20),
+    # Aligning a tensor leaves small blocks beside it. If glibc caches these, the freed tensors
+    # cannot merge, and the activations take twice as much memory.
+    "GLIBC_TUNABLES": "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0",
 }
 """Variables for a process whose engine shares the CPU with other threads and processes.
 
