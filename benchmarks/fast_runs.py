@@ -1,4 +1,4 @@
-"""Compare whole commands with those of an earlier release: CPU time, AUCs and picks.
+"""Compare whole commands with those of an earlier release: times, AUCs and picks.
 
     python -m benchmarks.fast_runs --images photos/ --n 8 --release ../release --out runs/fast
 
@@ -10,8 +10,8 @@ The cases are:
                 limited, so `engine.ranking=fp32` stands for what a CPU without VNNI chooses.
   unexportable  `run` with a model that can be neither exported nor traced.
 
-Each case runs in the release's checkout and in this one at the same time, so that both meet the
-same load. CPU time is summed over the command and all its descendants. The fixed cost is that of
+Each case runs in the release's checkout and then in this one. Run nothing else on the machine
+meanwhile. CPU time is summed over the command and all its descendants. The fixed cost is that of
 `run` on one image with four players, and the rest of a case is divided among its images. The cache
 starts empty, so `int8` includes the conversion. The "plain loop" is the time that the release's
 forward passes would take in a loop over the unchanged timm model, in full batches on one thread.
@@ -27,7 +27,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -52,7 +51,7 @@ AVX2_VARIABLES = {
     "ATEN_CPU_CAPABILITY": "avx2",
     "MKL_ENABLE_INSTRUCTIONS": "AVX2",
 }
-POLL_S = 0.25
+POLL_S = 0.5
 LOOP_BATCH_SIZE = 12
 COMPARED_PICKS = 10
 ROW_COLUMNS = ["key", "method", "objective", "order", "auc_probability", "evaluations", "status"]
@@ -167,20 +166,6 @@ def measure_case(case: str, side: str, options: argparse.Namespace) -> Measureme
     return measurement
 
 
-def measure_both_sides(case: str, options: argparse.Namespace) -> list[Measurement]:
-    """Run one case in both checkouts at the same time.
-
-    Args:
-        case: One of `CASES`, or `FIXED_COST_CASE`.
-        options: The command line.
-
-    Returns:
-        The measurement of each of `SIDES`.
-    """
-    with ThreadPoolExecutor(len(SIDES)) as pool:
-        return list(pool.map(lambda side: measure_case(case, side, options), SIDES))
-
-
 def measure_plain_loop(name: str) -> float:
     """Time a timm model in a plain batched loop on one thread.
 
@@ -220,7 +205,7 @@ def count_forwards(rows: Sequence[Mapping[str, Any]]) -> int:
 def print_times(
     sides: Sequence[Measurement], fixed: Sequence[Measurement], n_images: int, loop_seconds: float
 ) -> None:
-    """Print the CPU times of one case.
+    """Print the CPU times and the wall times of one case.
 
     Args:
         sides: The measurements of the release and of the current code.
@@ -228,10 +213,11 @@ def print_times(
         n_images: The number of images.
         loop_seconds: The CPU seconds of one forward pass in the plain loop.
     """
-    total_S = np.array([side["cpu"] for side in sides])
-    per_image_S = (total_S - [side["cpu"] for side in fixed]) / n_images
-    for name, (before, after) in {"whole command": total_S, "each image": per_image_S}.items():
-        print(f"  {name}: {before:.1f} -> {after:.1f} CPU s, {before / after:.2f} times as fast")
+    for clock, unit in {"cpu": "CPU s", "wall": "s"}.items():
+        total_S = np.array([side[clock] for side in sides])
+        per_image_S = (total_S - [side[clock] for side in fixed]) / n_images
+        for name, (old, new) in {"whole command": total_S, "each image": per_image_S}.items():
+            print(f"  {name}: {old:.1f} -> {new:.1f} {unit}, {old / new:.2f} times as fast")
     n_forwards = count_forwards(sides[0]["rows"]) / n_images
     print(f"  plain loop: {n_forwards * loop_seconds:.1f} CPU s for {n_forwards:.0f} passes")
 
@@ -289,11 +275,11 @@ def main() -> None:
         copy_images(options.images, n_images, options.out / f"images{n_images}")
     print(describe_machine(torch.device("cpu")))
     loop_seconds = measure_plain_loop(options.model)
-    fixed = measure_both_sides(FIXED_COST_CASE, options)
+    fixed = [measure_case(FIXED_COST_CASE, side, options) for side in SIDES]
     print(f"fixed cost: {fixed[0]['cpu']:.1f} -> {fixed[1]['cpu']:.1f} CPU s")
     for case in options.cases:
         print(f"{case}: {options.model}, {options.n} images", flush=True)
-        sides = measure_both_sides(case, options)
+        sides = [measure_case(case, side, options) for side in SIDES]
         print_times(sides, fixed, options.n, loop_seconds)
         print_differences(*sides)
 

@@ -22,7 +22,7 @@ from pipeline.storage import RunDir
 from pipeline.undesirable.rows import MASKS
 
 MAX_ROUNDS = 4
-MIN_IMAGES_PER_ROUND = 10
+MIN_IMAGES_PER_ROUND = 25
 """Smaller rounds would spend much of their time on starting jobs."""
 DEFAULT_OVERRIDES = ("tracking=disabled", "max_failed=0.5")
 """A few failed images must not end a long measurement. The table counts them instead."""
