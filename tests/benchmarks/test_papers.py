@@ -118,6 +118,7 @@ def test_rounds_grow_skip_what_is_stored_and_survive_a_failed_run(tmp_path, monk
             raise subprocess.CalledProcessError(1, job)
 
     monkeypatch.setattr(running, "run_job", record_job)
+    monkeypatch.setattr(running, "MIN_IMAGES_PER_ROUND", 10)
     images = [("s.tar", key) for key in keys]
     lines = [LINE, Line("broken", FLIP, Source(broken, "moxi"))]
     measurement = Measurement(lines, {RUN: images, broken: images[:8]}, tmp_path)
