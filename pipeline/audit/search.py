@@ -119,12 +119,14 @@ class _Goal(NamedTuple):
         is_reached: Decides by the model's own output.
         seems_reached: Decides by an estimate.
         max_pruning_passes: The forward passes that pruning may use. None tries every player.
+        is_exact: Whether the model itself takes the place of the fast copy.
     """
 
     list_visible: Callable[[list[int]], list[int]]
     is_reached: Callable[[Reading], bool]
     seems_reached: Callable[[Reading], bool]
     max_pruning_passes: int | None = None
+    is_exact: bool = False
 
 
 class Effort(NamedTuple):
@@ -302,7 +304,12 @@ class SetSearch:
             seems_reached=lambda reading: not self._rule.is_predicted(reading, margin),
             max_pruning_passes=REMOVAL_PRUNING_PASSES,
         )
-        return (yield from self._shrink_prefix(order, goal))
+        removal = yield from self._shrink_prefix(order, goal)
+        if self._has_fast_copy and removal and len(removal.players) == len(order):
+            # If the classes are nearly tied in the blank image, no set can reach the margin.
+            goal = goal._replace(seems_reached=goal.is_reached, is_exact=True)
+            removal = yield from self._shrink_prefix(order, goal)
+        return removal
 
     def _choose_candidates(self, picked: list[int], gains: Mapping[int, float]) -> list[list[int]]:
         """Return the players that the next greedy step tries, in groups that are tried in turn."""
@@ -353,8 +360,7 @@ class SetSearch:
         too_short, long_enough = 0, len(order)
         while long_enough - too_short > 1:
             size = (too_short + long_enough) // 2
-            (reading,) = yield from self._estimate([goal.list_visible(order[:size])])
-            if goal.seems_reached(reading):
+            if (yield from self._try_set(order[:size], goal)):
                 long_enough = size
             else:
                 too_short = size
@@ -375,9 +381,8 @@ class SetSearch:
         while untried and n_tries != goal.max_pruning_passes:
             group = untried[: max(1, streak) if goal.max_pruning_passes else 1]
             smaller = [player for player in sets[-1] if player not in group]
-            (reading,) = yield from self._estimate([goal.list_visible(smaller)])
             n_tries += 1
-            if goal.seems_reached(reading):
+            if (yield from self._try_set(smaller, goal)):
                 sets.append(smaller)
                 untried, streak = untried[len(group) :], streak + len(group)
             else:  # A single player is needed. The players of a larger group are tried again.
@@ -400,6 +405,15 @@ class SetSearch:
             if index == 0:
                 return None
             index, stride = max(0, index - stride), 2 * stride
+
+    def _try_set(self, players: list[int], goal: _Goal) -> SearchCoroutine[bool]:
+        """Return whether a set seems to reach a goal. Only an exact goal asks the model itself."""
+        sets = [goal.list_visible(players)]
+        if goal.is_exact:
+            (reading,) = yield from self._read(sets, self._confirmed, is_estimate=False)
+        else:
+            (reading,) = yield from self._estimate(sets)
+        return goal.seems_reached(reading)
 
     def _estimate(self, sets: Sequence[list[int]]) -> SearchCoroutine[list[Reading]]:
         """Return the output of the fast copy, or else of the model, for each visible set."""

@@ -99,6 +99,13 @@ def test_removal_keeps_only_the_players_that_matter():
     assert found.players == [21, 20] and found.reading == Reading(-1.0, 1, 1.0)
 
 
+def test_a_nearly_tied_blank_image_does_not_make_the_whole_image_the_removal_set():
+    value = additive({10: 3.0, 20: 3.0}, bias=-0.2)
+    search = SetSearch(N, RULE, list(range(N)), has_fast_copy=True)
+    answer = answer_with(value, lambda visible_CN: value(visible_CN) + 0.3)
+    assert drive_coroutine(search.find_removal(), answer).players == [20, 10]
+
+
 def test_there_is_no_removal_set_if_nothing_changes_the_prediction():
     search = SetSearch(N, RULE)
     assert drive_coroutine(search.find_removal(), answer_with(additive({1: 1.0}, 5))) is None
