@@ -16,7 +16,7 @@ same command continues the audit. There is one row for each image in <out>/audit
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from omegaconf import MISSING
 from pixel_quorum.components.limits import at_least, between, one_of, setting, up_to
@@ -256,6 +256,7 @@ class AuditAnnouncer(run.RunAnnouncer):
         is_counted: Whether `total_images` covers all shards.
     """
 
+    has_curves: ClassVar[bool] = False
     is_counted: bool = True
 
     def _print_plan(self, worklist: "Worklist") -> None:

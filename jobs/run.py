@@ -19,7 +19,7 @@ import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point, history
@@ -215,6 +215,7 @@ class RunAnnouncer:
     It is the `on_worklist` callback of the run, and does nothing after its first call.
 
     Attributes:
+        has_curves: Whether the command measures curves, so that warnings about them apply.
         data: The whole dataset.
         is_local: Whether the workers run on this machine. Only then can the duration be estimated.
         total_images: The number of all images, if the first worklist is only a preview.
@@ -222,6 +223,7 @@ class RunAnnouncer:
         has_announced: Whether it has been called.
     """
 
+    has_curves: ClassVar[bool] = True
     data: "Shards"
     is_local: bool = True
     total_images: int | None = None
@@ -271,7 +273,13 @@ class RunAnnouncer:
 
         data = fit_class_level(self.data, model)
         report = check_model_and_data(
-            model, data, data.index(), maskings=(), images=PREVIEW_IMAGES, quick=True
+            model,
+            data,
+            data.index(),
+            maskings=(),
+            images=PREVIEW_IMAGES,
+            quick=True,
+            has_curves=self.has_curves,
         )
         for warning in report.warnings:
             print(f"warning: {warning}", flush=True)

@@ -29,11 +29,12 @@ SELECTION_SETTINGS = ("split", "keys", "only_with_boxes", "per_class", "limit", 
 _NO_LABELS = "none, the images have no labels"
 
 
-def summarize_dataset(data: Shards) -> str:
+def summarize_dataset(data: Shards, *, with_selection: bool = True) -> str:
     """Describe the images, classes, splits and boxes of a dataset, and what was left out.
 
     Args:
         data: The dataset.
+        with_selection: Whether to name the settings that choose some of its samples.
 
     Returns:
         A few lines of text, without credentials and control characters.
@@ -46,8 +47,9 @@ def summarize_dataset(data: Shards) -> str:
     indexes = data.index_first_shards(MAX_LOCAL_SHARDS if is_local else MAX_REMOTE_SHARDS)
     is_complete = len(indexes) == len(urls)
     source = data.describe_boxes(data.describe_source(indexes))
+    is_counted = is_complete and is_local
     facts = [
-        ("selected", _describe_selection(data, is_counted=is_complete and is_local)),
+        ("selected", _describe_selection(data, is_counted=is_counted) if with_selection else ""),
         ("classes", _describe_classes(data, source, indexes, is_complete)),
         ("splits", _describe_splits(source)),
         ("boxes", _describe_boxes(source)),

@@ -95,7 +95,7 @@ def format_headline(aggregate: CurvesAggregate) -> str:
         f"{result.whole_probability:.2f} for the whole image"
     )
     means = ", ".join(f"{method.name} {method.players_needed:.1f}" for method in result.methods)
-    headline = f"{result.text} ({basis}); on average {means}"
+    headline = f"{result.text} ({basis}); mean number of {result.players_noun} needed: {means}"
     return f"{headline}. {result.blank_note}" if result.n_blank else headline
 
 

@@ -53,22 +53,15 @@ Version 5 and earlier lack the last six keys.
 """
 STEP_DESCRIPTIONS = {
     "evidence": "Evidence: finding the regions that each prediction rests on.",
-    "context": (
-        "Context: hiding the object of each class's images.\n"
-        "The progress counts each class as one image."
-    ),
-    "concepts": (
-        "Concepts: grouping the regions of each class's images, and testing each group.\n"
-        "The progress counts each class as one image, and names it by its first image."
-    ),
-    "trials": (
-        "Trials: adding what similar images have in common to images of other classes.\n"
-        "The progress counts each group of similar images as one image."
-    ),
+    "context": "Context: hiding the object of each class's images.",
+    "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
+    "trials": "Trials: adding what a group of similar images shares to images of other classes.",
     "census": "Census: finding all images that have the cue of a finding.",
     "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
 }
 """The text that is printed when a step starts, by the name of the step."""
+STEP_UNITS = {"context": "classes", "concepts": "classes", "trials": "groups"}
+"""What the progress of a step counts, if it does not count images."""
 OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
     "put_control",  # The test images with the control added.

@@ -33,6 +33,7 @@ from .rows import (
     METHOD,
     ROWS_VERSION,
     STEP_DESCRIPTIONS,
+    STEP_UNITS,
     Group,
     ImageRecord,
     encode_cells,
@@ -51,14 +52,18 @@ SEARCH_OPTIONS = ("images", "groups", "concepts", "encoder", "boxes", "masks")
 class Session(Protocol):
     """The part of a `RunSession` of the study `evidence` that the steps use."""
 
-    def complete(self, settings: Mapping[str, Any]) -> Any:
+    def complete_step(self, settings: Mapping[str, Any], unit: str = "images") -> Any:
         """Compute the missing rows of a step.
 
         Args:
             settings: The complete settings of the step.
+            unit: What the progress display counts, in the plural.
 
         Returns:
             The `Outcome`.
+
+        Raises:
+            RunError: If the step is stopped, or if too many of its rows fail.
         """
         ...
 
@@ -224,11 +229,8 @@ class _Search:
     def _complete(self, step: str, overrides: Mapping[str, Any]) -> None:
         """Announce a step, compute its missing rows, and note their fingerprint in the manifest."""
         print(f"\n{STEP_DESCRIPTIONS[step]}", flush=True)
-        outcome = self.session.complete({**self.settings, "step": step, **overrides})
-        if outcome.failure is not None:
-            raise outcome.failure
-        if outcome.failure_summary:
-            print(outcome.failure_summary, flush=True)
+        settings = {**self.settings, "step": step, **overrides}
+        outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"))
         self.manifest[step] = outcome.fingerprints[METHOD]
 
 

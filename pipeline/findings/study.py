@@ -1,5 +1,6 @@
 """Summarise the findings of a run. Other packages reach this through `STUDY`."""
 
+import shlex
 import textwrap
 from collections.abc import Mapping
 from dataclasses import replace
@@ -10,6 +11,7 @@ from ..report.tables import Table
 from ..statistics.summary_files import build_typed_table
 from ..storage import RunDir
 from ..studies import AggregationOptions, Study, StudySummary
+from ..system.credentials import redact_secrets
 from . import tables
 from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
@@ -49,7 +51,7 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         run=run,
         name="findings",
         rows=[tables.build_record(stored, finding) for finding in stored.findings],
-        terminal_text=_format_terminal_text(stored, all_tables),
+        terminal_text=_format_terminal_text(stored, all_tables, run.out),
         tables=all_tables,
         extra_files={"concepts": build_typed_table(concept_records) if concept_records else None},
         numbers={"findings/count": len(stored.findings)} if stored.coverage else {},
@@ -73,8 +75,8 @@ def is_larger_better(
     """
 
 
-def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table]) -> str:
-    """Return the verdict, the tables that have rows, and what the search could have missed."""
+def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table], out: str) -> str:
+    """Return the verdict, the tables with rows, what could have been missed, and the next step."""
     wrap = partial(textwrap.fill, width=TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
     paragraphs = [stored.verdict]
     if all_tables["findings"].rows:
@@ -94,7 +96,11 @@ def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table
         legend = [f"{test}: {explanation}" for test, explanation in TEST_EXPLANATIONS.items()]
         legend.append("Each number is the rate of the class minus the rate for the control.")
         paragraphs += [table.to_text(), "\n".join(map(wrap, legend))]
-    return "\n\n".join([*paragraphs, *map(wrap, stored.coverage)])
+    paragraphs += map(wrap, stored.coverage)
+    if stored.findings:
+        settings = [f"out={redact_secrets(out)}", f"findings=[{stored.findings[0].id}]"]
+        paragraphs.append(f"To remove a finding, run: pixel-quorum repair {shlex.join(settings)}")
+    return "\n\n".join(paragraphs)
 
 
 STUDY = Study(kind=EVIDENCE, aggregate=summarise_findings, is_more_better=is_larger_better)

@@ -131,8 +131,8 @@ def describe_concept(concept: Concept, class_name: str) -> str:
             )
     else:
         sentences = [
-            f"This concept is in {n_present} of the {n_images} images classified as {class_name} "
-            "that did not help to choose it.",
+            f"This concept is in {n_present} of {n_images} held-out images that are classified as "
+            f"{class_name}.",
             _describe_role(concept),
             *(_describe_effect(effect, class_name) for effect in concept.decisive_effects),
         ]

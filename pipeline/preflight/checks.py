@@ -46,6 +46,7 @@ def check_model_and_data(
     answer: Answer | None = None,
     target: str = "prediction",
     quick: bool = False,
+    has_curves: bool = True,
 ) -> CheckReport:
     """Run the checks on the first readable images of a dataset.
 
@@ -62,6 +63,7 @@ def check_model_and_data(
         answer: The part of the output to explain, or None if a class is explained.
         target: The value of the setting `target`.
         quick: Whether to run only the checks that need a single forward pass for each image.
+        has_curves: Whether the command measures curves, which a saturated softmax spoils.
 
     Returns:
         The facts, tables and warnings of all checks.
@@ -100,7 +102,7 @@ def check_model_and_data(
         report.facts["output"] = model.output
         return report
     if answer is None:
-        _check_softmax(report, logits_BK)
+        _check_softmax(report, logits_BK, has_curves=has_curves)
     if quick:
         return report
     check_end_points(report, batch, maskings, logits_BK)
@@ -195,7 +197,7 @@ def _check_network(report: CheckReport, model: Model) -> None:
         report.facts["CAM layer"] = f"none: {error}"
 
 
-def _check_softmax(report: CheckReport, logits_BK: Tensor) -> None:
+def _check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -> None:
     """Report how confident the softmax is, and warn if it is nearly uniform or saturated."""
     probability_BK = logits_BK.softmax(1)
     top_probability = float(probability_BK.amax(1).mean())
@@ -208,10 +210,10 @@ def _check_softmax(report: CheckReport, logits_BK: Tensor) -> None:
             f"The softmax is nearly uniform ({entropy_text}). Check that the weights are trained. "
             "For a model with prototypes, raise model.scale, which is 100 for CLIP."
         )
-    elif top_probability > MAX_TOP_PROBABILITY:
+    elif has_curves and top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
             f"The softmax is saturated (largest probability {top_probability:.4f}), so probability "
             "curves are step functions. When you compare methods with `run` or `evaluate`, use "
             "log-odds instead (judge=regions judge.read=log_odds). For a model with prototypes, "
-            "lower model.scale."
+            "lower model.scale. `audit` measures no curves."
         )

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import pyarrow as pa
 
-from ..repair.measure import CHANGE_RANGE, EDITS, describe_control
+from ..repair.measure import CHANGE_RANGE, describe_control, describe_edit
 from ..repair.retests import (
     Checkpoint,
     Reference,
@@ -83,10 +83,10 @@ def check_shortcuts(
             check.quantities.append(_build_quantity(finding.id, test, growth_n, tolerance))
             (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
             check.notes.append(
-                f"{finding.id}: When {finding.description} is {EDITS[test]}, {hits} of {len(now)} "
-                f"images are classified as {name_target(source, finding)}, and {control_hits} with "
-                f"the control, which is {describe_control(finding, test)}. With {against}, these "
-                f"were {old_hits} and {old_control_hits}."
+                f"{finding.id}: When {describe_edit(finding, test)}, {hits} of {len(now)} images "
+                f"are classified as {name_target(source, finding)}, against {old_hits} with "
+                f"{against}. For the control, the numbers are {control_hits} and "
+                f"{old_control_hits}. The control is {describe_control(finding, test)}."
             )
     return check
 

@@ -203,7 +203,7 @@ class RegionEditor:
         return pairs
 
     def build_training_images(self, images: RegionImages) -> tuple[Tensor, Tensor]:
-        """Exchange the region with that of other images, and keep the objects.
+        """Build training images in which the region is swapped between classes.
 
         Args:
             images: The result of `locate`.

@@ -148,7 +148,7 @@ class _Score:
 
 
 class _Judge:
-    """Measures what a layer leaves of the shortcuts and what it costs, on one held-out fold.
+    """Measures a layer's remaining shortcuts and its loss of accuracy on one held-out fold.
 
     Counts of so few images would be noisy, so a decision near the boundary counts partly.
     """

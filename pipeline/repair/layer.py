@@ -30,7 +30,9 @@ class Layer(NamedTuple):
 
 
 class Standardiser(NamedTuple):
-    """A map from features to the E = D + 1 inputs of a fit, so that one penalty suits all models.
+    """Centres and scales features, so that one penalty suits all models.
+
+    It also appends a constant for the bias, so D features become E = D + 1 inputs of the fit.
 
     Attributes:
         centre_D: The mean feature vector. It is 0 for a layer without a bias.
@@ -44,7 +46,7 @@ class Standardiser(NamedTuple):
 
     @classmethod
     def from_features(cls, features_BD: Tensor, layer: Layer) -> Self:
-        """Measure the centre and the scale.
+        """Build a standardiser from the mean and the spread of features.
 
         Args:
             features_BD: The features of unedited images.

@@ -42,7 +42,7 @@ class Assessment(NamedTuple):
         topics: The measurements with their explanations.
         summary: Sentences for the top of the report.
         objections: A sentence for each tolerance that is exceeded, or that cannot be checked.
-        has_failed: Whether each test of a finding still shows most of its effect.
+        has_failed: Whether the repair has left most of the shortcut's effect in every test.
     """
 
     topics: Sequence[Topic]
@@ -131,7 +131,7 @@ class LayerComparison:
             effects.append(effect)
             verdict = _judge_change(effect)
             outcome = (
-                f"{verdict} When {finding.description} is {EDITS[test]}, {edited.before[0]:.0%} "
+                f"{verdict} When {describe_edit(finding, test)}, {edited.before[0]:.0%} "
                 f"of {edited.n} images were classified as {class_name} before the repair, and "
                 f"{edited.after[0]:.0%} are after it."
             )
@@ -227,7 +227,7 @@ class LayerComparison:
         return [self._compare_rates(name, "accuracy on the edited images", hits)]
 
     def _select_examples(self, target: int, test: str, pairs: PairFeatures) -> list[Example]:
-        """Return the first pairs that showed the shortcut, whatever the repair has done to them."""
+        """Return the first pairs on which the original model showed the shortcut."""
         before_M, after_M = (
             layer.compute_logits(pairs.edited_MD).argmax(1) for layer in self.layers
         )
@@ -259,6 +259,21 @@ class LayerComparison:
             after=estimate_proportion(int(after_B.sum()), n, self.confidence),
             change=estimate_rate_difference(after_B, before_B, self.confidence),
         )
+
+
+def describe_edit(finding: AnyFinding, test: str) -> str:
+    """Say how a test edits its images.
+
+    Args:
+        finding: The finding.
+        test: One of its tests.
+
+    Returns:
+        A clause that can follow "When".
+    """
+    if finding.kind == "context" and test == "alone":
+        return "the object is hidden and only its context is visible"
+    return f"{finding.description} is {EDITS[test]}"
 
 
 def describe_control(finding: AnyFinding, test: str) -> str:

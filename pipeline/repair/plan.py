@@ -49,7 +49,7 @@ class PlannedImage(NamedTuple):
 
 
 def get_class(image: ImageRecord) -> int:
-    """Look up the class that an image is taken to show.
+    """Return the label of an image, or its prediction if it has no usable label.
 
     Args:
         image: The image.

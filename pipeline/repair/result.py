@@ -46,7 +46,7 @@ class Example(NamedTuple):
 
     Attributes:
         edited: The edited image, as a data URI.
-        control: Its control, likewise.
+        control: Its control image, as a data URI.
         before: The name of the class that the original model gives the edited image.
         after: The name of the class that the repaired model gives it.
     """
@@ -78,7 +78,7 @@ class Topic:
         return "\n".join([self.heading, textwrap.fill(self.text, TEXT_WIDTH), *table])
 
     def build_table(self) -> Table:
-        """Return the measurements in percent."""
+        """Return a table with one row for each measurement, in percent."""
         rows = [
             [
                 measurement.title,
@@ -99,19 +99,23 @@ class RepairResult:
     The field names are the keys of repair.json.
 
     Attributes:
-        status: Whether weights were written, refused, or replaced by images.
+        status: `repaired` if new weights were written, `refused` if the new layer costs too much or
+            leaves most of the shortcut, or `exported` if training images were written instead.
         fingerprint: A hash of everything that determines the outcome.
         model: The name of the original model.
         dataset: The name of the dataset.
-        findings: The IDs of the findings that were chosen.
-        directory: The directory of the outcome.
+        findings: The IDs of the findings that were chosen for the repair.
+        directory: The directory that holds repair.json, the report and the weights.
         summary: Sentences on the outcome and on what to do next.
         weights: The location of the repaired weights, or None if there are none.
         shards: The tars with the training images, if they were exported.
-        images: The number of images with each role.
-        regularisation: The fields of the chosen `Candidate`.
+        images: The number of images that fitted the layer (`fit`) and that measured it (`report`).
+        regularisation: The values that cross-validation chose. `penalty` scales the regularisation,
+            `strength` scales the change that undoes cues, and `offset` is added to the bias of the
+            class of each context or concept.
         confidence: The confidence level of the intervals.
-        topics: What became of each finding, and what the repair costs.
+        topics: The tables of rates before and after the repair, with their explanations. There is
+            one for each test of each finding, and one for the accuracy and the recalls.
     """
 
     status: Literal["repaired", "refused", "exported"]
@@ -154,7 +158,7 @@ class RepairResult:
 
     @property
     def legend(self) -> str:
-        """A few sentences on the images and the intervals of the tables."""
+        """The note below the tables, which explains their images, intervals and controls."""
         return (
             f"The layer was fitted to {self.images['fit']} images. All rates come from "
             f"{self.images['report']} other images, which the fit did not see. "
@@ -165,7 +169,11 @@ class RepairResult:
 
     @property
     def numbers(self) -> dict[str, float]:
-        """The measurements by names such as `accuracy/after` and `accuracy/after_low`."""
+        """All rates as fractions, by names such as `accuracy/after`.
+
+        A name ends in `before`, `after` or `change`. Add `_low` or `_high` to it for the bounds of
+        the confidence interval.
+        """
         return {
             f"{measurement.name}/{column}{suffix}": value
             for topic in self.topics

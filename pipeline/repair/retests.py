@@ -74,7 +74,7 @@ class Reference:
 
     @classmethod
     def load(cls, run: str, weights: str | None, plugins: Sequence[str]) -> Self | None:
-        """Read what a directory knows about the shortcuts of a checkpoint.
+        """Read the findings of a checkpoint and the outcomes of their tests from a directory.
 
         Args:
             run: The directory of a search for shortcuts, or of re-evaluations.
@@ -173,6 +173,7 @@ def retest_checkpoint(
         rows = compute_step(session, settings, "retest", [(shard, image_key)], step_input)
         outcomes[key] = json.loads(rows["outcomes"][0].as_py())
     if with_predictions:
+        print("Classifying the baseline's images ...", flush=True)
         known = reference.read_predictions()
         images = zip(known["shard"].to_pylist(), known["key"].to_pylist(), strict=True)
         rows = compute_step(
@@ -225,7 +226,7 @@ def read_predictions(run: str, checkpoint: Checkpoint) -> pa.Table:
 
 
 def get_finding_key(finding: AnyFinding) -> str:
-    """Name a finding together with the images and regions of its tests.
+    """Return the key under which the outcomes of a finding are stored.
 
     Args:
         finding: The finding.

@@ -112,13 +112,10 @@ def compute_step(
     selection["keys"] = run.location(_write_input(run, format_key_list(sorted(images)), "txt"))
     step_file = _write_input(run, json.dumps(content), "json")
     dataset = settings["dataset"] | selection
-    outcome = session.complete(
-        {**settings, "step": step, "step_file": step_file, "dataset": dataset}
+    outcome = session.complete_step(
+        {**settings, "step": step, "step_file": step_file, "dataset": dataset},
+        "findings" if step == "retest" else "images",
     )
-    if outcome.failure is not None:
-        raise outcome.failure
-    if outcome.failure_summary:
-        print(outcome.failure_summary, flush=True)
     return run.read(fingerprint=outcome.fingerprints[METHOD], status="ok")
 
 

@@ -41,12 +41,14 @@ class Progress(AbstractContextManager["Progress"]):
 
     Attributes:
         out: The run directory that gets progress.json, or None to write no file.
+        unit: What the status counts, in the plural. In some steps, an image stands for its class.
         started: The time at which the run started, according to `clock`.
         clock: Returns the current time in seconds.
         stream: The destination of the bar or the lines.
     """
 
     out: str | None = None
+    unit: str = "images"
     started: float = field(default_factory=time.monotonic)
     clock: Callable[[], float] = time.monotonic
     stream: TextIO = field(default_factory=lambda: sys.stderr)
@@ -99,8 +101,8 @@ class Progress(AbstractContextManager["Progress"]):
         has_started = status.counters.forwards > 0
         if has_started or status.total_is_known:
             percent = [f"{self._estimator.percent:.0f} %"] if self._estimator.rate else []
-            phrases = [_format_image_count(status), *percent]
-            phrases += _list_remarks(status, self._estimator)
+            phrases = [_format_count(status, self.unit), *percent]
+            phrases += _list_remarks(status, self._estimator, self.unit)
         else:
             phrases = [f"indexing shards: {status.images} images found"]
         if not has_started:
@@ -117,8 +119,9 @@ class Progress(AbstractContextManager["Progress"]):
             self._bar = open_progress_bar(file=self.stream, bar_format=BAR_FORMAT)
         self._bar.total = max(status.forwards, 1)
         self._bar.n = min(status.counters.forwards, self._bar.total)
-        self._bar.set_description_str(_format_image_count(status), refresh=False)
-        self._bar.set_postfix_str(", ".join(_list_remarks(status, self._estimator)), refresh=False)
+        self._bar.set_description_str(_format_count(status, self.unit), refresh=False)
+        remarks = _list_remarks(status, self._estimator, self.unit)
+        self._bar.set_postfix_str(", ".join(remarks), refresh=False)
         self._bar.refresh()
 
     def _write_file(self, now: float, state: str) -> None:
@@ -217,12 +220,12 @@ def _classify_end(status: Status, error: BaseException | None) -> str:
     return "stopped" if isinstance(error, KeyboardInterrupt | SystemExit | UsageError) else "failed"
 
 
-def _format_image_count(status: Status) -> str:
+def _format_count(status: Status, unit: str) -> str:
     """Return text such as "3/8 images"."""
-    return f"{status.done}/{status.images}{'' if status.total_is_known else ' or more'} images"
+    return f"{status.done}/{status.images}{'' if status.total_is_known else ' or more'} {unit}"
 
 
-def _list_remarks(status: Status, estimator: RateEstimator) -> list[str]:
+def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[str]:
     """Return phrases on the remaining time, the finished runs of a sweep, and anything unusual.
 
     Phrases that do not apply are left out, so the list may be empty.
@@ -246,5 +249,6 @@ def _list_remarks(status: Status, estimator: RateEstimator) -> list[str]:
         # Images share the engine, so each takes as long as the forward passes of all in flight.
         typical_s = status.in_flight * status.forwards / max(1, status.images) / estimator.rate
         if seconds > max(SLOW_IMAGE_S, 3 * typical_s):
-            remarks.append(f"{name} has been running for {seconds:.0f} s")
+            subject = name if unit == "images" else f"one of the {unit}"
+            remarks.append(f"{subject} has been running for {seconds:.0f} s")
     return remarks

@@ -202,6 +202,8 @@ class RunSession(ExitStack):
         self._recorded_settings: list[Settings] = []
         self._dataset_summaries: dict[str, str] = {}
         self._progress: Progress | None = None
+        self._progress_stack = ExitStack()
+        self._unit = "images"
         self._status_before_run = Status(images=0)
         self._status = Status(images=0)
 
@@ -263,6 +265,34 @@ class RunSession(ExitStack):
         outcome = self._complete_work(run, work, selections)
         if outcome.failure is None:
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
+        return outcome
+
+    def complete_step(self, settings: Settings, unit: str = "images") -> Outcome:
+        """Do one step of a longer command, with a progress display that counts only this step.
+
+        Args:
+            settings: The complete settings of the step.
+            unit: What each of the step's images stands for, in the plural, such as `classes`.
+
+        Returns:
+            The outcome. If a few rows have failed, that has been printed.
+
+        Raises:
+            UsageError: If the settings cannot work. This is raised before any image is computed.
+            RunError: If the step ends early, or if too many of its rows fail.
+        """
+        self._unit = unit
+        try:
+            with self._progress_stack:
+                outcome = self.complete(settings)
+                if outcome.failure is not None:
+                    raise outcome.failure
+        finally:
+            self._unit = "images"
+            self._progress = None
+            self._status = Status(images=0)
+        if outcome.failure_summary:
+            _log(outcome.failure_summary)
         return outcome
 
     def complete_after_preview(self, settings: Settings, preview: Preview | None) -> Outcome:
@@ -346,6 +376,7 @@ class RunSession(ExitStack):
             self._lock = self._directory_stack.enter_context(lock)
             self._locked_out = options.out
             self._directory_stack.callback(self._save_scope, directory)
+            self._directory_stack.push(self._progress_stack)
         if record_settings:
             if self.record_scope and not self._recorded_settings:
                 # If this process is killed, the previous command must not pass for the last one.
@@ -507,7 +538,7 @@ class RunSession(ExitStack):
         if self.on_worklist:
             self.on_worklist(worklist)
         else:
-            _announce_work(run.options.out, worklist)
+            _announce_work(run.options.out, worklist, self._unit)
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
@@ -515,7 +546,8 @@ class RunSession(ExitStack):
             print(devices, file=sys.stderr, flush=True)
             self._announced_devices = devices
         if self._progress is None:
-            self._progress = self._directory_stack.enter_context(Progress(run.options.out))
+            progress = Progress(run.options.out, self._unit)
+            self._progress = self._progress_stack.enter_context(progress)
 
         stop = early_stopping or self.stop
         take_spans = Worklist.take_spans
@@ -534,8 +566,8 @@ class RunSession(ExitStack):
             n_done = counts.images - counts.missing_images + driver.schedule.done
             error = RunError(
                 f"The run was stopped by {stop.reason}. {n_done} of "
-                f"{max(counts.images, self.images)} images are done and saved. Run the same "
-                "command again to compute the rest."
+                f"{max(counts.images, self.images)} {self._unit} are done and saved. Run the "
+                "same command again to compute the rest."
             )
         return Outcome(
             computed_images=driver.schedule.done,
@@ -631,7 +663,9 @@ class RunSession(ExitStack):
         # The later runs of a session without a scope only choose other samples of the same data.
         if key in self._dataset_summaries or (self._dataset_summaries and not self.record_scope):
             return
-        self._dataset_summaries[key] = summarize_dataset(data)
+        # A step with an input file has its samples chosen by the command, not by the user.
+        is_own_selection = bool(run.settings.get("step_file"))
+        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not is_own_selection)
         _log(self._dataset_summaries[key])
         text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
         path = run.directory.path(SUMMARY_FILE)
@@ -690,11 +724,11 @@ def _build_scope(
     return RowScope((ScopeEntry(provenance=provenance, model=work.model_name, keys_by_shard=keys),))
 
 
-def _announce_work(out: str, worklist: Worklist) -> None:
+def _announce_work(out: str, worklist: Worklist, unit: str) -> None:
     """Print how many rows are stored and how many will be computed."""
     counts = worklist.counts
     stored = f"{counts.rows - counts.missing_rows} of {counts.rows} rows are there"
-    missing = f"computing {counts.missing_rows} rows of {counts.missing_images} images"
+    missing = f"computing {counts.missing_rows} rows of {counts.missing_images} {unit}"
     note = "" if worklist.is_scanned else " (shards are still being indexed)"
     _log(f"{out}: {stored}; {missing}{note}")
 

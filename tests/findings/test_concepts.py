@@ -371,8 +371,10 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
     patched: dict[str, object] = {"pipeline.findings.steps.plan_concept_classes": kill_process}
     Started("findings", *arguments, patched=patched).wait()
     assert len(RunDir(str(tmp_path), EVIDENCE).read()) == 2 * PER_CLASS + 2
-    before_concepts, after = job("findings", *arguments).stdout.split("\nConcepts:")
-    assert "computing" not in before_concepts and "computing" in after
+    finished = job("findings", *arguments)
+    before_concepts, after = finished.stdout.split("\nConcepts:")
+    assert "computing" not in before_concepts and "computing 4 rows of 2 classes" in after
+    assert "2/2 classes, 100 %" in finished.stderr and "1/1 groups, 100 %" in finished.stderr
     resumed = pixel_quorum.load_findings(tmp_path, plugins=["tests"])
     assert [one.summary for one in resumed.concepts] == [
         pytest.approx(one.summary) for one in stored.concepts

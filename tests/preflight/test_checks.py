@@ -227,6 +227,9 @@ def test_the_scale_of_prototypes_is_noticed(shard, tmp_path):
     assert any(said.startswith("The softmax is nearly uniform") for said in warnings[1.0])
     assert not any("softmax" in said for said in warnings[10.0])
     assert any(said.startswith("The softmax is saturated") for said in warnings[10_000.0])
+    saturated = DualEncoder(**given, prototypes=str(tmp_path / "p.safetensors"), scale=1e4).load()
+    for_audit = checked(saturated, shard, quick=True, has_curves=False)
+    assert not any("saturated" in said for said in for_audit.warnings)
     for said in warnings.values():  # photographs are of ImageNet's classes
         assert any("is not one of the model's 8 classes" in one for one in said)
 

@@ -106,6 +106,16 @@ def test_a_repeated_repair_computes_nothing_and_another_overwrites_nothing(out, 
         run_job("repair", f"out={out}", CONTEXT, PLUGINS, f"to={out.parent}")
 
 
+def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, capsys):
+    out = search(tmp_path, colour_network().state_dict())
+    assert f"pixel-quorum repair out={out} '{CONTEXT}'" in capsys.readouterr().out
+
+    arguments = (f"baseline={out}", f"out={tmp_path / 'nightly'}", "tolerance.auc=null", PLUGINS)
+    run_job("reevaluate", *arguments, "gallery=0")
+    checked = capsys.readouterr().out
+    assert "context-0: When the object is hidden" in checked and "selected: 1 by" not in checked
+
+
 def test_unusable_requests_name_their_cause(out, tmp_path):
     concepts = pixel_quorum.load_findings(out, plugins=["tests"]).concepts
     object_id = next(concept.id for concept in concepts if concept.role == "object")

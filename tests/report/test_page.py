@@ -195,8 +195,8 @@ def test_the_first_screen_says_how_few_players_decide(tmp_path):
     section, (found,) = section_of(run), studies.summarize_run(SETTINGS | {"out": run.out})
     assert found.texts["answer"] == (
         "1 of 4 patches is enough for the model's decision, with a probability of 0.11 (median of "
-        "3 images, in the order of moxi; 0.90 for the whole image); on average moxi 1.7, random "
-        "3.7, short 4.0"
+        "3 images, in the order of moxi; 0.90 for the whole image); mean number of patches "
+        "needed: moxi 1.7, random 3.7, short 4.0"
     )
     assert "1 of 4 patches is enough for the model&#39;s decision, with a prob" in section.html
     assert "median of 3 images" in section.html and (section.n_images, section.n_mistakes) == (4, 1)

@@ -64,6 +64,15 @@ def test_something_new_is_told_at_once_and_the_rest_every_ten_seconds():
     assert run.lines[7].endswith("to go, 1 rows failed: no image (1)")
 
 
+def test_a_step_about_classes_counts_classes_and_names_no_image():
+    run = Run()
+    run.progress.unit = "classes"
+    for step in range(1, 30):
+        run.tell(**status(done=1, forwards=25 * step), slowest=("s.tar/17", 95.0))
+    assert run.lines[-1].startswith("1/8 classes, ")
+    assert run.lines[-1].endswith("one of the classes has been running for 95 s")
+
+
 def test_nobody_waits_five_seconds_for_a_word_at_first():
     run = Run()
     starting = (ActorStatus(name="a", state="starting"),)

@@ -24,7 +24,7 @@ class InProcessSession:
         self.model, self.in_flight, self.reverse = model, in_flight, reverse
         self.passes: dict[str, int] = {}
 
-    def complete(self, settings: Mapping[str, Any]) -> Any:
+    def complete_step(self, settings: Mapping[str, Any], unit: str = "images") -> Any:
         work = build(settings, model=self.model)
         run = RunDir(settings["out"], EVIDENCE)
         (fingerprint,) = work.fingerprints.values()
@@ -44,7 +44,7 @@ class InProcessSession:
             writer = Writer(run, register_writer(run), build_provenance(settings, work))
             writer.stage(rows)
             writer.close()
-        return SimpleNamespace(failure=None, failure_summary="", fingerprints=work.fingerprints)
+        return SimpleNamespace(fingerprints=work.fingerprints)
 
 
 def search(
