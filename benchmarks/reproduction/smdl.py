@@ -173,10 +173,10 @@ def _define_table2() -> PaperTable:
 
 
 def _define_ranking_check() -> PaperTable:
-    """Return the comparison of Table 1's first searches with the same searches in fp32."""
-    fast = replace(_define_run(1, GRADCAM, [SEARCH]), n=N_RANKING_CHECK)
-    exact = replace(
-        fast, name=f"{fast.name}_fp32", overrides=(*fast.overrides, "engine.ranking=fp32")
+    """Return the comparison of Table 1's first searches with the same ones ranked in int8."""
+    exact = replace(_define_run(1, GRADCAM, [SEARCH]), n=N_RANKING_CHECK)
+    fast = replace(
+        exact, name=f"{exact.name}_int8", overrides=(*exact.overrides, "engine.ranking=int8")
     )
     claim = Claim("", -RANKING_TOLERANCE, RANKING_TOLERANCE)
     lines = [

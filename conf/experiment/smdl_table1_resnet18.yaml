@@ -19,5 +19,3 @@ players:
   prior: ${methods.gradcam}
 judge:
   insertion_steps: 25
-engine:
-  ranking: int8  # A GPU ranks in fp32 instead. `benchmarks.papers smdl_fast_ranking` checks the effect.
