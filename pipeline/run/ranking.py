@@ -9,7 +9,6 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
-from ..engine.memory import release_freed_memory
 from ..fast_copies import (
     FAST_PRECISIONS,
     Choice,
@@ -85,9 +84,7 @@ def settle_ranking(
             "recomputes only what a changed player affects.",
         )
     print("Preparing a fast copy of the model ...", file=sys.stderr, flush=True)
-    choice = choose_ranking_precision(work.model, masking, requested, for_gpu=for_gpu)
-    release_freed_memory()  # Only the workers need the copy from here on.
-    return choice
+    return choose_ranking_precision(work.model, masking, requested, for_gpu=for_gpu)
 
 
 def _read_stored_precisions(run: RunDir, settings: Settings, work: "Work") -> set[str]:

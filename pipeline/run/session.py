@@ -532,6 +532,7 @@ class RunSession(ExitStack):
         `RunError` is raised instead if the stop came before the workers began. Errors of the
         cluster and of the workers that end the run are raised too.
         """
+        from ..engine.memory import release_freed_memory
         from .driver import Driver
 
         started_at = time.monotonic()
@@ -539,6 +540,7 @@ class RunSession(ExitStack):
             self.on_worklist(worklist)
         else:
             _announce_work(run.options.out, worklist, self._unit)
+        release_freed_memory()  # The checks have run the model, which only the workers do from now.
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
