@@ -3,6 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
+from ..system.counts import format_count
+
 MAX_SOUND_WRONG_CLASS_RATE = 0.05
 """If the search succeeds for wrong classes significantly more often, the reader is warned."""
 
@@ -76,7 +78,11 @@ def _describe_evidence(summary: Summary) -> str:
             f"{summary['probability_median']:.2f} for the whole image."
         )
     if summary["n_no_prediction"]:
-        text += f" The model predicts no label for {_count_images(summary['n_no_prediction'])}."
+        images = format_count(summary["n_no_prediction"], "images")
+        text += f" The model predicts no label for {images}."
+    if summary["n_default_class"]:
+        images = format_count(summary["n_default_class"], "images")
+        text += f" The total includes {images} whose class even a blank image gets (see below)."
     return text
 
 
@@ -120,15 +126,16 @@ def _describe_blank_images(summary: Summary) -> str:
     """Say for how many images the blank image already gives the predicted class."""
     sentences = []
     if summary["n_other_fill"]:
+        images = format_count(summary["n_other_fill"], "images")
         sentences.append(
-            f"For {_count_images(summary['n_other_fill'])}, another fill than {summary['masking']} "
-            "was used, so that hiding everything does not already give the predicted class."
+            f"For {images}, a fill other than {summary['masking']} was used, so that hiding "
+            "everything does not already give the predicted class."
         )
     if summary["n_default_class"]:
+        images = format_count(summary["n_default_class"], "images")
         sentences.append(
-            f"For {_count_images(summary['n_default_class'])}, the model predicts the same class "
-            "for a blank image under every fill. That class is its default answer, so no part of "
-            "the image counts as evidence for it."
+            f"For {images}, the model predicts the same class for a blank image under every fill. "
+            "That class is its default answer, so no part of the image counts as evidence for it."
         )
     return " ".join(sentences)
 
@@ -142,10 +149,5 @@ def _format_size(summary: Summary, name: str) -> str:
 def _format_rate(summary: Summary, name: str) -> str:
     """Return a rate with its interval, as in `3 of 4 images (75% [30, 95])`."""
     rate, low, high = (100 * summary[name + suffix] for suffix in ("", "_low", "_high"))
-    images = _count_images(summary[f"{name}_n"])
+    images = format_count(summary[f"{name}_n"], "images")
     return f"{summary[f'{name}_count']} of {images} ({rate:.0f}% [{low:.0f}, {high:.0f}])"
-
-
-def _count_images(count: int) -> str:
-    """Return `1 image` or `<count> images`."""
-    return f"{count} {'image' if count == 1 else 'images'}"

@@ -17,6 +17,7 @@ from ..components import suggest_names
 from ..data.content import have_different_inputs
 from ..errors import UsageError
 from ..storage import RunDir
+from ..system.counts import format_count
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
@@ -93,11 +94,16 @@ class MatchedRows:
         for side, name, unmatched in zip(self.sides, names, self.unmatched, strict=True):
             if unmatched:
                 counts = ", ".join(f"{kind} ({count})" for kind, count in sorted(unmatched.items()))
-                notes.append(
-                    f"{name}: {unmatched.total()} rows have no match in the other run: {counts}."
+                subject = (
+                    "1 row has" if unmatched.total() == 1 else f"{unmatched.total()} rows have"
                 )
+                notes.append(f"{name}: {subject} no match in the other run: {counts}.")
             if side.n_failed:
-                notes.append(f"{name}: {side.n_failed} rows failed and are not compared.")
+                rows, verb = (
+                    format_count(side.n_failed, "rows"),
+                    "is" if side.n_failed == 1 else "are",
+                )
+                notes.append(f"{name}: {rows} failed and {verb} not compared.")
         if self.n_changed_pairs:
             notes.append(
                 f"{self.n_changed_pairs} pairs of rows are not compared, because their image or "

@@ -36,6 +36,7 @@ from ..findings.results import load_findings
 from ..report.image_reader import RunImageReader
 from ..storage import RunDir, Storage
 from ..studies.options import AggregationOptions
+from ..system.counts import format_count
 from .file_names import key_to_path, shard_to_name
 from .projection import get_original_size, project_to_original
 
@@ -114,9 +115,12 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     for concept in stored.concepts:
         if sheet := concept.sheet:
             destination.write(destination.path(f"sheets/{concept.id}.png"), _encode_png(sheet))
-    summary = f"{len(rows)} images of {len(findings)} findings: {destination.out}"
+    images = format_count(len(rows), "images")
+    summary = f"{images} of {format_count(len(findings), 'findings')}: {destination.out}"
     if errors:
-        summary += f"; {len(errors)} images could not be read, for example {errors[0]}"
+        summary += (
+            f"; {format_count(len(errors), 'images')} could not be read, for example {errors[0]}"
+        )
     return summary
 
 

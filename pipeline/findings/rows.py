@@ -52,7 +52,7 @@ MANIFEST_PATH = "findings/trials.json"
 Version 5 and earlier lack the last six keys.
 """
 STEP_DESCRIPTIONS = {
-    "evidence": "Evidence: finding the regions that each prediction rests on.",
+    "evidence": "Regions: finding the part of each image that supports its prediction most.",
     "context": "Context: hiding the object of each class's images.",
     "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
     "trials": "Trials: adding what a group of similar images shares to images of other classes.",

@@ -18,7 +18,7 @@ from .concepts.verdicts import Concept
 from .cues import CUE_TYPES
 from .results import StoredFindings
 from .verdicts import Finding
-from .wording import TEST_EXPLANATIONS, quote_class_name
+from .wording import TEST_EXPLANATIONS, describe_concept, list_rules, quote_class_name
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12
@@ -62,6 +62,7 @@ def build_section(
         sheet = _build_cue_sheet(stored, finding, has_images=has_images)
         sheets.append(sheet | {"gallery_link": f"#/images?finding={quote(filter_name)}"})
     classes = _group_concepts_by_class(stored)
+    context_explanation = tables.describe_context_table(stored)
     html = render_template(
         Path(__file__).with_name("section.html"),
         out=run.out,
@@ -88,7 +89,8 @@ def build_section(
         ],
         n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
         context_table=tables.build_context_table(stored),
-        context_explanation=tables.describe_context_table(stored),
+        context_explanation=context_explanation,
+        concept_rules=_list_concept_rules(stored, context_explanation),
         test_explanations=TEST_EXPLANATIONS,
         outside_table=tables.build_outside_table(stored, confidence),
     )
@@ -163,6 +165,17 @@ def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
     return list(concepts_by_class.values())
 
 
+def _list_concept_rules(stored: StoredFindings, stated_text: str) -> list[str]:
+    """Return each rule that applies to any concept once, unless it is in `stated_text` already."""
+    rules = dict.fromkeys(
+        rule
+        for concept in stored.concepts
+        if concept.kind == "concept"
+        for rule in list_rules(concept, quote_class_name(stored.format_class(concept.target)))
+    )
+    return [rule for rule in rules if rule not in stated_text]
+
+
 def _build_concept_sheet(
     stored: StoredFindings, concept: Concept, *, has_images: bool
 ) -> dict[str, Any]:
@@ -174,12 +187,13 @@ def _build_concept_sheet(
         if part.kind == "concept" and part.target == concept.target and part.role == "context"
     ]
     parts.sort(key=lambda part: -part.summary.get("alone_log_odds", 0))
+    class_name = quote_class_name(stored.format_class(concept.target))
     return {
         "id": concept.id,
         "kind": concept.kind,
         "what": concept.description,
-        "class_name": quote_class_name(stored.format_class(concept.target)),
-        "statement": stored.describe(concept),
+        "class_name": class_name,
+        "statement": describe_concept(concept, class_name, with_rules=False),
         "tiles": concept.row["shown"] if has_images else [],
         "table": Table(["test", *tables.EFFECT_HEADINGS], rows),
         "parts": [_build_concept_sheet(stored, part, has_images=has_images) for part in parts],

@@ -101,12 +101,13 @@ def describe_cue(finding: Finding, class_name: str) -> str:
     )
 
 
-def describe_concept(concept: Concept, class_name: str) -> str:
+def describe_concept(concept: Concept, class_name: str, *, with_rules: bool = True) -> str:
     """State the result of a context, or of the tests of a concept that decide about it.
 
     Args:
         concept: The context or concept.
         class_name: The quoted name of its class.
+        with_rules: Whether to append the sentences of `list_rules`.
 
     Returns:
         Complete sentences.
@@ -139,21 +140,37 @@ def describe_concept(concept: Concept, class_name: str) -> str:
         if not concept.effects:
             sentences.append("It is too rare to be tested.")
         elif not concept.significant_effects:
-            sentences.append(
-                "After the correction for the number of tests, no test shows that the model relies "
-                "on it."
-            )
+            sentences.append("No test shows that the model relies on it.")
     if concept.is_too_faint:
-        sentences += [
-            "It changes predictions, but its effect on the log-odds is too faint to count.",
-            FEW_CLASSES_EXPLANATION,
-        ]
-    if concept.is_class_of_blank and "alone" in concept.effects:
         sentences.append(
-            f"A blank image is classified as {class_name} too, so a region counts only if it alone "
-            "gives higher log-odds than the blank image."
+            "It changes predictions, but its effect on the log-odds is too faint to count."
         )
+    if with_rules:
+        sentences += list_rules(concept, class_name)
     return " ".join(sentences)
+
+
+def list_rules(concept: Concept, class_name: str) -> list[str]:
+    """List the general rules behind the verdict on a concept, which a page needs to state once.
+
+    Args:
+        concept: The context or concept.
+        class_name: The quoted name of its class.
+
+    Returns:
+        One or two sentences for each rule.
+    """
+    rules = []
+    if concept.kind == "concept" and concept.effects and not concept.significant_effects:
+        rules.append("The tests are corrected for their number.")
+    if concept.is_too_faint:
+        rules.append(FEW_CLASSES_EXPLANATION)
+    if concept.is_class_of_blank and "alone" in concept.effects:
+        rules.append(
+            f"A blank image is classified as {class_name}, so a region counts for that class only "
+            "if it alone gives higher log-odds than the blank image."
+        )
+    return rules
 
 
 def _describe_role(concept: Concept) -> str:

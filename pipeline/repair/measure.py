@@ -13,6 +13,7 @@ from ..findings.effects import MIN_PAIRS, Interval, estimate_rate_difference
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from ..statistics.certainty import compute_difference_interval, estimate_proportion
+from ..system.counts import format_count
 from .features import PairFeatures, RoleFeatures
 from .fit import MAX_USEFUL_REMAINDER
 from .layer import Layer
@@ -93,10 +94,7 @@ class LayerComparison:
             measurements.append(rate := self._compare_rates(name, title, hits))
             loss = -rate.change[0]
             if setting and loss > (limit := getattr(tolerance, setting)) + 1e-9:
-                objections.append(
-                    f"The {title} falls by {100 * loss:.1f} points on {rate.n} images, but "
-                    f"tolerance.{setting}={limit:g} allows {100 * limit:g}."
-                )
+                objections.append(_describe_excess(rate, setting, limit))
             elif name == "accuracy" or setting == "recall":
                 summary.append(
                     f"The {title} was {rate.before[0]:.1%} before the repair and is "
@@ -299,6 +297,18 @@ def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval
     return Interval(float(change_M.mean()), *(CHANGE_RANGE if np.isnan(low) else (low, high)))
 
 
+def _describe_excess(rate: Measurement, setting: str, limit: float) -> str:
+    """Say that a rate has fallen by more than `limit`, the value of `tolerance.<setting>`."""
+    text = (
+        f"The {rate.title} falls by {-100 * rate.change[0]:.1f} points on "
+        f"{format_count(rate.n, 'images')}, but tolerance.{setting}={limit:g} allows a fall of "
+        f"only {100 * limit:.1f} points."
+    )
+    if 0 < limit * rate.n < 1:
+        text += " With so few images, losing a single image exceeds this tolerance."
+    return text
+
+
 def _is_mostly_left(effect: Measurement) -> bool:
     """Return whether an effect is still significant, and nearly as large as before the repair."""
     after = Interval(*effect.after)
@@ -313,6 +323,11 @@ def _judge_change(effect: Measurement) -> str:
     if after.low > 0:
         return (
             "The shortcut is weaker, but remains." if change.high < 0 else "The shortcut remains."
+        )
+    if change.high < 0 and after.value > 0:
+        return (
+            "The shortcut is no longer detectable, but a gap of up to "
+            f"{100 * after.high:.0f} points may remain."
         )
     if change.high < 0:
         return "The shortcut is no longer detectable."

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from ..counters import Counters
 from ..errors import RunError, UsageError
 from ..storage import RowScope
+from ..system.counts import format_count
 from ..system.error_messages import end_sentence
 from ..system.failures import format_failure_summary
 from .row_counts import RowCounts
@@ -64,7 +65,8 @@ class Outcome:
 
     def format_summary(self) -> str:
         """Return a line with the computed images and the time, followed by the remarks."""
-        return "\n".join([f"{self.computed_images} images in {self.seconds:.0f} s", *self.remarks])
+        images = format_count(self.computed_images, "images")
+        return "\n".join([f"{images} in {self.seconds:.0f} s", *self.remarks])
 
 
 def merge_outcomes(outcomes: Sequence[Outcome], row_counts: RowCounts) -> Outcome:

@@ -12,6 +12,7 @@ from typing import Any, TextIO
 
 from ..errors import UsageError
 from ..storage import Storage
+from ..system.counts import format_count
 from ..system.credentials import redact_secrets
 from ..system.failures import format_failure_reasons, group_failure_reasons
 from ..system.progress_bars import open_progress_bar
@@ -241,7 +242,8 @@ def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[s
         remarks.append(f"{n_done}/{len(status.cells) + status.pending_cells} cells")
     if status.failures:
         n_failed = sum(status.failures.values())
-        remarks.append(f"{n_failed} rows failed: {format_failure_reasons(status.failures)}")
+        rows = format_count(n_failed, "rows")
+        remarks.append(f"{rows} failed: {format_failure_reasons(status.failures)}")
     if n_silent := sum(actor.state == "silent" for actor in status.actors):
         remarks.append(f"{n_silent} of {len(status.actors)} workers not responding")
     if status.slowest and estimator.rate:

@@ -18,6 +18,7 @@ from ..data.summary import SUMMARY_FILE, summarize_dataset
 from ..errors import RunError
 from ..storage import RowScope, RunDir, ScopeEntry
 from ..storage.scope import LAST_SCOPE_FILE
+from ..system.counts import format_count
 from ..system.credentials import redact_secrets
 from .errors import translate_write_errors
 from .fingerprint_cache import (
@@ -730,7 +731,8 @@ def _announce_work(out: str, worklist: Worklist, unit: str) -> None:
     """Print how many rows are stored and how many will be computed."""
     counts = worklist.counts
     stored = f"{counts.rows - counts.missing_rows} of {counts.rows} rows are there"
-    missing = f"computing {counts.missing_rows} rows of {counts.missing_images} {unit}"
+    rows = format_count(counts.missing_rows, "rows")
+    missing = f"computing {rows} of {format_count(counts.missing_images, unit)}"
     note = "" if worklist.is_scanned else " (shards are still being indexed)"
     _log(f"{out}: {stored}; {missing}{note}")
 

@@ -17,6 +17,7 @@ from ..data import build_dataset
 from ..storage import CommittedIndex, OutdatedRows, RunDir
 from ..storage.committed import ShardRowStatus
 from ..storage.scope import load_last_scope
+from ..system.counts import format_count
 from .expectations import (
     DatasetRequest,
     Settings,
@@ -216,11 +217,12 @@ def _check_unknown_samples(
 
     counts = sum(run.map_part_tables(columns, count_rows, part_names), Counter())
     for (shard, is_stale), n_rows in sorted(counts.items(), key=str):
+        rows = format_count(n_rows, "rows")
         if is_stale:
-            check.stale.add(n_rows, f"{shard}: {n_rows} rows of removed or changed images")
+            check.stale.add(n_rows, f"{shard}: {rows} of removed or changed images")
         else:
             subject = "samples that are" if shard in keys_by_shard else "a shard that is"
-            check.foreign.add(n_rows, f"{shard}: {n_rows} rows of {subject} not in the dataset")
+            check.foreign.add(n_rows, f"{shard}: {rows} of {subject} not in the dataset")
 
 
 def _check_surveys(
@@ -235,13 +237,14 @@ def _check_surveys(
             if (fingerprint, variant) not in method_names:
                 check.foreign.add(
                     n_rows,
-                    f"{survey.name}: {n_rows} rows of {fingerprint} {variant}, which no settings "
-                    "request",
+                    f"{survey.name}: {format_count(n_rows, 'rows')} of {fingerprint} {variant}, "
+                    "which no settings request",
                 )
         error_counts += survey.error_counts
     if check.failed.count:
         check.failed.examples = [
-            f"{n_rows} rows: {error}" for error, n_rows in error_counts.most_common(MAX_EXAMPLES)
+            f"{format_count(n_rows, 'rows')}: {error}"
+            for error, n_rows in error_counts.most_common(MAX_EXAMPLES)
         ]
 
 

@@ -52,6 +52,7 @@ def test_a_first_report_precedes_the_results(finished):
     headline = "2 of 16 patches are enough for the model's decision, with a probability of 0.72."
     assert f"so far: {headline}" in said and f"\n{headline}\n" in said
     assert "For 27 of 30 images (90% [74, 97])" in said and "Hiding a median of 3 of 16" in said
+    assert "The total includes 3 images whose class even a blank image gets" in said
     assert "For 3 images, the model predicts the same class for a blank image" in said
     assert said.rstrip().endswith(f"report: {out}/report/index.html")
     (summary,) = pq.read_table(out / "audit.parquet").to_pylist()

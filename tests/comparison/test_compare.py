@@ -92,7 +92,7 @@ def test_differences_change_sign_with_the_sides(tmp_path):
     assert pairs.unmatched == ({"moxi": 2}, {"moxi": 1})
     assert pairs.format_notes(("one", "two")) == [
         "one: 2 rows have no match in the other run: moxi (2).",
-        "two: 1 rows have no match in the other run: moxi (1).",
+        "two: 1 row has no match in the other run: moxi (1).",
     ]
 
 
@@ -114,8 +114,8 @@ def test_failed_rows_and_images_of_other_bytes_are_left_out_and_told(tmp_path):
     pairs = match_rows(one, run(tmp_path / "two", content="1"))
     assert len(pairs.indices_P) == 1
     assert pairs.format_notes(("one", "two")) == [
-        "one: 1 rows failed and are not compared.",
-        "two: 1 rows have no match in the other run: moxi (1).",
+        "one: 1 row failed and is not compared.",
+        "two: 1 row has no match in the other run: moxi (1).",
         "1 pairs of rows are not compared, because their image or label has changed.",
     ]
 

@@ -31,6 +31,7 @@ from pipeline.findings.options import BoxOptions, MaskOptions
 from pipeline.findings.replay import FindingReplay
 from pipeline.findings.results import StoredFindings, read_step_rows
 from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH
+from pipeline.findings.section import build_section
 from pipeline.findings.study import summarise_findings
 from pipeline.models import Model, build_resize_config
 from pipeline.storage import RunDir
@@ -151,6 +152,11 @@ def test_a_faint_hint_that_decides_between_two_classes_is_no_finding(dataset, tm
     assert context.summary["alone_normalised"] == pytest.approx(0.054, abs=0.006)
     assert not stored.findings and "too faint to count" in stored.describe(context)
     assert isinstance(context, Concept) and replace(context, n_choices=100).is_relied_on
+    # The statement of each concept has the rules, but the report states them only once.
+    page = build_section(RunDir(str(tmp_path), EVIDENCE), stored, 0.95, 0).html
+    statements = " ".join(map(stored.describe, stored.concepts))
+    for rule in ("The model has few classes", "so a region counts for that class only"):
+        assert statements.count(rule) > 1 and page.count(rule) == 1
     # The same effect counts if the model gives a blank image a class that the dataset lacks.
     rows = read_step_rows(RunDir(str(tmp_path), EVIDENCE), stored.manifest, "context")
     step = (stored.manifest["context_groups"], rows.sort_by("prediction")[:1])

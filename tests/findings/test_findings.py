@@ -370,7 +370,7 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
     monkeypatch.setattr(exported, "load_findings", lambda *_: stored)
     to = tmp_path / "to"
     said = exported.export_findings(RunDir("", EVIDENCE), {"to": str(to)})
-    assert said == f"1 images of 1 findings: {to}"
+    assert said == f"1 image of 1 finding: {to}"
     (row,) = pq.read_table(to / "findings.parquet").to_pylist()
     frame = [row[side] for side in ("x", "y", "width", "height")]
     assert frame == pytest.approx([1 / 4, 0, 1 / 7, 2 / 7])  # 8 of 56 and of 28 pixels

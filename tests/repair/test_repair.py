@@ -154,6 +154,11 @@ def test_a_repair_that_costs_more_than_a_tolerance_is_refused(out, tmp_path, mon
     arguments = ("repair", f"out={out}", CONTEXT, PLUGINS, f"to={tmp_path}", "tolerance.recall=1")
     assert run_job(*arguments, "tolerance.accuracy=0.49") == 3 and not list(tmp_path.glob("*.pth"))
     assert "accuracy falls by 50.0 points on 40 images" in str(pixel_quorum.load_repair(tmp_path))
+    for limit, is_below_one_image in ((0.02, True), (0.025, False)):
+        assert run_job(*arguments, f"tolerance.accuracy={limit}") == 3
+        text = " ".join(str(pixel_quorum.load_repair(tmp_path)).split())
+        assert f"allows a fall of only {100 * limit:.1f} points" in text
+        assert ("losing a single image" in text) == is_below_one_image
     assert run_job(*arguments, "tolerance.accuracy=0.5") == 0 and list(tmp_path.glob("*.pth"))
 
 

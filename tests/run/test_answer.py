@@ -244,7 +244,7 @@ def test_a_changed_annotation_costs_only_its_image(form, overrides, change, caps
     compute(data)  # Other settings see the change first, and must not hide it.
     capsys.readouterr()
     compute(data, *overrides)
-    assert "\n1 images in" in capsys.readouterr().out
+    assert "\n1 image in" in capsys.readouterr().out
     pairs = list(zip(before, read_rows("kept"), strict=True))
     assert {old["key"] for old, new in pairs if old["value"] != new["value"]} == {"p1"}
 
@@ -261,7 +261,7 @@ def test_released_rows_are_computed_again_only_if_they_misread_their_boxes(monke
     Path("kept/finished.json").unlink(missing_ok=True)
     capsys.readouterr()
     compute(data, "judge=energy", "max_failed=1")
-    assert "\n1 images in" in capsys.readouterr().out
+    assert "\n1 image in" in capsys.readouterr().out
     compute(data, "judge=energy", "max_failed=1", out="new")
     values = [[row["value"] for row in rows] for rows in (before, *map(read_rows, ("kept", "new")))]
     assert values[0] != values[1] == values[2]

@@ -61,7 +61,7 @@ def test_something_new_is_told_at_once_and_the_rest_every_ten_seconds():
     assert run.lines[1] == "0/8 images, starting, 61 s so far"
     assert len(run.lines) == 3 + 3 + 2
     assert "1/8 images, 31 %, " in run.lines[6]
-    assert run.lines[7].endswith("to go, 1 rows failed: no image (1)")
+    assert run.lines[7].endswith("to go, 1 row failed: no image (1)")
 
 
 def test_a_step_about_classes_counts_classes_and_names_no_image():

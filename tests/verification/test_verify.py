@@ -75,8 +75,8 @@ def test_everything_wrong_is_counted_and_named(data, tmp_path, capsys):
     for line in (
         "results: 10 rows expected",
         "s.tar c moxi deletion",
-        "1 rows: no image",
-        "1 rows of unheard of insertion, which no settings request",
+        "1 row: no image",
+        "1 row of unheard of insertion, which no settings request",
         "s.tar: 2 rows of samples that are not in the dataset",
         "u.tar: 2 rows of a shard that is not in the dataset",
         "results/notes.txt is not a result file",

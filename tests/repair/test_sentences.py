@@ -1,0 +1,16 @@
+"""The verdict of a repair claims no more than its images show."""
+
+from pipeline.repair.measure import _judge_change
+from pipeline.repair.result import Measurement
+
+
+def judge(after: tuple[float, float, float]) -> str:
+    before, change = (1.0, 0.52, 1.0), (after[0] - 1, -1.0, -0.22)
+    return _judge_change(
+        Measurement(name="gap", title="gap", n=10, before=before, after=after, change=change)
+    )
+
+
+def test_a_remainder_that_is_not_significant_is_stated_with_its_upper_bound():
+    assert "a gap of up to 59 points may remain" in judge((0.3, -0.087, 0.587))
+    assert judge((0.0, -0.23, 0.23)) == "The shortcut is no longer detectable."
