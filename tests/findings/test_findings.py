@@ -481,7 +481,7 @@ def test_a_run_has_its_finding_once(tmp_path, shared_ray):
     assert "a mark in the upper left  10 of 10  1.00 [0.86, 1.00]  0.00" in said
     assert "a pattern" not in said
     again = run("findings", "concepts=0", "to=curated")
-    assert "10 images of 1 findings" in again and "computing" not in again
+    assert "10 images of 1 finding:" in again and "computing" not in again
     run("aggregate", "tracking=offline")
     (tracked,) = map(read_wandb_run, tmp_path.glob("run/wandb/offline-run-*"))
     (finding,), pictures = read_image_table(tracked, "findings")
