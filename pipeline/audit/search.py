@@ -407,7 +407,7 @@ class SetSearch:
             index, stride = max(0, index - stride), 2 * stride
 
     def _try_set(self, players: list[int], goal: _Goal) -> SearchCoroutine[bool]:
-        """Return whether a set seems to reach a goal. Only an exact goal asks the model itself."""
+        """Check a set against a goal with the fast copy, or in fp32 if `goal.is_exact`."""
         sets = [goal.list_visible(players)]
         if goal.is_exact:
             (reading,) = yield from self._read(sets, self._confirmed, is_estimate=False)

@@ -166,7 +166,7 @@ def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
 
 
 def _list_concept_rules(stored: StoredFindings, stated_text: str) -> list[str]:
-    """Return each rule that applies to any concept once, unless it is in `stated_text` already."""
+    """Return the distinct caveats of all concepts, except those that `stated_text` contains."""
     rules = dict.fromkeys(
         rule
         for concept in stored.concepts

@@ -151,7 +151,7 @@ def describe_concept(concept: Concept, class_name: str, *, with_rules: bool = Tr
 
 
 def list_rules(concept: Concept, class_name: str) -> list[str]:
-    """List the general rules behind the verdict on a concept, which a page needs to state once.
+    """List the caveats on how a concept was tested, such as the correction for multiple tests.
 
     Args:
         concept: The context or concept.

@@ -260,7 +260,7 @@ class LayerComparison:
 
 
 def describe_edit(finding: AnyFinding, test: str) -> str:
-    """Say how a test edits its images.
+    """Describe the image edit of a shortcut test, as a clause that can follow "When".
 
     Args:
         finding: The finding.
@@ -298,7 +298,7 @@ def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval
 
 
 def _describe_excess(rate: Measurement, setting: str, limit: float) -> str:
-    """Say that a rate has fallen by more than `limit`, the value of `tolerance.<setting>`."""
+    """Return the reason for refusing a repair whose accuracy or recall falls by over `limit`."""
     text = (
         f"The {rate.title} falls by {-100 * rate.change[0]:.1f} points on "
         f"{format_count(rate.n, 'images')}, but tolerance.{setting}={limit:g} allows a fall of "
