@@ -31,6 +31,8 @@ class Game:
         masking: The masking that fills in the hidden players, or None in a toy game.
         tokens: Whether the masking drops the tokens of a Vision Transformer whose internal
             activations the search probes can read.
+        has_coarse_copy: Whether the errors of the fast copy are as large as the effect of hiding
+            one player of an almost whole image, as they are in int8.
 
     Example:
         A method that scores each player by the loss when only that player is hidden::
@@ -51,6 +53,7 @@ class Game:
     verified: bool = False
     masking: Any = None
     tokens: bool = False
+    has_coarse_copy: bool = False
 
     @property
     def target(self) -> int:

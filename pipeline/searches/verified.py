@@ -45,19 +45,28 @@ class VerifiedSetFunction:
     All other calls are exact: a few sets, the prefixes of an order, and all single players, whose
     values are reported as interactions.
 
+    A coarse copy cannot rank the steps of a deletion while the model still sees the target. Hiding
+    one more player then changes the output by less than the copy's error, so the verified
+    candidates would be an almost random choice. With such a copy, these calls are exact too.
+
     Args:
         value: The set function to evaluate.
         reach: The score at which the search stops, or None.
+        has_coarse_copy: Whether the fast copy is coarse, as in `Game.has_coarse_copy`.
 
     Attributes:
         exact: The wrapped set function.
     """
 
-    def __init__(self, value: SetFunction, reach: float | None = None):
+    def __init__(
+        self, value: SetFunction, reach: float | None = None, has_coarse_copy: bool = False
+    ):
         self.exact = value
         self.start = value.start
         self.tie = value.tie
         self._reach = np.inf if reach is None else reach
+        self._has_coarse_copy = has_coarse_copy
+        self._is_target_left = True
         self._error_differences: list[float] = []
         self._n_estimated = 0
         self._n_recomputed = 0
@@ -78,8 +87,24 @@ class VerifiedSetFunction:
 
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         """Return a value for each set. The highest value and its outputs are always exact."""
-        if not _compares_candidates(picked_CN):
-            return (yield from self.exact(picked_CN))
+        needs_model = self._has_coarse_copy and self._is_target_left
+        if needs_model or not _compares_candidates(picked_CN):
+            values = yield from self.exact(picked_CN)
+        else:
+            values = yield from self._rank_and_verify(picked_CN)
+        if len(values):
+            self._is_target_left = _leaves_target(values)
+        return values
+
+    def chance(self, scored: SetValues) -> float | None:
+        """Return the probability whose log-odds are one set's score.
+
+        The result is None if the scores of the wrapped set function are not log-odds.
+        """
+        return get_probability(self.exact, scored)
+
+    def _rank_and_verify(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
+        """Return the copy's estimates of the sets, with exact values for the best of them."""
         estimates = yield from run_in_reduced_precision(self.exact(picked_CN))
         if not estimates.value_C.isfinite().all():
             return (yield from self.exact(picked_CN))
@@ -88,13 +113,6 @@ class VerifiedSetFunction:
         self._n_estimated += len(estimates)
         self._n_recomputed += len(verified)
         return self._merge(verified, estimates[ranked_rows])[np.argsort(ranked_rows)]
-
-    def chance(self, scored: SetValues) -> float | None:
-        """Return the probability whose log-odds are one set's score.
-
-        The result is None if the scores of the wrapped set function are not log-odds.
-        """
-        return get_probability(self.exact, scored)
 
     def _verify_best(
         self, picked_CN: Tensor, estimates: SetValues
@@ -162,7 +180,7 @@ def run_verified_search(
     Returns:
         The result of the search, with `delta` and `recomputed` among its details.
     """
-    verified = VerifiedSetFunction(value, stop.reach)
+    verified = VerifiedSetFunction(value, stop.reach, game.has_coarse_copy)
     result = yield from search(verified, game, stop)
     if not result.order:
         return result
@@ -196,6 +214,19 @@ def _compares_candidates(picked_CN: Tensor) -> bool:
     size_C = picked_CN.sum(1)
     are_all_singles = n_sets == n_players and int(size_C[0]) == 1
     return bool((size_C == size_C[0]).all()) and not are_all_singles
+
+
+def _leaves_target(values: SetValues) -> bool:
+    """Return whether the target is still probable when the best of some sets is hidden.
+
+    The result is False for a score that does not hide its sets. A scalar output has no level at
+    which the target is gone, so the result is then True.
+    """
+    if values.left is None:
+        return False
+    if values.left.is_scalar:
+        return True
+    return float(values.left.probability_C[values.value_C.argmax()]) > NEGLIGIBLE_SHORTFALL
 
 
 def run_in_reduced_precision(

@@ -223,6 +223,20 @@ def test_only_the_image_that_would_saturate_int8_is_ranked_in_fp32(cnn):
 
 
 @pytest.mark.thorough
+def test_int8_leaves_a_deletion_to_the_model_while_the_class_is_probable(cnn):
+    (image_CHW,) = draw_images(1)
+    exact, int8_ranked, bf16_ranked = (
+        explain(cnn, image_CHW, method="moxi_deletion", grid=4, ranking=ranking).attributions[0][
+            "deletion"
+        ]
+        for ranking in ("fp32", "int8", "bf16")
+    )
+    assert exact.path.probability_C.min() > 0.01
+    assert (int8_ranked.order, int8_ranked.evaluations) == (exact.order, exact.evaluations)
+    assert bf16_ranked.evaluations > exact.evaluations
+
+
+@pytest.mark.thorough
 def test_a_model_that_cannot_be_exported_falls_back_in_one_line(speedups, monkeypatch, capfd):
     model = build_cnn(Branching())
     assert choose_ranking_precision(model, Zero()).precision == "bf16"

@@ -8,7 +8,7 @@ import torch
 
 from pipeline.engine import Engine
 from pipeline.fast_copies import attach_fast_copy
-from pipeline.game import Coalitions, build_toy_game, drive_coroutine
+from pipeline.game import Coalitions, Outputs, build_toy_game, drive_coroutine
 from pipeline.game.reduced_precision import ReducedPrecisionQuery
 from pipeline.game.session import ImageSession
 from pipeline.masking.token_drop import TokenDrop
@@ -134,6 +134,45 @@ def test_elimination_is_not_disturbed_by_the_errors_of_a_copy():
         for verified in (False, True)
     )
     assert (result.order, result.evaluations) == (expected.order, expected.evaluations)
+
+
+def test_a_coarse_copy_ranks_a_deletion_only_after_the_target_is_gone():
+    # The log-odds fall from 3 to below those of 0.01 when the first eleven players are hidden.
+    gain_N = torch.linspace(0.8, 0.3, N, dtype=torch.float64)
+    played, exact = build_toy_game(lambda x_CN: x_CN.double() @ gain_N - 10.75, N)
+    _, off = build_toy_game(lambda x_CN: x_CN.double() @ gain_N - 10.75 + _noise(x_CN), N)
+    estimated_sizes = []
+
+    def answer(query):
+        if not isinstance(query, ReducedPrecisionQuery):
+            return exact(query)
+        estimated_sizes.append(int(query.coalitions.coalitions_CN[0].sum()))
+        return off(query.coalitions)
+
+    game_with_copy = replace(played, verified=True)
+    result = found(replace(game_with_copy, has_coarse_copy=True), answer, "deletion")
+    assert result.order[:11] == list(range(11))
+    assert estimated_sizes[0] == N - 12
+    assert found(game_with_copy, answer, "deletion").order[:11] != list(range(11))
+
+
+def test_a_coarse_copy_never_ranks_the_deletion_of_a_scalar_output():
+    def read_sum(coalitions_CN):
+        value_C1 = coalitions_CN.double() @ torch.arange(N, 0, -1).double()[:, None] - 100
+        return Outputs.from_tensors((0,), value_C1, value_C1, torch.zeros(len(value_C1)), 1)
+
+    played, exact = build_toy_game(read_sum, N)
+    result = found(replace(played, verified=True, has_coarse_copy=True), exact, "deletion")
+    assert result.order == list(range(N)) and result.details["recomputed"] == 1
+
+
+def test_a_coarse_copy_ranks_all_steps_of_an_insertion():
+    played, answer, _ = game(1, 0.5)
+    fine, coarse = (
+        found(replace(played, verified=True, has_coarse_copy=is_coarse), answer)
+        for is_coarse in (False, True)
+    )
+    assert (coarse.order, coarse.details) == (fine.order, fine.details)
 
 
 @pytest.mark.thorough
