@@ -31,6 +31,7 @@ from pixel_quorum.config.schema import (
 )
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.findings.options import FindingsOptions
+from pixel_quorum.system.counts import format_count, format_subject
 
 from . import aggregate, evaluate, run
 
@@ -262,11 +263,14 @@ class AuditAnnouncer(run.RunAnnouncer):
     def _print_plan(self, worklist: "Worklist") -> None:
         """Print the dataset, the model, and how many images are already done."""
         work: Any = worklist.work
-        or_more = "" if self.is_counted else " or more"
-        print(f"{self.data.name}: {self.total_images}{or_more} images, {work.model.name}")
+        n_images = self.total_images
+        images = (
+            format_count(n_images, "images") if self.is_counted else f"{n_images} or more images"
+        )
+        print(f"{self.data.name}: {images}, {work.model.name}")
         plan = f"Searching {work.n_players} patches per image for the evidence of its prediction."
         if n_done := worklist.counts.images - worklist.counts.missing_images:
-            plan += f" {n_done} images are already done."
+            plan += f" {format_subject(n_done, 'images', 'are')} already done."
         print(f"{plan} Ctrl-C stops the audit and reports the finished images.", flush=True)
 
     def _print_duration(self, model: "Model", counts: "ScanCounts") -> None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from pixel_quorum.components.limits import at_least, setting
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point
+from pixel_quorum.system.counts import format_count
 from pixel_quorum.system.error_messages import end_sentence
 from pixel_quorum.system.failures import format_failure_reasons
 
@@ -61,7 +62,8 @@ def main(settings: dict[str, Any]) -> None:
         report_progress=_print_progress,
     )
     dataset_name = config.dataset["name"]
-    print(f"{dataset_name}: {len(refs)} images. The times are for one {device} of this machine.")
+    images = format_count(len(refs), "images")
+    print(f"{dataset_name}: {images}. The times are for one {device} of this machine.")
     _print_cost_table(costs)
     _print_caveats(costs)
 

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from pixel_quorum.components.options import read_options
 from pixel_quorum.config import entry_point, history
 from pixel_quorum.errors import RunError, UnusableMethodError, UsageError
+from pixel_quorum.system.counts import format_count, format_subject
 
 from . import aggregate, evaluate
 
@@ -259,11 +260,15 @@ class RunAnnouncer:
         work: Any = worklist.work
         counts = worklist.counts
         n_images = self.total_images or counts.images
-        or_more = "" if worklist.is_scanned else " or more"
-        print(f"{self.data.name}: {n_images}{or_more} images, {work.model.name}")
+        images = (
+            format_count(n_images, "images")
+            if worklist.is_scanned
+            else f"{n_images} or more images"
+        )
+        print(f"{self.data.name}: {images}, {work.model.name}")
         plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
         if n_done := counts.images - counts.missing_images:
-            plan += f" {n_done} images are already done."
+            plan += f" {format_subject(n_done, 'images', 'are')} already done."
         print(plan, flush=True)
 
     def _print_warnings(self, model: "Model") -> None:

@@ -17,7 +17,7 @@ from ..components import suggest_names
 from ..data.content import have_different_inputs
 from ..errors import UsageError
 from ..storage import RunDir
-from ..system.counts import format_count
+from ..system.counts import format_count, format_subject
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
@@ -94,15 +94,11 @@ class MatchedRows:
         for side, name, unmatched in zip(self.sides, names, self.unmatched, strict=True):
             if unmatched:
                 counts = ", ".join(f"{kind} ({count})" for kind, count in sorted(unmatched.items()))
-                subject = (
-                    "1 row has" if unmatched.total() == 1 else f"{unmatched.total()} rows have"
-                )
+                subject = format_subject(unmatched.total(), "rows", "have")
                 notes.append(f"{name}: {subject} no match in the other run: {counts}.")
             if side.n_failed:
-                rows, verb = (
-                    format_count(side.n_failed, "rows"),
-                    "is" if side.n_failed == 1 else "are",
-                )
+                rows = format_count(side.n_failed, "rows")
+                verb = "is" if side.n_failed == 1 else "are"
                 notes.append(f"{name}: {rows} failed and {verb} not compared.")
         if self.n_changed_pairs:
             notes.append(

@@ -18,6 +18,7 @@ from ..statistics import LABEL_COLUMNS, build_typed_table
 from ..storage import RunDir
 from ..studies import AggregationOptions, CellScore, Chart, Study, StudySummary
 from ..studies.work import build_methods
+from ..system.counts import format_count
 from .analysis.aggregate import (
     OBJECTIVE_SPECIFIC_COLUMNS,
     CurvesAggregate,
@@ -91,7 +92,7 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     if not result.n:
         return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
     basis = (
-        f"median of {result.n} images, in the order of {result.best.name}; "
+        f"median of {format_count(result.n, 'images')}, in the order of {result.best.name}; "
         f"{result.whole_probability:.2f} for the whole image"
     )
     means = ", ".join(f"{method.name} {method.players_needed:.1f}" for method in result.methods)

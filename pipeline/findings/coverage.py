@@ -5,6 +5,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ..system.counts import format_count
 from . import verdicts
 from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
 from .concepts.verdicts import Concept
@@ -90,14 +91,16 @@ def _describe_context(evidence: pa.Table, contexts: Sequence[Concept]) -> str:
             "boxes or masks. Give them with dataset.boxes=<path> or masks.folder=<path>."
         )
     else:
+        classes = format_count(len(contexts), "classes")
         text = (
-            f"The context was tested for {len(contexts)} classes; {n_annotated} of "
+            f"The context was tested for {classes}; {n_annotated} of "
             f"{len(evidence)} images have boxes or masks. {requirement} Context is missed if it "
             f"gives the class in fewer than about {MIN_PAIRS} images, or if it only matters while "
             "the object is visible."
         )
     if errors:
-        text += f" The annotations of {len(errors)} images cannot be used. For example: {errors[0]}"
+        images = format_count(len(errors), "images")
+        text += f" The annotations of {images} cannot be used. For example: {errors[0]}"
     return text
 
 

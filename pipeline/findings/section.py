@@ -18,7 +18,7 @@ from .concepts.verdicts import Concept
 from .cues import CUE_TYPES
 from .results import StoredFindings
 from .verdicts import Finding
-from .wording import TEST_EXPLANATIONS, describe_concept, list_rules, quote_class_name
+from .wording import TEST_EXPLANATIONS, describe_concept, list_caveats, quote_class_name
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12
@@ -90,7 +90,7 @@ def build_section(
         n_unlisted_classes=len(classes[MAX_REPORTED_CLASSES:]),
         context_table=tables.build_context_table(stored),
         context_explanation=context_explanation,
-        concept_rules=_list_concept_rules(stored, context_explanation),
+        concept_caveats=_list_concept_caveats(stored, context_explanation),
         test_explanations=TEST_EXPLANATIONS,
         outside_table=tables.build_outside_table(stored, confidence),
     )
@@ -165,15 +165,15 @@ def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
     return list(concepts_by_class.values())
 
 
-def _list_concept_rules(stored: StoredFindings, stated_text: str) -> list[str]:
+def _list_concept_caveats(stored: StoredFindings, stated_text: str) -> list[str]:
     """Return the distinct caveats of all concepts, except those that `stated_text` contains."""
-    rules = dict.fromkeys(
-        rule
+    caveats = dict.fromkeys(
+        caveat
         for concept in stored.concepts
         if concept.kind == "concept"
-        for rule in list_rules(concept, quote_class_name(stored.format_class(concept.target)))
+        for caveat in list_caveats(concept, quote_class_name(stored.format_class(concept.target)))
     )
-    return [rule for rule in rules if rule not in stated_text]
+    return [caveat for caveat in caveats if caveat not in stated_text]
 
 
 def _build_concept_sheet(
@@ -193,7 +193,7 @@ def _build_concept_sheet(
         "kind": concept.kind,
         "what": concept.description,
         "class_name": class_name,
-        "statement": describe_concept(concept, class_name, with_rules=False),
+        "statement": describe_concept(concept, class_name, with_caveats=False),
         "tiles": concept.row["shown"] if has_images else [],
         "table": Table(["test", *tables.EFFECT_HEADINGS], rows),
         "parts": [_build_concept_sheet(stored, part, has_images=has_images) for part in parts],

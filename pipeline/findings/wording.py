@@ -101,13 +101,13 @@ def describe_cue(finding: Finding, class_name: str) -> str:
     )
 
 
-def describe_concept(concept: Concept, class_name: str, *, with_rules: bool = True) -> str:
+def describe_concept(concept: Concept, class_name: str, *, with_caveats: bool = True) -> str:
     """State the result of a context, or of the tests of a concept that decide about it.
 
     Args:
         concept: The context or concept.
         class_name: The quoted name of its class.
-        with_rules: Whether to append the sentences of `list_rules`.
+        with_caveats: Whether to append the sentences of `list_caveats`.
 
     Returns:
         Complete sentences.
@@ -145,12 +145,12 @@ def describe_concept(concept: Concept, class_name: str, *, with_rules: bool = Tr
         sentences.append(
             "It changes predictions, but its effect on the log-odds is too faint to count."
         )
-    if with_rules:
-        sentences += list_rules(concept, class_name)
+    if with_caveats:
+        sentences += list_caveats(concept, class_name)
     return " ".join(sentences)
 
 
-def list_rules(concept: Concept, class_name: str) -> list[str]:
+def list_caveats(concept: Concept, class_name: str) -> list[str]:
     """List the caveats on how a concept was tested, such as the correction for multiple tests.
 
     Args:
@@ -158,19 +158,19 @@ def list_rules(concept: Concept, class_name: str) -> list[str]:
         class_name: The quoted name of its class.
 
     Returns:
-        One or two sentences for each rule.
+        One or two sentences for each caveat.
     """
-    rules = []
+    caveats = []
     if concept.kind == "concept" and concept.effects and not concept.significant_effects:
-        rules.append("The tests are corrected for their number.")
+        caveats.append("The tests are corrected for their number.")
     if concept.is_too_faint:
-        rules.append(FEW_CLASSES_EXPLANATION)
+        caveats.append(FEW_CLASSES_EXPLANATION)
     if concept.is_class_of_blank and "alone" in concept.effects:
-        rules.append(
+        caveats.append(
             f"A blank image is classified as {class_name}, so a region counts for that class only "
             "if it alone gives higher log-odds than the blank image."
         )
-    return rules
+    return caveats
 
 
 def _describe_role(concept: Concept) -> str:

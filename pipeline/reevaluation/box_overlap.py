@@ -23,6 +23,7 @@ from ..metrics import compute_player_importance
 from ..players.bounding_boxes import rasterise_boxes, read_labelled_boxes
 from ..report.image_reader import RunImageReader, index_by_fingerprint
 from ..storage import RunDir
+from ..system.counts import format_count
 
 ROW_KEY_COLUMNS = ("shard", "key", "fingerprint", "objective")
 ATTRIBUTION_COLUMNS = ("n_players", "order", "scores", "heat", "regions")
@@ -88,7 +89,7 @@ def add_box_overlap(
         column = pa.array([row.get(name) for row in rows], pa.float64())
         drift = drift.set_column(drift.schema.get_field_index(name), name, column)
     notes = [
-        f"boxes: {count} images could not be measured: {error}"
+        f"boxes: {format_count(count, 'images')} could not be measured: {error}"
         for error, count in error_counts.items()
     ]
     return drift, notes

@@ -45,6 +45,7 @@ from ..statistics.certainty import (
     estimate_proportion,
     locate_interval,
 )
+from ..system.counts import format_subject
 
 MIN_IMAGES = 8
 """Fewer images give no verdict, because they do not show the spread of the differences."""
@@ -218,7 +219,7 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
         verdict, reason = _decide_fixed_size(mean, low, quantity.tolerance)
     elif n < MIN_IMAGES:
         verdict = INCONCLUSIVE
-        reason = f"{n} images are too few, at least {MIN_IMAGES} are needed"
+        reason = f"{format_subject(n, 'images', 'are')} too few, at least {MIN_IMAGES} are needed"
         n_needed = MIN_IMAGES
     else:
         floor = -quantity.tolerance if quantity.two_sided else -math.inf

@@ -13,3 +13,18 @@ def format_count(count: int, plural: str) -> str:
     """
     singular = plural.removesuffix("es" if plural.endswith("sses") else "s")
     return f"{count} {singular if count == 1 else plural}"
+
+
+def format_subject(count: int, plural: str, verb: str) -> str:
+    """Return a count with its noun and a verb that agrees with it, as in "1 row is".
+
+    Args:
+        count: The number of things.
+        plural: The regular plural of the noun.
+        verb: "are" or "have".
+
+    Returns:
+        The text.
+    """
+    singular_verb = {"are": "is", "have": "has"}[verb]
+    return f"{format_count(count, plural)} {singular_verb if count == 1 else verb}"

@@ -10,6 +10,7 @@ from typing import Any
 from ...report.tables import choose_number_format, format_interval, format_number
 from ...statistics.certainty import get_min_sample_size
 from ...studies.titles import LABEL_HEADINGS, shorten_title
+from ...system.counts import format_count, format_subject
 from .comparison_groups import GROUP_LABELS
 from .comparisons import TOO_FEW_IMAGES, Comparisons
 
@@ -138,7 +139,8 @@ class BestMethod:
     @property
     def text(self) -> str:
         """The whole conclusion as one line for the terminal."""
-        line = f"{self.context}, {self.rivals[0].n} images: {self.title} {self.outcome}"
+        images = format_count(self.rivals[0].n, "images")
+        line = f"{self.context}, {images}: {self.title} {self.outcome}"
         if self.lead_text:
             line += f"; {self.lead_text}"
         if self.more_images_text:
@@ -255,7 +257,8 @@ def _format_too_few_note(rows: Sequence[Row], confidence: float) -> str:
     n_clusters = max(row["clusters"] for row in rows)
     minimum = get_min_sample_size(confidence)
     if n_clusters == n_images:
-        return f"{n_images} images are too few for a conclusion, which needs at least {minimum}"
+        subject = format_subject(n_images, "images", "are")
+        return f"{subject} too few for a conclusion, which needs at least {minimum}"
     return (
         f"{n_clusters} clusters are too few or too unequal for a conclusion, which needs at least "
         f"{minimum} of equal size"
