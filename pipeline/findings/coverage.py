@@ -43,8 +43,8 @@ def describe_coverage(
     paragraphs = [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
     if len(trials) or concepts:
         paragraphs.append(
-            "The chance that the whole search reports any false finding is at most "
-            f"{FAMILYWISE_ALPHA:.0%}."
+            "The tests are corrected for their number, so that about "
+            f"{FAMILYWISE_ALPHA:.0%} of searches or fewer should report a false finding."
         )
     return paragraphs
 

@@ -19,7 +19,7 @@ MIN_TRUSTED_VERSION = 4
 METHOD = "findings"
 """The column `method` of all rows. Up to version 5, it named the method whose orders were used."""
 FAMILYWISE_ALPHA = 0.05
-"""The largest probability that a search reports any false finding."""
+"""The nominal probability that a search reports any false finding."""
 N_TEST_FAMILIES = 2
 """The cues are one family of tests, and the contexts and concepts are the other. Their corrected p
 values are multiplied by this number, so that each family gets half of `FAMILYWISE_ALPHA`."""
