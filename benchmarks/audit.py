@@ -42,6 +42,7 @@ ROOT = Path(__file__).resolve().parents[1]
 POLL_INTERVAL_S = 2.0
 """Reading the memory of all processes takes 50 ms, which the measured job then lacks."""
 ROWS_PER_BATCH = 16
+N_RESAMPLES = 10_000
 EVIDENCE_ANNOUNCEMENT = "Searching "
 """The start of the line that an audit prints once its model and its fast copy are ready."""
 
@@ -337,6 +338,22 @@ def report_speed(options: argparse.Namespace, results: Results, run: Path) -> No
         print(f"run in {options.release}: {release_s:.1f} CPU s per image{ratio}")
 
 
+def format_ratio_of_means(values: Sequence[float], references: Sequence[float]) -> str:
+    """Format the ratio of two means with its 95% percentile interval from a paired bootstrap.
+
+    Args:
+        values: One value for each image.
+        references: The value of the reference for the same images.
+
+    Returns:
+        The text.
+    """
+    pairs_n2 = np.column_stack([values, references])
+    means_B2 = np.random.default_rng(0).choice(pairs_n2, (N_RESAMPLES, len(pairs_n2))).mean(1)
+    low, high = np.quantile(means_B2[:, 0] / means_B2[:, 1], [0.025, 0.975])
+    return f"{np.mean(values) / np.mean(references):.2f} [{low:.2f}, {high:.2f}]"
+
+
 def report_quality(options: argparse.Namespace, results: Results, run: Path) -> None:
     """Print the rates of an audit, and run the steps `check` and `greedy` where they are requested.
 
@@ -353,9 +370,10 @@ def report_quality(options: argparse.Namespace, results: Results, run: Path) -> 
         f"{sum(row['evidence'] is not None for row in rows)} of {len(rows)} images, and for a "
         f"wrong class on {sum(controls)} of {len(controls)}"
     )
+    rows = [row for row in rows if row["status"] == "ok"]
+    print(f"{np.mean([row['evaluations'] for row in rows]):.0f} forward passes per image")
     if not {"check", "greedy"} & set(options.steps):
         return
-    rows = [row for row in rows if row["status"] == "ok"]
     rows = [rows[index] for index in np.random.default_rng(0).permutation(len(rows))]
     provenance = index_by_fingerprint(view.read_all_metadata())
     reader = RunImageReader(rows[0]["fingerprint"], provenance, ())
@@ -376,10 +394,11 @@ def report_quality(options: argparse.Namespace, results: Results, run: Path) -> 
         ]
         mean = {name: np.mean([search[name] for search in searches]) for name in searches[0]}
         # A search without a result counts with the largest size, as greedy search does.
-        size = np.mean([len(row["evidence"] or ()) or -(-row["n_players"] // 2) for row in sample])
+        sizes = [len(row["evidence"] or ()) or math.ceil(row["n_players"] / 2) for row in sample]
+        ratio = format_ratio_of_means(sizes, [search["size"] for search in searches])
         print(
-            f"mean size on {len(sample)} images: {size:.2f}, against {mean['size']:.2f} of exact "
-            f"greedy search ({size / mean['size'] - 1:+.0%})\nthat search as a plain batched loop: "
+            f"mean size on {len(sample)} images: {np.mean(sizes):.2f}, against {mean['size']:.2f} "
+            f"of exact greedy search, a ratio of {ratio}\nthat search as a plain batched loop: "
             f"{mean['passes']:.0f} passes and {mean['cpu_s']:.1f} CPU s per image"
         )
 
