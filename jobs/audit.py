@@ -263,7 +263,7 @@ class AuditAnnouncer(run.RunAnnouncer):
     def _print_plan(self, worklist: "Worklist") -> None:
         """Print the dataset, the model, and how many images are already done."""
         work: Any = worklist.work
-        n_images = self.total_images
+        n_images = self.total_images or worklist.counts.images
         images = (
             format_count(n_images, "images") if self.is_counted else f"{n_images} or more images"
         )
