@@ -140,14 +140,17 @@ def _limit_picks(method: str, objective: Objective) -> str:
     return f"methods.{method}.budget={PICKS[objective]}"
 
 
+def _choose_vit(name: str) -> tuple[str, ...]:
+    """Return the overrides for a ViT of timm. The screened deletion search needs timm's blocks."""
+    # The authors' code resizes the images without cropping them.
+    resizing = ("model.preprocessing.crop_pct=1.0", "model.preprocessing.crop_mode=squash")
+    return ("model=timm", f"model.name={name}", *resizing)
+
+
 VIT_TINY = Subject(
     name="moxi_vit_tiny",
     title="ViT-T/16",
-    # The authors' code resizes the images without cropping them.
-    model=(
-        *("model=timm", "model.name=vit_tiny_patch16_224.augreg_in21k_ft_in1k"),
-        *("model.preprocessing.crop_pct=1.0", "model.preprocessing.crop_mode=squash"),
-    ),
+    model=_choose_vit("vit_tiny_patch16_224.augreg_in21k_ft_in1k"),
     masking="token_drop",
     n=200,
     baselines={"MoXI(-)": "moxi_minus", "Grad-CAM": "gradcam_moxi", "attention rollout": "rollout"},
@@ -157,7 +160,7 @@ VIT_BASE = replace(
     VIT_TINY,
     name="moxi_vit_base",
     title="ViT-B/16",
-    model=("model=google/vit-base-patch16-224",),
+    model=_choose_vit("vit_base_patch16_224.augreg2_in21k_ft_in1k"),
     n=50,
     baselines={"Grad-CAM": "gradcam_moxi", "attention rollout": "rollout"},
 )
