@@ -10,6 +10,7 @@ from benchmarks.reproduction.first_steps import FirstSteps
 from jobs import evaluate
 from pipeline.components import build_component
 from pipeline.game.standalone import build_toy_game, drive_coroutine
+from pipeline.masking.token_drop import supports_frozen_tokens
 from pipeline.methods import Attribution
 from pipeline.methods.fast import SEARCHES
 
@@ -67,3 +68,11 @@ def test_deletion_uses_the_search_of_moxi_fast(subject, kind):
     judge = build_component(settings["judge"], allowed=settings["plugins"])
     assert judge == FirstSteps(insertion=8, deletion=20)
     assert (method.search, method.budget) == (SEARCHES["good"]["deletion"][kind, "many"], 20)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("subject", [moxi.VIT_TINY, moxi.VIT_BASE], ids=lambda vit: vit.name)
+def test_the_deletion_search_can_probe_each_vision_transformer(subject):
+    overrides = subject.build_moxi_sources()["deletion"].run.overrides
+    settings = evaluate.main.settings([*overrides, "model.weights=random"])
+    assert supports_frozen_tokens(build_component(settings["model"]).load())
