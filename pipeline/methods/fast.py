@@ -263,8 +263,8 @@ class Fast(Component):
     def usual_forwards(self, n_players: int) -> int:
         """Estimate the typical cost of both orders on a natural image.
 
-        The estimate fits docs/benchmarks.md, which reports about 340 forward passes for 49 players
-        and 1,500 to 3,400 for 196 players.
+        This roughly fits docs/benchmarks.md, which reports 320 to 440 forward passes for 49 players
+        and about 3,400 for 196 players.
 
         Args:
             n_players: The number of players of the image.
