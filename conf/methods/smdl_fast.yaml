@@ -1,4 +1,4 @@
-# SMDL's order for insertion and deletion, at a third of the cost of exact search.
+# SMDL's order for insertion and deletion, at a fraction of the cost of exact search.
 defaults:
   - /score@smdl_fast.score: smdl
   - _self_

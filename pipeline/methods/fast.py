@@ -228,8 +228,8 @@ class Fast(Component):
     """Finds MoXI's (CVPR 2024) insertion and deletion orders with an automatically chosen search.
 
     Attributes:
-        quality: `draft` is for a first look. `good` is on average as good as greedy search. `exact`
-            is greedy search itself.
+        quality: `draft` is for a first look. `good` aims at the AUC of greedy search. `exact` is
+            greedy search itself. docs/benchmarks.md gives the losses.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.fast.Fast"
@@ -237,7 +237,7 @@ class Fast(Component):
     searches = True
     scored = False
     objectives = OBJECTIVES
-    # draft (for a first look) | good (on average as good as exact search) | exact (greedy search)
+    # draft (for a first look) | good (aims at the AUC of exact search) | exact (greedy search)
     quality: Quality = "good"
 
     @property
@@ -263,8 +263,7 @@ class Fast(Component):
     def usual_forwards(self, n_players: int) -> int:
         """Estimate the typical cost of both orders on a natural image.
 
-        This roughly fits docs/benchmarks.md, which reports 320 to 440 forward passes for 49 players
-        and about 3,400 for 196 players.
+        The formula is a rough fit to the costs in docs/benchmarks.md.
 
         Args:
             n_players: The number of players of the image.
@@ -301,15 +300,15 @@ class FastSubmodular(Component):
 
     Attributes:
         score: SMDL's weighted sum of terms.
-        quality: `good` uses `Core`, which is on average as good as greedy search. `exact` uses
-            greedy search.
+        quality: `good` uses `Core`, which aims at the AUC of greedy search. `exact` uses greedy
+            search.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.fast.FastSubmodular"
 
     searches = True
     score: Submodular
-    # good (on average as good as exact search) | exact (greedy search)
+    # good (aims at the AUC of exact search) | exact (greedy search)
     quality: Literal["good", "exact"] = "good"
 
     @property

@@ -1,12 +1,7 @@
 """Detect a wrong channel order, normalisation or crop by trying the alternatives.
 
 An alternative causes a warning if it raises the log-probability significantly, by a sign-flip test
-over the images at the 5% level. The sensitivity was measured on batches of 16 ImageNet images:
-
-- In 10 batches, EfficientNet-Lite0 got a warning 7 times when its images were in BGR order, and 7
-  times when they were normalised with the ImageNet mean. It got none with the correct settings.
-- In 12 batches whose images were padded with borders instead of cropped, EfficientNet-Lite0 got a
-  warning about the crop 7 times, and ResNet-18 6 times. Neither got one with its released crop.
+over the images at the 5% level. docs/mistakes.md shows how often the test detects a fault.
 """
 
 from collections.abc import Iterator, Mapping

@@ -3,7 +3,8 @@
 Every table, report and command uses this rule. The evaluated images are a sample, and conclusions
 about further images use the confidence interval of the mean per-image difference. Methods differ
 significantly if that interval excludes 0, or a margin (`locate_interval`). For two equally good
-methods this happens in at most a fraction 1 - confidence of all datasets, for any sample size.
+methods, this should happen in at most a fraction 1 - confidence of all datasets. The simulated
+rates in docs/statistics.md exceed that for skewed differences with few images or clusters.
 Below `get_min_sample_size` no conclusion is drawn, because all differences have the same sign too
 often by chance.
 
@@ -53,8 +54,8 @@ SKEWNESS_INFLATION = 1.5
 MAX_P_VALUE_INFLATION = 150.0
 """The largest factor by which Hall's correction may increase a p value.
 
-With this limit, eight images that all differ by two or three standard deviations are significant,
-and equal methods with log-normal differences are called different in at most 8% of datasets.
+With this limit, eight images that all differ by two or three standard deviations are significant.
+A lower limit would call equal methods with very skewed differences different more often.
 """
 EPSILON = 1e-9
 """The tolerance for rounding errors."""

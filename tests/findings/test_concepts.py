@@ -409,6 +409,7 @@ def test_intervals_cover_the_true_effects():
     for name, truth in truths.items():
         intervals = [getattr(effect, name) for effect in effects]
         coverage = np.mean([low <= truth <= high for _, low, high in intervals])
+        print(f"{name}: {coverage:.2%} of {repetitions} intervals contain the truth.")
         assert 0.925 <= coverage <= 0.985, (name, coverage)
 
 

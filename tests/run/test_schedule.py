@@ -233,7 +233,9 @@ def test_a_thousand_actors_and_imagenet():
         kill_every_s=60,
         stragglers=0.02,
     )
-    check(cluster, bad, cluster.run(), over_all=0.90)
+    end = cluster.run()
+    print(f"The workers are busy for {cluster.utilisation(end):.1%} of the time.")
+    check(cluster, bad, end, over_all=0.90)
     assert cluster.driver_s / 1_280_000 < 0.002
     assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss < 2e6  # kilobytes
 
