@@ -33,7 +33,7 @@ from torch import Tensor
 
 from benchmarks.turns import describe_machine
 from jobs.audit import FINDINGS_ANNOUNCEMENT
-from pipeline.audit.rows import AUDIT
+from pipeline.auditing.rows import AUDIT
 from pipeline.report.image_reader import RunImageReader, index_by_fingerprint
 from pipeline.storage import open_rows
 

@@ -101,7 +101,7 @@ def main(settings: dict[str, Any]) -> None:
         RunError: If the audit ends early, or too many rows have failed. The rows that succeeded are
             reported first.
     """
-    from pixel_quorum.audit.rows import AUDIT
+    from pixel_quorum.auditing.rows import AUDIT
     from pixel_quorum.data import build_dataset
     from pixel_quorum.run.session import Preview, RunSession
     from pixel_quorum.run.stopping import listen_for_stop
@@ -211,7 +211,7 @@ def _choose_masking(session: "RunSession", settings: dict[str, Any]) -> dict[str
     if settings["masking"]:
         return settings
     model = session.load_model(settings)
-    from pixel_quorum.audit.build import choose_masking
+    from pixel_quorum.auditing.build import choose_masking
 
     return choose_masking(settings, model)
 

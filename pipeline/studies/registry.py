@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 STUDY_PACKAGES = {
     "curves": "evaluation",
-    "audit": "audit",
+    "audit": "auditing",
     "evidence": "findings",
     "masks": "undesirable",
     "repair": "repair",

@@ -7,7 +7,7 @@ import psutil
 import torch
 from PIL import Image
 
-from pipeline.audit.rows import AUDIT
+from pipeline.auditing.rows import AUDIT
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.storage import RunDir
 from tests.support.processes import Started

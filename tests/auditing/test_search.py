@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 import torch
 
-from pipeline.audit.search import Reading, Rule, SetSearch
+from pipeline.auditing.search import Reading, Rule, SetSearch
 from pipeline.game import Outputs, drive_coroutine
 from pipeline.game.program import PREDICTED_CLASS, compute_readout
 from pipeline.game.reduced_precision import ReducedPrecisionQuery

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from pipeline.audit.rows import AUDIT
+from pipeline.auditing.rows import AUDIT
 from pipeline.storage import RunDir
 from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
 from tests.support.processes import Started, job
