@@ -37,8 +37,15 @@ COLUMNS = ("path", "class_name", "background", "left", "top", "right", "bottom")
 
 
 def build_benchmark(
-    birds: Path, scenes: Path, out: Path, *, seed: int, bias: float, model: str = "resnet18"
-) -> None:
+    birds: Path,
+    scenes: Path,
+    out: Path,
+    *,
+    seed: int,
+    bias: float,
+    model: str = "resnet18",
+    heads: int = 1,
+) -> list[Path]:
     """Write the three splits and the weights, unless the weights exist already.
 
     Args:
@@ -48,9 +55,17 @@ def build_benchmark(
         seed: The seed of all random choices.
         bias: The share of training images whose background goes with the class. 0.5 is no bias.
         model: The timm model whose last layer is trained.
+        heads: The number of last layers. Without bias, each further one is trained on another
+            random sample of the training and test images together.
+
+    Returns:
+        The file of each model.
     """
-    if (out / "model.safetensors").exists():
-        return
+    files = [out / f"model{f'-{head}' if head else ''}.safetensors" for head in range(heads)]
+    if files[-1].exists():
+        return files
+    if heads > 1 and bias != 0.5:
+        raise ValueError("Several heads need bias=0.5, because the test images have no bias.")
     rng = np.random.default_rng(seed)
     crops = list(birds.glob("*/*.jpg"))
     water = {path for path in crops if any(name in path.parent.name for name in WATER_SPECIES)}
@@ -69,7 +84,8 @@ def build_benchmark(
                 rows.append([path, name, BACKGROUNDS[background], *box])
         with (out / f"{split}.csv").open("w", newline="", encoding="utf8") as file:
             csv.writer(file).writerows([COLUMNS, *rows])
-    _train_last_layer(out, model)
+    _train_last_layers(out, model, files, rng)
+    return files
 
 
 def read_split(out: Path, split: str) -> list[dict[str, str]]:
@@ -90,17 +106,24 @@ def embed_images(network: torch.nn.Module, paths: Sequence[Path]) -> np.ndarray:
     return torch.cat(features).numpy()
 
 
-def _train_last_layer(out: Path, model: str) -> None:
-    """Fit a logistic regression to the training split, and save it as a head with two outputs."""
+def _train_last_layers(
+    out: Path, model: str, files: Sequence[Path], rng: np.random.Generator
+) -> None:
+    """Fit a logistic regression for each file, and save it as a head with two outputs."""
     network = timm.create_model(model, pretrained=True, num_classes=2).eval()
     rows = read_split(out, "train")
+    chosen = np.arange(len(rows))
+    rows += read_split(out, "test") if len(files) > 1 else []
     features = embed_images(network, [out / row["path"] for row in rows])
-    fit = LogisticRegression(max_iter=2000).fit(features, [row["class_name"] for row in rows])
+    labels = np.array([row["class_name"] for row in rows])
     halves = torch.tensor([-0.5, 0.5])
-    head = network.get_classifier()
-    head.weight.data = halves[:, None] * torch.tensor(fit.coef_).float()
-    head.bias.data = halves * float(fit.intercept_[0])
-    save_file(network.state_dict(), out / "model.safetensors")
+    for file in files:
+        fit = LogisticRegression(max_iter=2000).fit(features[chosen], labels[chosen])
+        head = network.get_classifier()
+        head.weight.data = halves[:, None] * torch.tensor(fit.coef_).float()
+        head.bias.data = halves * float(fit.intercept_[0])
+        save_file(network.state_dict(), file)
+        chosen = rng.choice(len(rows), len(chosen), replace=False)
 
 
 def _shuffle(paths: Iterable[Path], rng: np.random.Generator) -> Iterator[Path]:

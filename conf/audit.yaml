@@ -5,20 +5,21 @@ defaults:
   - model: resnet18
   - players: patch7
   - masking: null  # null drops the tokens of a Vision Transformer, and is zero for other models.
-  - masking@second_masking: black  # The fill under which evidence is tested again: masking@second_masking=blur
+  - masking@second_masking: null  # The fill under which evidence is tested again, as in masking@second_masking=blur. null is mean, or black with evidence.share.
   - cluster: local
   - tracking: disabled
   - _self_
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
 evidence:
-  share: 0.5  # Evidence must give the predicted class with this share of the whole image's probability.
+  log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two fills.
+  share: null  # If given, evidence only has to keep this share of the whole image's probability, under one fill.
   max_size: 0.5  # The largest share of an image's patches that counts as evidence.
   heatmap: true  # Whether Grad-CAM says which patches to try first, where it suits the model.
   controls: 0.1  # The share of the images on which the search is repeated for a random wrong class.
   seed: 0  # Chooses those images and their wrong classes.
 findings:
-  enabled: true  # Whether to look for shortcuts after the evidence.
+  enabled: true  # Whether to look for failure groups and shortcuts. They come before the evidence.
   concepts: 5  # The number of concepts for each class. With 0, no concepts are looked for.
   encoder: null  # A timm model by whose features regions are grouped. null uses the model's own features, or DINOv2 if it exposes none.
   objects: null  # The IDs of concepts that are the object, such as 'findings.objects=[concept-0-3fa2]'. null keeps your earlier marks.
@@ -26,6 +27,10 @@ findings:
   images: 24  # The largest number of a group's images from which its cues are estimated.
   groups: 10000  # The largest number of groups to test. Large groups are tested first.
   confidence: 0.95  # The confidence level of the intervals.
+  detector: google/owlvit-base-patch32  # The OWL-ViT model, on the hub or in a folder, that locates objects if there are no boxes or masks. null locates nothing.
+  image_text_model: google/siglip-base-patch16-224  # The SigLIP model that checks class names for the detector, and names concepts. null does neither.
+  phrases: {}  # What the detector looks for instead of a class's name, as in 'findings.phrases={n042: sea bird}'.
+  duplicates: true  # Whether near-duplicates count as one image in intervals and tests.
   boxes:  # Bounding boxes, which tell the object from its context.
     field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.
     form: xyxy  # xyxy (left, top, right, bottom) | xywh (left, top, width, height)

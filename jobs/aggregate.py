@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pixel_quorum.report import Section
     from pixel_quorum.report.tables import Table
     from pixel_quorum.storage import RowScope, Storage
-    from pixel_quorum.studies import StudySummary
+    from pixel_quorum.studies import AggregationOptions, StudySummary
     from pixel_quorum.sweep import CellRecord
     from pixel_quorum.sweep.comparison import CellScores
 
@@ -85,16 +85,17 @@ def aggregate_and_report(
             chooses among the rows of all studies.
 
     Returns:
-        The text for the terminal, the path of the report, and the summary of each study.
+        The text for the terminal, the path of the report, and the summary of each study. The
+        verdict of an audit or a search comes first among them.
 
     Raises:
         UsageError: If the run has no matching rows, or if the tracker cannot be used.
     """
     from pixel_quorum.report import page
-    from pixel_quorum.storage import RunView, Storage
+    from pixel_quorum.storage import Storage
     from pixel_quorum.sweep import comparison, load_cell_records
 
-    from pixel_quorum import statistics, studies, tracking
+    from pixel_quorum import studies, tracking
 
     config = read_options(AggregateConfig, settings)
     tracking.check_tracker_available(settings)
@@ -103,6 +104,8 @@ def aggregate_and_report(
     sweep_cells = load_cell_records(run) if scopes is None else []
     for summary in summaries:
         _save_study_files(run, summary, sweep_cells)
+    notes = _list_notes(summaries)
+    summaries = _put_verdict_first(summaries, read_options(studies.AggregationOptions, settings))
     paragraphs = [summary.terminal_text for summary in summaries]
     sections = _build_study_sections(summaries, config.gallery)
 
@@ -115,14 +118,6 @@ def aggregate_and_report(
     table_names = [name for summary in summaries for name in summary.tables]
     _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
 
-    failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
-    views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
-    outdated_lines = [view.describe_outdated_rows() for view in views]
-    notes = [
-        line
-        for line in [*failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
-        if line
-    ]
     report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
 
     tracking.log_aggregation(settings, summaries)
@@ -130,6 +125,46 @@ def aggregate_and_report(
         numbers = {title: score.value for title, score in cell.scores.items()}
         tracking.log_sweep_cell(settings, cell.options, numbers)
     return "\n".join(["\n\n".join(paragraphs), *notes]), report_path, summaries
+
+
+def _put_verdict_first(
+    summaries: "Sequence[StudySummary]", options: "AggregationOptions"
+) -> "list[StudySummary]":
+    """Write the files of the run's verdict, if it has one, and put it before the studies."""
+    if all(summary.results is None for summary in summaries):
+        return list(summaries)
+    from pixel_quorum.verdict import presentation, records
+
+    verdict = presentation.load_verdict(summaries, options)
+    if verdict is None:
+        return list(summaries)
+    run = summaries[0].run
+    has_gallery = any(summary.run.kind.study != "evidence" for summary in summaries)
+    summary = presentation.summarize_verdict(verdict, run, has_gallery=has_gallery)
+    _save_study_files(run, summary, [])
+    records.save_json(run, verdict)
+    return [summary, *summaries]
+
+
+def _list_notes(summaries: "Sequence[StudySummary]") -> list[str]:
+    """Return the warnings about failed, outdated and missing rows."""
+    from pixel_quorum.storage import RunView
+
+    from pixel_quorum import statistics
+
+    failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
+    views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
+    outdated_lines = [view.describe_outdated_rows() for view in views]
+    lines = [*failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
+    results = {summary.name: summary.results for summary in summaries}
+    if "audit" in results and "findings" in results:
+        n_done, n_images = len(results["audit"].rows), len(results["findings"].evidence)
+        if n_done < n_images:
+            lines.append(
+                f"The evidence covers {n_done} of {n_images} images. Misclassified images come "
+                "first, so its rates do not describe the whole dataset yet."
+            )
+    return [line for line in lines if line]
 
 
 def _save_study_files(

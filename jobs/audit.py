@@ -1,20 +1,22 @@
-"""Find the evidence for each prediction of a model, look for shortcuts, and write one report.
+"""Say how good a model is, where it fails and why, and show the evidence of each prediction.
 
-The evidence of an image is a small set of patches that alone gives the predicted class, with at
-least half of the whole image's probability. The command also finds a small set whose removal
-changes the prediction, and tests the evidence under a second fill and against a wrong class. It
-then looks for shortcuts, as `pixel-quorum findings` does.
+The verdict comes first. It gives the accuracy, the groups of images on which the model fails, and
+the shortcuts behind its mistakes. It is printed, and written to the report and to
+<out>/report/verdict.json. Without boxes, a detector locates each object from its class name.
 
-A first report covers a few images. After Ctrl-C, the report covers the finished images, and the
-same command continues the audit. There is one row for each image in <out>/audit.
+The evidence of single images follows, beginning with the misclassified ones. It is a small set of
+patches that alone gives the predicted class, and is tested under another fill and against a wrong
+class. After Ctrl-C, the report covers the finished images, and the same command continues the
+audit. There is one row for each image in <out>/audit.
 
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
-    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.share=0.9
+    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth
+    pixel-quorum audit photos/ model=resnet18 'findings.phrases={n042: sea bird}'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -40,19 +42,21 @@ if TYPE_CHECKING:
     from pixel_quorum.models import Model
     from pixel_quorum.run.outcome import Outcome
     from pixel_quorum.run.session import Preview, RunSession
-    from pixel_quorum.run.worklist import ScanCounts, Worklist
+    from pixel_quorum.run.worklist import Worklist
     from pixel_quorum.storage import RowScope
+    from pixel_quorum.studies import StudySummary
 
 MAX_COUNTED_IMAGES = 1000
 """No further shard is indexed before the start, once this many images have been counted."""
-FINDINGS_ANNOUNCEMENT = "Looking for shortcuts ..."
+FINDINGS_ANNOUNCEMENT = "Looking for failure groups and shortcuts ..."
 
 
 @dataclass
 class EvidenceConfig:
     """The definition of evidence, and its control. conf/audit.yaml describes each setting."""
 
-    share: float = setting(0.5, between(0, 1))
+    share: float | None = setting(None, between(0, 1))
+    log_odds_share: float = setting(0.5, between(0, 1))
     max_size: float = setting(0.5, up_to(1))
     heatmap: bool = True
     controls: float = setting(0.1, between(0, 1))
@@ -61,7 +65,7 @@ class EvidenceConfig:
 
 @dataclass
 class AuditFindingsConfig(FindingsOptions):
-    """The search for shortcuts that follows the evidence. conf/audit.yaml describes it."""
+    """The search for failure groups and shortcuts. conf/audit.yaml describes it."""
 
     enabled: bool = True
 
@@ -75,7 +79,7 @@ class AuditConfig:
     model: Any = MISSING
     players: Any = MISSING
     masking: Any = None
-    second_masking: Any = MISSING
+    second_masking: Any = None
     evidence: EvidenceConfig = field(default_factory=EvidenceConfig)
     findings: AuditFindingsConfig = field(default_factory=AuditFindingsConfig)
     engine: EngineConfig = field(default_factory=EngineConfig)
@@ -89,7 +93,7 @@ class AuditConfig:
 
 @entry_point("audit", AuditConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Compute the missing evidence and the findings, write the report, and print its results.
+    """Compute the missing rows of the verdict and then of the evidence, and report each.
 
     All steps share one start of Ray and one loaded model.
 
@@ -103,7 +107,7 @@ def main(settings: dict[str, Any]) -> None:
     """
     from pixel_quorum.auditing.rows import AUDIT
     from pixel_quorum.data import build_dataset
-    from pixel_quorum.run.session import Preview, RunSession
+    from pixel_quorum.run.session import RunSession
     from pixel_quorum.run.stopping import listen_for_stop
     from pixel_quorum.storage import RunDir
 
@@ -115,17 +119,13 @@ def main(settings: dict[str, Any]) -> None:
     data = build_dataset(settings)
     n_images, is_counted = _count_images(data)
     is_new = not RunDir(config.out, AUDIT).list_parts()
-    preview_selection = _select_preview(config.dataset, n_images, is_counted) if is_new else None
     announcer = AuditAnnouncer(data, total_images=n_images, is_counted=is_counted)
-    scopes: list[RowScope] = []
+    reported: dict[str, RowScope | None] = {}
 
     def report_so_far() -> None:
         """Report the evidence that is stored for the latest request, if there is any."""
-        if scopes and scopes[-1].open(config.out, AUDIT).count_rows():
-            no_tracking = {**settings["tracking"], "mode": "disabled"}
-            write_report(
-                settings | {"tracking": no_tracking}, {"audit": scopes[-1]}, is_final=False
-            )
+        if (scope := reported.get("audit")) and scope.open(config.out, AUDIT).count_rows():
+            _print_progress_report(settings, reported)
 
     print("Checking a few images ...", flush=True)
     try:
@@ -134,28 +134,33 @@ def main(settings: dict[str, Any]) -> None:
             RunSession(
                 "audit",
                 stop,
-                record=record_command,
+                record=lambda known, _: record_command(known, is_repeat=True),
                 on_worklist=announcer,
-                images=n_images if preview_selection else 0,
-                on_scope=scopes.append,
+                on_scope=lambda scope: reported.update(audit=scope),
             ) as session,
         ):
-            settings = _choose_masking(session, settings)
-            preview = None
-            if preview_selection:
-                preview_settings = settings | {"dataset": config.dataset | preview_selection}
-                preview = Preview(preview_settings, n_images, report_so_far)
-            outcome = _compute_evidence(session, settings, preview)
-            reported: dict[str, RowScope | None] = {"audit": outcome.scope}
-            if outcome.failure is None and config.findings.enabled:
-                reported |= _compute_findings(session, settings)
+            settings = _check_and_record_settings(session, settings, announcer)
+            verdict_summary, search_error, preview = None, None, None
+            try:
+                if config.findings.enabled and _compute_findings(session, settings):
+                    reported["evidence"] = None
+                    verdict_summary = _announce_verdict(session, settings)
+            except RunError as error:
+                if stop.reason is not None:
+                    raise
+                search_error = error  # The images that can be read still get their evidence.
+            if is_new and verdict_summary is None:
+                preview = _plan_preview(settings, n_images, is_counted, report_so_far)
+                session.images = n_images if preview else 0
+            outcome = _compute_evidence(session, settings, preview, verdict_summary)
+            reported["audit"] = outcome.scope
     except RunError:
         report_so_far()
         raise
     if outcome.failure is None or outcome.row_counts.failures.total() < outcome.row_counts.present:
         write_report(settings, reported)
-    if outcome.failure is not None:
-        raise outcome.failure
+    if failure := outcome.failure or search_error:
+        raise failure
 
 
 def write_report(
@@ -169,13 +174,35 @@ def write_report(
         scopes: The rows to report, by the name of their study.
         is_final: Whether the audit has finished. If not, only the headline is printed.
     """
+    if not is_final:
+        _print_progress_report(settings, scopes)
+        return
+    report_path, summaries = _aggregate(settings, scopes)
+    text = "\n\n".join(summary.terminal_text for summary in summaries)
+    print(f"\n{text}\n\nreport: {report_path}", flush=True)
+
+
+def _aggregate(
+    settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]", *, is_tracked: bool = True
+) -> "tuple[str, Sequence[StudySummary]]":
+    """Write the result files and the report, and return the report's path and the summaries."""
     shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
     shared_settings["confidence"] = settings["findings"]["confidence"]
+    if not is_tracked:
+        shared_settings["tracking"] = {**settings["tracking"], "mode": "disabled"}
     defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
     _, report_path, summaries = aggregate.aggregate_and_report(defaults | shared_settings, scopes)
-    text = "\n\n".join(summary.terminal_text for summary in summaries)
-    result = f"\n{text}\n" if is_final else run.PARTIAL_REPORT_PREFIX + text.partition("\n")[0]
-    print(f"{result}\nreport: {report_path}", flush=True)
+    return report_path, summaries
+
+
+def _print_progress_report(
+    settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]"
+) -> None:
+    """Write the report of an unfinished audit, and print the headline of its evidence."""
+    report_path, summaries = _aggregate(settings, scopes, is_tracked=False)
+    text = next(summary.terminal_text for summary in summaries if summary.name == "audit")
+    headline = text.partition("\n")[0]
+    print(f"{run.PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
 
 
 def _count_images(data: "Shards") -> tuple[int, bool]:
@@ -189,6 +216,18 @@ def _count_images(data: "Shards") -> tuple[int, bool]:
             return n_images, False
         n_images += len(positions)
     return n_images, True
+
+
+def _plan_preview(
+    settings: Mapping[str, Any], n_images: int, is_counted: bool, on_done: Callable[[], None]
+) -> "Preview | None":
+    """Return the small run that gives an audit without a verdict its first report, if any."""
+    from pixel_quorum.run.session import Preview
+
+    selection = _select_preview(settings["dataset"], n_images, is_counted)
+    if selection is None:
+        return None
+    return Preview({**settings, "dataset": settings["dataset"] | selection}, n_images, on_done)
 
 
 def _select_preview(
@@ -206,23 +245,60 @@ def _select_preview(
     return {"limit": run.PREVIEW_IMAGES} if "limit" in dataset else None
 
 
-def _choose_masking(session: "RunSession", settings: dict[str, Any]) -> dict[str, Any]:
-    """Return the settings with the masking that suits the model, unless the user has chosen one."""
-    if settings["masking"]:
-        return settings
+def _check_and_record_settings(
+    session: "RunSession", settings: dict[str, Any], announcer: "AuditAnnouncer"
+) -> dict[str, Any]:
+    """Complete the settings for the model, and check them before the long work of the verdict."""
     model = session.load_model(settings)
-    from pixel_quorum.auditing.build import choose_masking
+    from pixel_quorum.auditing.build import build, choose_masking, keep_stored_definition
 
-    return choose_masking(settings, model)
+    settings = choose_masking(keep_stored_definition(settings), model)
+    build(settings, model=model).check_settings()
+    announcer.introduce(model)
+    session.lock_run_directory(settings, record_settings=False)
+    record_command([settings])
+    return settings
+
+
+def _compute_findings(session: "RunSession", settings: dict[str, Any]) -> bool:
+    """Compute the rows behind the verdict, and return whether the model and the dataset allow it.
+
+    If they do not, the audit prints a warning and goes on with the evidence.
+    """
+    from pixel_quorum.findings.steps import compute_findings
+
+    print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
+    try:
+        with session.switch_to_helper_study("evidence"):
+            compute_findings(settings, session, read_options(FindingsOptions, settings["findings"]))
+    except UsageError as error:
+        print(f"warning: The search for shortcuts is left out. {error}", flush=True)
+        return False
+    return True
+
+
+def _announce_verdict(session: "RunSession", settings: dict[str, Any]) -> "StudySummary | None":
+    """Write and print the verdict, and let the session begin with the misclassified images."""
+    report_path, (summary, *others) = _aggregate(settings, {"evidence": None}, is_tracked=False)
+    if not others:  # No image could be classified, so there is only the summary of the search.
+        return None
+    print(f"\n{summary.terminal_text}\n\nThe verdict is in {report_path}\n", flush=True)
+    confusions = summary.results.confusions
+    session.first_images = {image for confusion in confusions for image in confusion.images}
+    return summary
 
 
 def _compute_evidence(
-    session: "RunSession", settings: dict[str, Any], preview: "Preview | None"
+    session: "RunSession",
+    settings: dict[str, Any],
+    preview: "Preview | None",
+    verdict: "StudySummary | None",
 ) -> "Outcome":
-    """Compute the missing evidence, print how long that took, and log the run to the tracker."""
+    """Compute the missing evidence and print how long that took. Its tracked run has the verdict."""
     from pixel_quorum import tracking
 
-    with tracking.track_evaluation(settings) as log_outcome:
+    known_values = {**verdict.numbers, **verdict.texts} if verdict else None
+    with tracking.track_evaluation(settings, known_values) as log_outcome:
         outcome = session.complete_after_preview(settings, preview)
         if outcome.computed_images:
             print(outcome.format_summary())
@@ -230,23 +306,6 @@ def _compute_evidence(
     if outcome.failure is None:
         evaluate.print_failed_rows(outcome)
     return outcome
-
-
-def _compute_findings(session: "RunSession", settings: dict[str, Any]) -> dict[str, None]:
-    """Look for shortcuts with the same workers, and return the study to add to the report.
-
-    A model or dataset that allows no findings gets a warning, and keeps its evidence.
-    """
-    from pixel_quorum.findings.steps import compute_findings
-
-    print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
-    session.switch_to_helper_study("evidence")
-    try:
-        compute_findings(settings, session, read_options(FindingsOptions, settings["findings"]))
-    except UsageError as error:
-        print(f"warning: The search for shortcuts is left out. {error}", flush=True)
-        return {}
-    return {"evidence": None}
 
 
 @dataclass
@@ -260,21 +319,32 @@ class AuditAnnouncer(run.RunAnnouncer):
     has_curves: ClassVar[bool] = False
     is_counted: bool = True
 
-    def _print_plan(self, worklist: "Worklist") -> None:
-        """Print the dataset, the model, and how many images are already done."""
-        work: Any = worklist.work
-        n_images = self.total_images or worklist.counts.images
+    def introduce(self, model: "Model") -> None:
+        """Print the dataset, the model, and the warnings about the first images."""
+        n_images = self.total_images or 0
         images = (
             format_count(n_images, "images") if self.is_counted else f"{n_images} or more images"
         )
-        print(f"{self.data.name}: {images}, {work.model.name}")
+        print(f"{self.data.name}: {images}, {model.name}", flush=True)
+        if (
+            sum(weight.numel() for weight in model.module.parameters())
+            <= run.MAX_CHECKED_PARAMETERS
+        ):
+            self._print_warnings(model)
+
+    def __call__(self, worklist: "Worklist") -> None:
+        """Print the plan of the evidence on the first call. The progress display gives its time."""
+        if not self.has_announced:
+            self.has_announced = True
+            self._print_plan(worklist)
+
+    def _print_plan(self, worklist: "Worklist") -> None:
+        """Print what is searched, and how many images are already done."""
+        work: Any = worklist.work
         plan = f"Searching {work.n_players} patches per image for the evidence of its prediction."
         if n_done := worklist.counts.images - worklist.counts.missing_images:
             plan += f" {format_subject(n_done, 'images', 'are')} already done."
         print(f"{plan} Ctrl-C stops the audit and reports the finished images.", flush=True)
-
-    def _print_duration(self, model: "Model", counts: "ScanCounts") -> None:
-        """Print nothing. The time depends on the fast copy, so the progress display measures it."""
 
 
 if __name__ == "__main__":

@@ -50,6 +50,9 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.run.stopping import listen_for_stop
     from pixel_quorum.storage import RunDir
     from pixel_quorum.studies import AggregationOptions
+    from pixel_quorum.verdict.presentation import load_verdict
+    from pixel_quorum.verdict.records import save_json
+    from pixel_quorum.verdict.sentences import format_verdict
 
     config = read_options(FindingsConfig, settings)
     run_settings = _read_run_settings(config.out, config.method)
@@ -61,7 +64,11 @@ def main(settings: dict[str, Any]) -> None:
         compute_findings(run_settings, session, config)
     run = RunDir(config.out, EVIDENCE)
     options = AggregationOptions(confidence=config.confidence, plugins=config.plugins)
-    print(f"\n{summarise_findings(run, options).terminal_text}")
+    summary = summarise_findings(run, options)
+    if verdict := load_verdict([summary], options):
+        save_json(run, verdict)
+        print(f"\n{format_verdict(verdict)}")
+    print(f"\n{summary.terminal_text}")
     if config.to:
         from pixel_quorum.export.findings import export_findings
 

@@ -1,6 +1,7 @@
 """Build the work of `pixel-quorum audit` from its settings."""
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from ..components import (
@@ -11,13 +12,16 @@ from ..components import (
 )
 from ..components.options import read_options
 from ..errors import UsageError
+from ..masking.black import Black
+from ..masking.mean import Mean
 from ..masking.token_drop import TokenDrop
 from ..masking.zero import Zero
 from ..methods.gradcam import GradCam
 from ..models import Model
 from ..players import Players, build_blank_view
+from ..storage import RunDir
 from ..studies.work import load_configured_model, open_dataset_for_model
-from .rows import ROW_NAME
+from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME
 from .work import AuditWork, EvidenceOptions
 
 
@@ -44,7 +48,7 @@ def build(
         "players": _build_players(settings),
         "masking": build_from_settings(settings, "masking"),
         "second_masking": build_from_settings(settings, "second_masking"),
-        "options": read_options(EvidenceOptions, settings["evidence"]),
+        "options": _read_evidence_options(settings),
     }
     identity |= describe_component(components)
     if components["options"].heatmap:
@@ -62,25 +66,49 @@ def build(
 
 
 def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
-    """Fill in the setting `masking` if the user has left it open.
+    """Fill in the settings `masking` and `second_masking` if the user has left them open.
 
     A Vision Transformer drops the hidden tokens, because a small set then costs a fraction of a
     forward pass. That needs players that consist of whole tokens. Otherwise the masking is zero.
+    The evidence is tested again under black, or under the mean colour if the search uses black too.
 
     Args:
         settings: The resolved settings of the job `audit`.
         model: The loaded model of these settings.
 
     Returns:
-        A copy of the settings with a masking.
+        A copy of the settings with both maskings.
 
     Raises:
         UsageError: If the settings of the players are invalid.
     """
-    if settings.get("masking"):
+    chosen = dict(settings)
+    if not settings.get("masking"):
+        masking = TokenDrop if _can_drop_tokens(model, _build_players(settings)) else Zero
+        chosen["masking"] = {"_target_": masking.component_id}
+    if not settings.get("second_masking"):
+        test_fill = Mean if settings["evidence"]["share"] is None else Black
+        chosen["second_masking"] = {"_target_": test_fill.component_id}
+    return chosen
+
+
+def _read_evidence_options(settings: Mapping[str, Any]) -> EvidenceOptions:
+    """Return the definition of evidence. If `evidence.share` is given, it is the whole of it."""
+    options = read_options(EvidenceOptions, settings["evidence"])
+    return options if options.share is None else replace(options, log_odds_share=None)
+
+
+def keep_stored_definition(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Let a run directory that is older than `evidence.log_odds_share` keep its default."""
+    stored = (metadata["config"] for metadata in RunDir(settings["out"], AUDIT).read_all_metadata())
+    is_older = any("log_odds_share" not in config["evidence"] for config in stored)
+    if not is_older or settings["evidence"]["share"] is not None:
         return dict(settings)
-    masking = TokenDrop if _can_drop_tokens(model, _build_players(settings)) else Zero
-    return {**settings, "masking": {"_target_": masking.component_id}}
+    print(
+        f"{settings['out']} was started with evidence.share={DEFAULT_PROBABILITY_SHARE}, and keeps "
+        "that definition of evidence. Use a new directory for today's stricter definition."
+    )
+    return {**settings, "evidence": settings["evidence"] | {"share": DEFAULT_PROBABILITY_SHARE}}
 
 
 def _can_drop_tokens(model: Model, players: Players) -> bool:

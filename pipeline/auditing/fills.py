@@ -14,6 +14,9 @@ from .search import Reading, Rule, build_query, to_readings
 
 SPARE_FILLS = (Zero(), Black(), Mean(), Blur())
 """The fills that follow the configured fills. Those that show least of an image come first."""
+PAIRED_FILLS = (Black(), Zero(), Mean(), Blur())
+"""The fills under which evidence must hold besides its first fill. The first unused one applies."""
+
 FILLS_WITHOUT_CONTENT = (Zero, Black, TokenDrop)
 """Under these fills, all images have the same blank image."""
 
@@ -23,19 +26,23 @@ class Fills:
 
     Args:
         model: The model that is explained.
-        preferred: The configured fills. `SPARE_FILLS` follow them.
+        preferred: The fill of the search, and then that of the test. `SPARE_FILLS` follow them.
     """
 
     def __init__(self, model: Model, preferred: Sequence[Masking]):
         self._fills = list(dict.fromkeys([*preferred, *SPARE_FILLS]))
         if not model.normalise(0.0).any():  # Without a mean to subtract, zero and black are equal.
             self._fills.remove(max(Zero(), Black(), key=self._fills.index))
-        self._blank_readings: dict[tuple[Masking, int | None], Reading] = {}
+        self._test_fill = preferred[-1]
+        self._blank_readings: dict[tuple[Masking, int], Reading] = {}
 
     def choose(
-        self, session: ImageSession, rule: Rule, excluded: Collection[Masking] = ()
+        self, session: ImageSession, rule: Rule, excluded: Collection[Masking | None] = ()
     ) -> EngineCoroutine[Masking | None]:
         """Find the first fill under which the model does not predict a class for the blank image.
+
+        A model of two classes gives one of them to every blank image. If the rule has log-odds to
+        reach, the first fill whose blank image falls short of them will therefore do instead.
 
         Args:
             session: The image. Its classes must be the rule's target and `PREDICTED_CLASS`.
@@ -48,20 +55,28 @@ class Fills:
         Returns:
             The fill, for which the image is then prepared, or None if there is no such fill.
         """
+        weak_fills = []
         for fill in self._fills:
             if fill in excluded:
                 continue
             yield from session.prepare(fill)
-            if not rule.is_predicted((yield from self._read_blank(session, fill, rule))):
+            blank = yield from self._read_blank(session, fill, rule)
+            if not rule.is_predicted(blank):
                 return fill
-        return None
+            if rule.has_log_odds and not rule.is_evidence(blank):
+                weak_fills.append(fill)
+        return next(iter(weak_fills), None)
+
+    def choose_paired(self, fill: Masking) -> Masking | None:
+        """Return the other fill of a search, which is never the fill that tests its result."""
+        unused = set(self._fills) - {fill, self._test_fill}
+        return next((other for other in PAIRED_FILLS if other in unused), None)
 
     def _read_blank(
         self, session: ImageSession, fill: Masking, rule: Rule
     ) -> EngineCoroutine[Reading]:
-        """Return a reading of the blank image that tells whether the rule's target is predicted."""
-        # The class with the largest logit is the same whichever class is read.
-        key = (fill, rule.target if rule.is_multi_label else None)
+        """Return the output of the rule's target for the blank image."""
+        key = (fill, rule.target)
         if key in self._blank_readings:
             return self._blank_readings[key]
         reading = yield from read_visible(session, fill, [])

@@ -9,6 +9,9 @@ from ..storage import RowKind
 ROW_NAME = "evidence"
 """The `method` and the `objective` of every row. An image has one row."""
 
+DEFAULT_PROBABILITY_SHARE = 0.5
+"""The share of the whole image's probability that evidence needs if `evidence.share` is null."""
+
 
 class Outcome(StrEnum):
     """The result of the search for an image's evidence, as the column `outcome` stores it."""
@@ -30,6 +33,7 @@ SCHEMA = pa.schema(
         ("outcome", pa.string()),
         ("evidence", pa.list_(pa.uint16())),
         ("evidence_probability", pa.float64()),
+        ("paired_masking", pa.string()),
         ("second_masking", pa.string()),
         ("second_probability", pa.float64()),
         ("second_holds", pa.bool_()),

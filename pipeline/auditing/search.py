@@ -7,7 +7,7 @@ confirmed it, so an error of an estimate can make a set larger, but never invali
 
 import math
 from collections.abc import Callable, Collection, Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from statistics import median
 from typing import Any, NamedTuple, TypeVar
@@ -18,7 +18,7 @@ from ..game import Coalitions, Outputs, Query
 from ..game.reduced_precision import ReducedPrecisionQuery
 
 Result = TypeVar("Result")
-SearchCoroutine = Generator[Query, Any, Result]
+SearchCoroutine = Generator["Query | PairedFillQuery", Any, Result]
 """A coroutine that yields queries about the game of one image, and returns a result."""
 
 TIE = 1e-5
@@ -61,7 +61,8 @@ class FoundSet(NamedTuple):
 
     Attributes:
         players: The players, in the order in which the search chose them.
-        reading: The output with only these players (evidence), or without them (removal set).
+        reading: The output with only these players (evidence), or without them (removal set). Of
+            two fills, it is that of the less favourable one.
     """
 
     players: list[int]
@@ -75,13 +76,26 @@ class Rule:
     Attributes:
         target: The class.
         min_probability: The probability that evidence must reach.
+        min_log_odds: The log-odds that evidence must reach too.
+        whole_log_odds: The log-odds of the prediction for the whole image.
         is_multi_label: Whether every class with a probability above 0.5 is predicted, instead of
             the class with the largest logit.
     """
 
     target: int
     min_probability: float
+    min_log_odds: float = -math.inf
+    whole_log_odds: float = 0.0
     is_multi_label: bool = False
+
+    @property
+    def has_log_odds(self) -> bool:
+        """Whether evidence has log-odds to reach."""
+        return math.isfinite(self.min_log_odds)
+
+    def raise_log_odds(self, start: float, share: float) -> "Rule":
+        """Return a rule whose log-odds lie a share of the way from `start` to the whole image's."""
+        return replace(self, min_log_odds=start + share * (self.whole_log_odds - start))
 
     def is_predicted(self, reading: Reading, bonus: float = 0.0) -> bool:
         """Check whether the model predicts the target.
@@ -98,7 +112,7 @@ class Rule:
         return reading.prediction == self.target or reading.deficit < bonus
 
     def is_evidence(self, reading: Reading, bonus: float = 0.0) -> bool:
-        """Check whether the model predicts the target with at least the required probability.
+        """Check whether the model predicts the target with the required probability and log-odds.
 
         Args:
             reading: The model's output.
@@ -107,8 +121,18 @@ class Rule:
         Returns:
             Whether the visible players meet the definition of evidence.
         """
-        probability = reading._replace(log_odds=reading.log_odds + bonus).probability
-        return self.is_predicted(reading, bonus) and probability >= self.min_probability
+        raised = reading._replace(log_odds=reading.log_odds + bonus)
+        return (
+            self.is_predicted(reading, bonus)
+            and raised.probability >= self.min_probability
+            and raised.log_odds >= self.min_log_odds
+        )
+
+
+class PairedFillQuery(NamedTuple):
+    """A query that is to be answered under the other of the two fills of a search."""
+
+    query: Query
 
 
 class _Goal(NamedTuple):
@@ -120,6 +144,7 @@ class _Goal(NamedTuple):
         seems_reached: Decides by an estimate.
         max_pruning_passes: The forward passes that pruning may use. None tries every player.
         is_exact: Whether the model itself takes the place of the fast copy.
+        is_evidence: Whether the set is evidence, which may have to hold under a paired fill.
     """
 
     list_visible: Callable[[list[int]], list[int]]
@@ -127,6 +152,7 @@ class _Goal(NamedTuple):
     seems_reached: Callable[[Reading], bool]
     max_pruning_passes: int | None = None
     is_exact: bool = False
+    is_evidence: bool = True
 
 
 class Effort(NamedTuple):
@@ -202,6 +228,8 @@ class SetSearch:
         rule: The class, and the conditions on its evidence.
         heat: A heatmap's value for each player, or None if there is no usable heatmap.
         has_fast_copy: Whether `ReducedPrecisionQuery` is answered by an approximate, faster model.
+        has_paired_fill: Whether evidence must also meet the rule under a second fill, for which
+            the search then yields `PairedFillQuery`.
 
     Example:
         >>> search = SetSearch(49, Rule(target=0, min_probability=0.45))
@@ -215,14 +243,17 @@ class SetSearch:
         heat: Sequence[float] | None = None,
         *,
         has_fast_copy: bool = False,
+        has_paired_fill: bool = False,
     ):
         self._players = range(n_players)
         self._rule = rule
         self._heat_order = None if heat is None else _rank(dict(enumerate(heat)))
         self._has_fast_copy = has_fast_copy
         self._effort = choose_effort(n_players, has_heatmap=heat is not None)
-        self._confirmed: dict[frozenset[int], Reading] = {}
-        self._estimated = {} if has_fast_copy else self._confirmed
+        self._has_paired_fill = has_paired_fill
+        self._tolerance = EVIDENCE_TOLERANCE if has_fast_copy else 0.0
+        # The keys are the visible players, and whether the fast copy and the paired fill were used.
+        self._readings: dict[tuple[frozenset[int], bool, bool], Reading] = {}
 
     @property
     def has_heatmap(self) -> bool:
@@ -232,7 +263,7 @@ class SetSearch:
     @property
     def evaluations(self) -> int:
         """The number of forward passes so far, of the model and of its fast copy together."""
-        return len(self._confirmed) + (len(self._estimated) if self._has_fast_copy else 0)
+        return len(self._readings)
 
     def find_evidence(self, max_size: int) -> SearchCoroutine[FoundSet | None]:
         """Find a small set of players that alone meets the rule.
@@ -257,7 +288,7 @@ class SetSearch:
         for _ in range(min(self._effort.steps, max_size)):
             log_odds: dict[int, float] = {}
             for candidates in self._choose_candidates(picked, gains):
-                readings = yield from self._estimate([[*picked, player] for player in candidates])
+                readings = yield from self._read_evidence([[*picked, new] for new in candidates])
                 tried = dict(zip(candidates, readings, strict=True))
                 if evidence := (yield from self._finish_evidence(picked, tried)):
                     return evidence
@@ -294,7 +325,7 @@ class SetSearch:
         """
         ranking = self._heat_order
         if ranking is None:
-            singles = yield from self._estimate([[player] for player in self._players])
+            singles = yield from self._read([[player] for player in self._players])
             ranking = _rank({player: single.log_odds for player, single in enumerate(singles)})
         order = list(dict.fromkeys([*evidence, *ranking]))
         margin = REMOVAL_MARGIN if self._has_fast_copy else 0.0
@@ -303,6 +334,7 @@ class SetSearch:
             is_reached=lambda reading: not self._rule.is_predicted(reading),
             seems_reached=lambda reading: not self._rule.is_predicted(reading, margin),
             max_pruning_passes=REMOVAL_PRUNING_PASSES,
+            is_evidence=False,
         )
         removal = yield from self._shrink_prefix(order, goal)
         if self._has_fast_copy and removal and len(removal.players) == len(order):
@@ -331,11 +363,10 @@ class SetSearch:
         self, picked: list[int], tried: Mapping[int, Reading]
     ) -> SearchCoroutine[FoundSet | None]:
         """Return confirmed evidence if one of the tried players completes the picked players."""
-        tolerance = EVIDENCE_TOLERANCE if self._has_fast_copy else 0.0
         promising = {
             player: reading.log_odds
             for player, reading in tried.items()
-            if self._rule.is_evidence(reading, tolerance)
+            if self._rule.is_evidence(reading, self._tolerance)
         }
         if not promising:
             return None
@@ -346,11 +377,11 @@ class SetSearch:
 
     def _shrink_evidence(self, order: list[int]) -> SearchCoroutine[FoundSet | None]:
         """Return evidence among some players if they are evidence together, or else None."""
-        (reading,) = yield from self._read([order], self._confirmed, is_estimate=False)
+        (reading,) = yield from self._read_evidence([order], is_exact=True)
         if not self._rule.is_evidence(reading):
             return None
         # The estimates of similar sets share much of their error.
-        (estimate,) = yield from self._estimate([order])
+        (estimate,) = yield from self._read_evidence([order])
         bonus = max(0.0, reading.log_odds - estimate.log_odds)
         goal = _Goal(list, self._rule.is_evidence, partial(self._rule.is_evidence, bonus=bonus))
         return (yield from self._shrink_prefix(order, goal))
@@ -398,8 +429,7 @@ class SetSearch:
         """
         index, stride = len(sets) - 1, 1
         while True:
-            visible = goal.list_visible(sets[index])
-            (reading,) = yield from self._read([visible], self._confirmed, is_estimate=False)
+            reading = yield from self._read_set(sets[index], goal._replace(is_exact=True))
             if goal.is_reached(reading):
                 return FoundSet(sets[index], reading)
             if index == 0:
@@ -408,27 +438,52 @@ class SetSearch:
 
     def _try_set(self, players: list[int], goal: _Goal) -> SearchCoroutine[bool]:
         """Check a set against a goal with the fast copy, or in fp32 if `goal.is_exact`."""
-        sets = [goal.list_visible(players)]
-        if goal.is_exact:
-            (reading,) = yield from self._read(sets, self._confirmed, is_estimate=False)
-        else:
-            (reading,) = yield from self._estimate(sets)
-        return goal.seems_reached(reading)
+        return goal.seems_reached((yield from self._read_set(players, goal)))
 
-    def _estimate(self, sets: Sequence[list[int]]) -> SearchCoroutine[list[Reading]]:
-        """Return the output of the fast copy, or else of the model, for each visible set."""
-        return (yield from self._read(sets, self._estimated, is_estimate=self._has_fast_copy))
+    def _read_set(self, players: list[int], goal: _Goal) -> SearchCoroutine[Reading]:
+        """Return the output by which a goal judges a set."""
+        read = self._read_evidence if goal.is_evidence else self._read
+        (reading,) = yield from read([goal.list_visible(players)], is_exact=goal.is_exact)
+        return reading
+
+    def _read_evidence(
+        self, sets: Sequence[list[int]], *, is_exact: bool = False
+    ) -> SearchCoroutine[list[Reading]]:
+        """Return the reading of each set, or its reading under the paired fill if that is worse.
+
+        Only the sets that may be evidence under the first fill are evaluated twice.
+        """
+        readings = yield from self._read(sets, is_exact=is_exact)
+        if not self._has_paired_fill:
+            return readings
+        promising = [
+            index
+            for index, reading in enumerate(readings)
+            if self._rule.is_evidence(reading, self._tolerance)
+        ]
+        paired = yield from self._read(
+            [sets[index] for index in promising], is_exact=is_exact, is_paired=True
+        )
+        for index, other in zip(promising, paired, strict=True):
+            readings[index] = min(
+                readings[index],
+                other,
+                key=lambda reading: (self._rule.is_evidence(reading), reading.log_odds),
+            )
+        return readings
 
     def _read(
-        self, sets: Sequence[list[int]], known: dict[frozenset[int], Reading], *, is_estimate: bool
+        self, sets: Sequence[list[int]], *, is_exact: bool = False, is_paired: bool = False
     ) -> SearchCoroutine[list[Reading]]:
-        """Evaluate the visible sets that are not known yet, and return the readings of all sets."""
-        keys = [frozenset(players) for players in sets]
-        if missing := [key for key in keys if key not in known]:
-            query = build_query(missing, len(self._players))
-            outputs = yield ReducedPrecisionQuery(query) if is_estimate else query
-            known.update(zip(missing, to_readings(outputs), strict=True))
-        return [known[key] for key in keys]
+        """Return the output for each visible set, from the fast copy unless `is_exact` is set."""
+        is_estimate = self._has_fast_copy and not is_exact
+        keys = [(frozenset(players), is_estimate, is_paired) for players in sets]
+        if missing := [key for key in keys if key not in self._readings]:
+            coalitions = build_query([players for players, *_ in missing], len(self._players))
+            query = ReducedPrecisionQuery(coalitions) if is_estimate else coalitions
+            outputs = yield PairedFillQuery(query) if is_paired else query
+            self._readings.update(zip(missing, to_readings(outputs), strict=True))
+        return [self._readings[key] for key in keys]
 
 
 def _rank(values: Mapping[int, float], count: int | None = None) -> list[int]:

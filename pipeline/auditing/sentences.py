@@ -5,8 +5,9 @@ from typing import Any
 
 from ..system.counts import format_count
 
-MAX_SOUND_WRONG_CLASS_RATE = 0.05
-"""If the search succeeds for wrong classes significantly more often, the reader is warned."""
+MAX_WRONG_CLASS_RATE = 0.2
+MIN_SECOND_FILL_RATE = 0.5
+"""Beyond either rate, the evidence has failed its controls, and its size is not a headline."""
 
 Summary = Mapping[str, Any]
 
@@ -36,6 +37,10 @@ def format_headline(summary: Summary) -> str:
         return "No image could be audited"
     if not summary["n_found"]:
         return "No evidence was found for any prediction"
+    if _fails_wrong_class_control(summary):
+        return "The evidence of single images says little, because a wrong class has evidence too"
+    if summary["second_fill_rate"] < MIN_SECOND_FILL_RATE:
+        return "The evidence of single images says little, because it depends on the fill"
     verb = "is" if summary["evidence_size_median"] == 1 else "are"
     return (
         f"{_format_size(summary, 'evidence')} {verb} enough for the model's decision, with a "
@@ -64,12 +69,20 @@ def list_results(summary: Summary) -> list[tuple[str, str]]:
     return [(title, text) for title, text in paragraphs.items() if text]
 
 
+def _fails_wrong_class_control(summary: Summary) -> bool:
+    """Return whether the search succeeds too often where it should fail."""
+    return summary["wrong_class_rate"] > MAX_WRONG_CLASS_RATE
+
+
 def _describe_evidence(summary: Summary) -> str:
     """Define the evidence, and say for how many images there is any."""
+    log_odds = ""
+    if summary["log_odds_share"] is not None:
+        log_odds = f" and {100 * summary['log_odds_share']:g}% of its log-odds, under two fills"
     text = (
         f"For {_format_rate(summary, 'evidence_rate')}, a small set of "
         f"{name_players(summary['players'])} alone gives the predicted class with at least "
-        f"{100 * summary['share']:g}% of the whole image's probability."
+        f"{100 * summary['share']:g}% of the whole image's probability{log_odds}."
     )
     if summary["n_found"]:
         text += (
@@ -101,7 +114,7 @@ def _describe_second_fill(summary: Summary) -> str:
     if not summary["second_fill_rate_n"]:
         return ""
     return (
-        "When the rest of the image is hidden in another way, the evidence still holds for "
+        "Under a fill that the search did not use, the evidence still holds for "
         f"{_format_rate(summary, 'second_fill_rate')}."
     )
 
@@ -114,7 +127,7 @@ def _describe_wrong_class(summary: Summary) -> str:
         "As a control, the same search looked for evidence of a random wrong class. It succeeded "
         f"for {_format_rate(summary, 'wrong_class_rate')}."
     )
-    if summary["wrong_class_rate_low"] > MAX_SOUND_WRONG_CLASS_RATE:
+    if _fails_wrong_class_control(summary):
         text += (
             " This model can be led to other classes too, which is usual with few classes. Its "
             "evidence therefore says little by itself; compare it with the removal sets."

@@ -1,7 +1,7 @@
 """Compute the statistics of an audit: one summary for each model and set of settings."""
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,11 +12,11 @@ import pyarrow.compute as pc
 from ..report import GroupName
 from ..statistics import IMAGE_COLUMNS, compute_bootstrap_intervals, group_rows
 from ..statistics.attributes import select_subset
-from ..statistics.certainty import estimate_proportion
+from ..statistics.duplicates import Duplicates, estimate_grouped_proportion
 from ..storage import RunDir
 from ..studies import AggregationOptions
 from ..studies.titles import build_group_names
-from .rows import Outcome
+from .rows import DEFAULT_PROBABILITY_SHARE, Outcome
 
 Summary = dict[str, Any]
 """One row of audit.parquet. docs/audit.md explains its columns."""
@@ -61,24 +61,28 @@ def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggre
     all_metadata = run.read_all_metadata()
     names = build_group_names(keys, all_metadata)
     shares = {
-        fingerprint: metadata["config"]["evidence"]["share"]
+        fingerprint: _read_shares(metadata["config"]["evidence"])
         for metadata in all_metadata
         for fingerprint in metadata["fingerprints"].values()
     }
+    duplicates = Duplicates.load(run)
     summaries = [
-        {"title": names[key["fingerprint"]].title, **key, "share": shares[key["fingerprint"]]}
-        | summarize_group(group, key["masking"], options)
+        {"title": names[key["fingerprint"]].title, **key, **shares[key["fingerprint"]]}
+        | summarize_group(group, key["masking"], duplicates, options)
         for key, group in zip(keys, groups, strict=True)
     ]
     return AuditAggregate(summaries=summaries, names=names, rows=rows)
 
 
-def summarize_group(all_rows: pa.Table, masking: str, options: AggregationOptions) -> Summary:
+def summarize_group(
+    all_rows: pa.Table, masking: str, duplicates: Duplicates, options: AggregationOptions
+) -> Summary:
     """Compute the statistics of the rows with one fingerprint.
 
     Args:
         all_rows: One row for each image, including failed rows.
         masking: The name of the usual fill.
+        duplicates: The images that are not independent.
         options: The settings of the intervals.
 
     Returns:
@@ -98,17 +102,29 @@ def summarize_group(all_rows: pa.Table, masking: str, options: AggregationOption
         "evidence_probability_median": _compute_median(found["evidence_probability"]),
     }
     rates = {
-        "accuracy": pc.equal(rows["prediction"], rows["label"]).drop_null().to_pylist(),
-        "evidence_rate": list(outcome_n == Outcome.FOUND),
-        "second_fill_rate": rows["second_holds"].drop_null().to_pylist(),
-        "removal_rate": rows["removal"].is_valid().to_pylist(),
-        "wrong_class_rate": rows["wrong_class_found"].drop_null().to_pylist(),
+        "accuracy": pc.equal(rows["prediction"], rows["label"]),
+        "evidence_rate": pc.equal(rows["outcome"], Outcome.FOUND.value),
+        "second_fill_rate": rows["second_holds"],
+        "removal_rate": rows["removal"].is_valid(),
+        "wrong_class_rate": rows["wrong_class_found"],
     }
+    numbers: dict[tuple[str, str], int] = {}
+    originals = map(duplicates.get_original, rows["shard"].to_pylist(), rows["key"].to_pylist())
+    picture_n = np.array([numbers.setdefault(image, len(numbers)) for image in originals], int)
     for name, flags in rates.items():
-        summary |= _summarize_rate(name, flags, options.confidence)
+        summary |= _summarize_rate(name, flags, picture_n, options.confidence)
     for name in ("evidence", "removal"):
-        summary |= _summarize_sizes(f"{name}_size", pc.list_value_length(rows[name]), options)
+        sets = rows[name].take(pa.array(np.unique(picture_n, return_index=True)[1]))
+        summary |= _summarize_sizes(f"{name}_size", pc.list_value_length(sets), options)
     return summary | {"seconds": pc.mean(rows["seconds"]).as_py() or np.nan}
+
+
+def _read_shares(evidence_settings: Mapping[str, Any]) -> Summary:
+    """Return the shares of the whole image's output that evidence had to reach."""
+    if (share := evidence_settings["share"]) is not None:
+        return {"share": share, "log_odds_share": None}
+    log_odds_share = evidence_settings["log_odds_share"]
+    return {"share": DEFAULT_PROBABILITY_SHARE, "log_odds_share": log_odds_share}
 
 
 def _compute_median(column: pa.ChunkedArray) -> float:
@@ -117,10 +133,17 @@ def _compute_median(column: pa.ChunkedArray) -> float:
     return float(values[len(values) // 2]) if len(values) else np.nan
 
 
-def _summarize_rate(name: str, flags: Sequence[bool], confidence: float) -> Summary:
-    """Return the fraction of true flags with Wilson's interval, and the counts behind it."""
-    count = int(sum(flags))
-    estimate = estimate_proportion(count, len(flags), confidence) if flags else (np.nan,) * 3
+def _summarize_rate(
+    name: str, column: pa.ChunkedArray, picture_n: np.ndarray, confidence: float
+) -> Summary:
+    """Return the fraction of true flags with its interval, and the counts behind it.
+
+    Null flags are left out. Near-duplicates have the same number in `picture_n`.
+    """
+    flags = column.drop_null().to_pylist()
+    pictures = picture_n[np.asarray(column.is_valid(), bool)].tolist()
+    count = sum(flags)
+    estimate = estimate_grouped_proportion(flags, pictures, confidence) if flags else (np.nan,) * 3
     columns = dict(zip((name, f"{name}_low", f"{name}_high"), estimate, strict=True))
     return columns | {f"{name}_count": count, f"{name}_n": len(flags)}
 

@@ -60,6 +60,7 @@ def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
             if not math.isnan(summary[column])
         },
         texts={f"{summary['title']}/headline": format_headline(summary) for summary in summaries},
+        results=aggregate,
     )
 
 

@@ -25,11 +25,26 @@ from ..storage import RowKind
 from ..studies.work import KnownRows, RequestedRows, Row, Work
 from ..system.devices import is_out_of_memory
 from .fills import Fills, read_visible
-from .rows import AUDIT, ROW_NAME, Outcome
-from .search import FoundSet, Rule, SetSearch, to_readings
+from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME, Outcome
+from .search import (
+    FoundSet,
+    PairedFillQuery,
+    Reading,
+    Rule,
+    SearchCoroutine,
+    SetSearch,
+    to_readings,
+)
 
-FORWARDS_PER_PLAYER = {True: 1.4, False: 5.0}
+FORWARDS_PER_PLAYER = {True: 2.2, False: 6.0}
 """The typical forward passes of an image for each of its players, with and without a heatmap."""
+SEARCH_MARGIN = 0.2
+"""A search ends at the first set that suffices, which would often fail under any other fill. It
+therefore aims this share of the way from the required log-odds to those of the whole image."""
+
+MIN_GAIN_OVER_BLANK = 0.1
+"""An image whose log-odds exceed those of a blank image by less than this has no evidence."""
+
 ROWS_PER_REQUEST = 2
 """The typical size of a request. Most steps of a search depend on the step before them."""
 
@@ -40,11 +55,30 @@ class EvidenceOptions(Component, place="evidence"):
 
     component_id: ClassVar[str] = "pipeline.audit.work.EvidenceOptions"
 
-    share: float = setting(0.5, between(0, 1))
+    share: float | None = setting(None, between(0, 1))
+    log_odds_share: float | None = setting(None, between(0, 1), later=True)
     max_size: float = setting(0.5, up_to(1))
     heatmap: bool = True
     controls: float = setting(0.1, between(0, 1))
     seed: int = 0
+
+    def build_rule(self, whole: Reading, n_classes: int, *, is_multi_label: bool) -> Rule:
+        """Return the conditions on the evidence of an image with the output `whole`.
+
+        The log-odds are measured from those of chance, which are 0 for two classes. With hundreds
+        of classes they are easy to reach, and the probability decides.
+        """
+        share = DEFAULT_PROBABILITY_SHARE if self.share is None else self.share
+        rule = Rule(
+            target=whole.prediction,
+            min_probability=share * whole.probability,
+            whole_log_odds=whole.log_odds,
+            is_multi_label=is_multi_label,
+        )
+        if self.log_odds_share is None:
+            return rule
+        chance = 0.0 if is_multi_label else -math.log(n_classes - 1)
+        return rule.raise_log_odds(chance, self.log_odds_share)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -156,11 +190,8 @@ class AuditWork(Work):
         columns |= {"label": label, "prediction": prediction, "target": prediction}
         (whole,) = to_readings(session.full_outputs)
         session.classes = (prediction, PREDICTED_CLASS)
-        rule = Rule(
-            target=prediction,
-            min_probability=self.options.share * whole.probability,
-            is_multi_label=self.model.output == "sigmoid",
-        )
+        is_multi_label = self.model.output == "sigmoid"
+        rule = self.options.build_rule(whole, n_classes, is_multi_label=is_multi_label)
         row: Row = {"n_players": len(session.share_N), "probability": whole.probability}
         if getattr(self.players, "kept", False):  # The image alone cannot recreate these players.
             row["regions"] = encode_regions(session.regions_HW)
@@ -180,10 +211,18 @@ class AuditWork(Work):
     def _explain_prediction(self, session: ImageSession, rule: Rule) -> EngineCoroutine[Row]:
         """Return the columns of the evidence, of its test under a second fill, and of removal."""
         fill = yield from self._fills.choose(session, rule)
+        if fill is None and (log_odds_share := self.options.log_odds_share):
+            # Every blank image meets the rule, so the share is measured from the blank image.
+            blank = yield from read_visible(session, self.masking, [])
+            if blank.log_odds + MIN_GAIN_OVER_BLANK < rule.whole_log_odds:
+                rule = rule.raise_log_odds(blank.log_odds, log_odds_share)
+                fill = yield from self._fills.choose(session, rule)
         if fill is None:
             return {"outcome": Outcome.DEFAULT_CLASS, "evaluations": 0}
         search, evidence = yield from self._find_evidence(session, fill, rule)
         row: Row = {"masking": get_component_name(fill), "outcome": Outcome.NOT_FOUND}
+        paired_fill = self._choose_paired_fill(fill)
+        row["paired_masking"] = paired_fill and get_component_name(paired_fill)
         if evidence:
             row |= {
                 "outcome": Outcome.FOUND,
@@ -191,7 +230,7 @@ class AuditWork(Work):
                 "evidence_probability": evidence.reading.probability,
             }
             row |= yield from self._test_second_fill(session, rule, fill, evidence.players)
-        removal, _ = yield from session.play(search.find_removal(row.get("evidence", ())), fill)
+        removal = yield from _play(session, search.find_removal(row.get("evidence", ())), fill)
         if removal:
             row |= {
                 "removal": removal.players,
@@ -207,10 +246,20 @@ class AuditWork(Work):
         n_players = len(session.share_N)
         heat = yield from self._compute_heat(session, fill, rule.target)
         has_fast_copy = self.model.get_fast_copy(fill) is not None
-        search = SetSearch(n_players, rule, heat, has_fast_copy=has_fast_copy)
+        if paired_fill := self._choose_paired_fill(fill):
+            yield from session.prepare(paired_fill)
+        if rule.has_log_odds:
+            rule = rule.raise_log_odds(rule.min_log_odds, SEARCH_MARGIN)
+        search = SetSearch(
+            n_players, rule, heat, has_fast_copy=has_fast_copy, has_paired_fill=bool(paired_fill)
+        )
         max_size = math.ceil(self.options.max_size * n_players)
-        evidence, _ = yield from session.play(search.find_evidence(max_size), fill)
+        evidence = yield from _play(session, search.find_evidence(max_size), fill, paired_fill)
         return search, evidence
+
+    def _choose_paired_fill(self, fill: Masking) -> Masking | None:
+        """Return the other fill under which evidence must hold, if its definition has one."""
+        return None if self.options.log_odds_share is None else self._fills.choose_paired(fill)
 
     def _compute_heat(
         self, session: ImageSession, fill: Masking, target: int
@@ -235,8 +284,9 @@ class AuditWork(Work):
     def _test_second_fill(
         self, session: ImageSession, rule: Rule, first_fill: Masking, evidence: Sequence[int]
     ) -> EngineCoroutine[Row]:
-        """Return the columns that say whether the evidence holds under another fill, if any."""
-        fill = yield from self._fills.choose(session, rule, [first_fill])
+        """Return the columns that say whether the evidence holds under an unused fill, if any."""
+        used_fills = [first_fill, self._choose_paired_fill(first_fill)]
+        fill = yield from self._fills.choose(session, rule, used_fills)
         if fill is None:
             return {}
         reading = yield from read_visible(session, fill, evidence)
@@ -274,6 +324,26 @@ class AuditWork(Work):
             return None, 0
         search, evidence = yield from self._find_evidence(session, fill, rule)
         return evidence is not None, search.evaluations
+
+
+def _play(
+    session: ImageSession,
+    search: SearchCoroutine[FoundSet | None],
+    fill: Masking,
+    paired_fill: Masking | None = None,
+) -> EngineCoroutine[FoundSet | None]:
+    """Run a search, and answer each of its queries under the fill that the query asks for."""
+    answer = None
+    while True:
+        try:
+            query = search.send(answer)
+        except StopIteration as stop:
+            return stop.value
+        if isinstance(query, PairedFillQuery):
+            assert paired_fill is not None
+            answer = (yield query.query.at(session.get_context(paired_fill))).answer
+        else:
+            answer = (yield query.at(session.get_context(fill))).answer
 
 
 def _measure_seconds(coroutine: EngineCoroutine[Row]) -> EngineCoroutine[tuple[Row, float]]:

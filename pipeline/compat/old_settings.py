@@ -98,6 +98,11 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "dataset.only_with_boxes": [False],
     "dataset.path_column": [None],
     "engine.ranking": [None, "auto"],
+    "evidence.log_odds_share": [0.5],
+    "findings.detector": ["google/owlvit-base-patch32"],
+    "findings.duplicates": [True],
+    "findings.image_text_model": ["google/siglip-base-patch16-224"],
+    "findings.phrases": [{}],
     "pipeline.data.shards.Shards.labels": [None],
     "rows": ["current"],
 }

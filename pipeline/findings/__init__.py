@@ -23,12 +23,14 @@ Terms:
         images, from their own level (0) to the level of the group's images (1). The stored columns
         call it `way`. For a concept or a context, the scale begins at the level of the control.
     census: The search for the cues of the findings in all images with the same prediction.
+    impact: The real mistakes that removing a finding corrects. Without any, the finding is a risk.
     cure: The patches that must be hidden for a misclassified image to be classified correctly.
 
-`steps` runs the steps in turn. `evidence` looks at every image once. The package `concepts` tests
-the context and the concepts of each class. Cues take three steps: `trials` (of the groups that
-`groups` forms, judged by `verdicts`), `census` and `cures`. `results` reads the outcome, `study`
-and `section` present it, and `replay` applies a stored finding to other images and other models.
+`steps` runs the steps in turn. `evidence` looks at every image once, and `duplicates` sets copies
+aside. The package `locating` finds the objects of images without boxes. The package `concepts`
+tests the context and the concepts of each class. Cues take three steps: `trials` (of the groups
+that `groups` forms, judged by `verdicts`), `census` and `cures`. `results` reads the outcome,
+`study` and `section` present it, and `replay` applies a stored finding to other images and models.
 
 In shape suffixes, I counts the images of a group or class, O the test images, c the cells per side
 of a stored region, h and w the cells of a feature map, and Q the concepts of a class.

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ..components import compute_fingerprint
@@ -13,9 +13,12 @@ from ..models import Model
 from ..storage import RunDir
 from ..studies.work import load_configured_model, open_dataset_for_model
 from .census import CensusWork
+from .concepts.profiles import ProfileWork
 from .concepts.work import ConceptWork, ContextWork
 from .cures import CureWork
 from .evidence import EvidenceWork
+from .locating.detection import DetectionWork
+from .locating.phrases import PhraseWork
 from .objects import ObjectLocator
 from .rows import EVIDENCE, METHOD, ROWS_VERSION, ImageRecord
 from .trial_images import TrialImageLoader
@@ -66,6 +69,11 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
 
     run = RunDir(options.out, EVIDENCE)
     step = read_step_file(run, options.step_file)
+    if "detector" in step:
+        phrases = {int(label): phrase for label, phrase in step["phrases"].items()}
+        return DetectionWork(**arguments, detector=step["detector"], phrases=phrases)
+
+    arguments["objects"] = replace(arguments["objects"], located=step.get("located", {}))
     step_dataset = options.dataset | {"keys": run.location(step["images"])}
     refs = build_dataset({**settings, "dataset": step_dataset}).index()
     arguments["refs"] = {(ref.shard, ref.key): ref for ref in refs}
@@ -78,7 +86,13 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         return TrialWork(**arguments, pool=pool, image_loader=loader)
     if options.step == "context":
         return ContextWork(**arguments, pool=pool)
-    return ConceptWork(**arguments, pool=pool, n_concepts=step["concepts"], encoder=step["encoder"])
+    if options.step == "phrases":
+        return PhraseWork(**arguments, pool=pool, image_text_model=step["image_text_model"])
+    arguments |= {"pool": pool, "n_concepts": step["concepts"], "encoder": step["encoder"]}
+    if options.step == "concepts":
+        return ConceptWork(**arguments)
+    namer = step["image_text_model"]
+    return ProfileWork(**arguments, run=run, source=step["source"], image_text_model=namer)
 
 
 def build_work_arguments(

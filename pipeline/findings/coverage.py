@@ -1,9 +1,11 @@
 """Say what a search for shortcuts has looked for, and what it could have missed."""
 
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ..system.counts import format_count
 from . import verdicts
@@ -11,8 +13,74 @@ from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
 from .concepts.verdicts import Concept
 from .effects import MIN_PAIRS
 from .groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
-from .rows import EVIDENCE, FAMILYWISE_ALPHA
+from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE
+from .wording import quote_class_name
+
+MAX_NAMED_CLASSES = 5
+
+
+def state_result(
+    n_findings: int, trials: pa.Table, concepts: Sequence[Concept], n_untested_contexts: int
+) -> str:
+    """Give the number of findings. "No shortcut was found" is said only of what was tested."""
+    if n_findings:
+        return f"Shortcuts found: {n_findings}."
+    has_contexts = any(concept.kind == "context" for concept in concepts)
+    if has_contexts and not n_untested_contexts:
+        return "No shortcut was found. That does not prove that the model has none."
+    if has_contexts:
+        classes = format_count(n_untested_contexts, "classes")
+        return (
+            f"No shortcut was found where it was tested. The context of {classes} was not tested."
+        )
+    if len(trials):
+        return (
+            "The model was not found to rely on a mark, a colour or a position. Backgrounds and "
+            "other contexts were not tested."
+        )
+    if any(concept.effects for concept in concepts):
+        return "Only concepts were tested. Marks, backgrounds and other contexts were not tested."
+    return "Nothing was tested, because there are too few images of each class."
+
+
+def explain_untested_contexts(
+    manifest: Mapping[str, Any], evidence: pa.Table, concepts: Sequence[Concept]
+) -> dict[int, str]:
+    """Return the reason for each class of the dataset whose context was not tested."""
+    has_labels = evidence["label"].null_count < len(evidence)
+    classes = set(pc.unique(evidence["label" if has_labels else "prediction"]).to_pylist())
+    classes -= {None, *(concept.target for concept in concepts if concept.kind == "context")}
+    located = manifest.get("located", {})
+    problem = located.get("problem")
+    if not located and evidence["object_share"].null_count == len(evidence):
+        problem = "No image has usable boxes or masks."
+    too_few = (
+        f"A test needs {MIN_CONTEXT_IMAGES} different images whose object covers less than "
+        f"{MAX_OBJECT_SHARE:.0%}, of which the model gives at least one the class, and {MIN_PAIRS} "
+        "such images of other classes."
+    )
+    entries = located.get("classes", {})
+    return {
+        target: entries.get(str(target), {}).get("problem") or problem or too_few
+        for target in sorted(classes)
+    }
+
+
+def describe_untested_contexts(
+    reasons: Mapping[int, str], format_class: Callable[[int], str]
+) -> list[str]:
+    """Return a paragraph for each reason why the context of some classes was not tested."""
+    names_by_reason = defaultdict[str, list[str]](list)
+    for target, reason in reasons.items():
+        names_by_reason[reason].append(quote_class_name(format_class(target)))
+    paragraphs = []
+    for reason, names in names_by_reason.items():
+        listed = ", ".join(names[:MAX_NAMED_CLASSES])
+        if n_more := len(names[MAX_NAMED_CLASSES:]):
+            listed += f" and {n_more} more"
+        paragraphs.append(f"The context of {listed} was not tested. {reason}")
+    return paragraphs
 
 
 def describe_coverage(
@@ -40,7 +108,11 @@ def describe_coverage(
         return [cues, f"Context and concepts were not looked for. Run {EVIDENCE.job} to add them."]
     contexts = [concept for concept in concepts if concept.kind == "context"]
     parts = [concept for concept in concepts if concept.kind == "concept"]
-    paragraphs = [cues, _describe_context(evidence, contexts), _describe_concepts(manifest, parts)]
+    paragraphs = [
+        cues,
+        _describe_context(manifest, evidence, contexts),
+        _describe_concepts(manifest, parts),
+    ]
     if len(trials) or concepts:
         paragraphs.append(
             "The tests are corrected for their number, so that about "
@@ -77,26 +149,29 @@ def _describe_cues(manifest: Mapping[str, Any], trials: pa.Table, n_significant:
     return text
 
 
-def _describe_context(evidence: pa.Table, contexts: Sequence[Concept]) -> str:
+def _describe_context(
+    manifest: Mapping[str, Any], evidence: pa.Table, contexts: Sequence[Concept]
+) -> str:
     """Return the paragraph on the tests with the object hidden."""
     n_annotated = len(evidence["object_share"].drop_null())
     errors = sorted(evidence["object_error"].drop_null().to_pylist())
-    requirement = (
-        f"A class needs {MIN_CONTEXT_IMAGES} images whose annotated object covers less than "
-        f"{MAX_OBJECT_SHARE:.0%}, and {MIN_PAIRS} such images of other classes."
-    )
     if not n_annotated:
         text = (
             "Reliance on backgrounds and other context was not tested, because no image has usable "
             "boxes or masks. Give them with dataset.boxes=<path> or masks.folder=<path>."
         )
     else:
-        classes = format_count(len(contexts), "classes")
+        source = "have boxes or masks"
+        if "located" in manifest:
+            source = (
+                f"have boxes from a detector (model-labelled), which you can correct in "
+                f"{BOXES_FILE} and pass back as dataset.boxes"
+            )
         text = (
-            f"The context was tested for {classes}; {n_annotated} of "
-            f"{len(evidence)} images have boxes or masks. {requirement} Context is missed if it "
-            f"gives the class in fewer than about {MIN_PAIRS} images, or if it only matters while "
-            "the object is visible."
+            f"The context was tested for {format_count(len(contexts), 'classes')}; {n_annotated} "
+            f"of {len(evidence)} images {source}. Context is missed if it gives the class in fewer "
+            f"than about {MIN_PAIRS} images, or if it only matters while the object is visible. "
+            "The search for shortcuts hides pixels with the mean colour, whatever `masking` is."
         )
     if errors:
         images = format_count(len(errors), "images")
@@ -120,6 +195,8 @@ def _describe_concepts(manifest: Mapping[str, Any], concepts: Sequence[Concept])
         f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were frequent "
         f"enough to test. {requirement} Small or rare things get no concept of their own."
     )
+    if reason := manifest.get("no_names"):
+        text += f" The concepts have no names. {reason}"
     if n_unknown := sum(concept.role == "unknown" for concept in concepts):
         text += (
             f" For {n_unknown} concepts nothing says whether they are the object, so they cannot "

@@ -15,6 +15,7 @@ from ..players import View
 from ..studies.work import Row
 from .cells import pool_to_cells, upsample_grid
 from .class_probe import ClassProbe, compute_log_odds
+from .descriptions import describe_image, reduce_features
 from .features import InspectionProgram, has_feature_map
 from .work import StepWork
 
@@ -79,7 +80,9 @@ class EvidenceWork(StepWork):
             "grid": list(evidence.heat_hw.shape) if self._has_feature_map else None,
         }
         region = self.describe_region(image, evidence.build_mask(size), prediction)
-        return [row | region | evidence.cost]
+        description = describe_image(image)
+        description["embedding"] = reduce_features(evidence.features[1]).half().numpy()
+        return [row | region | description | evidence.cost]
 
     def find_evidence(self, image_CHW: Tensor) -> EngineCoroutine[Evidence]:
         """Classify an image, and measure how much each of its cells contributes.

@@ -34,6 +34,7 @@ the images of a moving mark. If a model relies on a position, its features show 
 
 def build_groups(
     evidence: pa.Table,
+    is_distinct: Sequence[bool],
     images: Sequence[ImageRecord],
     shuffled: Sequence[ImageRecord],
     images_per_group: int,
@@ -45,7 +46,8 @@ def build_groups(
 
     Args:
         evidence: The rows of the evidence step.
-        images: The record of each of these rows.
+        is_distinct: False for each row whose image is a copy. It is counted, but not grouped.
+        images: The record of each distinct row.
         shuffled: The same records in random order.
         images_per_group: The largest number of a group's images that cues are fitted to.
 
@@ -53,10 +55,11 @@ def build_groups(
         The groups, the largest first.
     """
     prediction_n = np.asarray(evidence["prediction"])
-    log_odds_n = np.clip(evidence["log_odds"], -MAX_LOG_ODDS, MAX_LOG_ODDS)
-    log_odds_by_image = dict(zip(images, log_odds_n, strict=True))
     images_by_class = Counter(prediction_n)
     mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
+    evidence = evidence.filter(pa.array(is_distinct, pa.bool_()))
+    log_odds_n = np.clip(evidence["log_odds"], -MAX_LOG_ODDS, MAX_LOG_ODDS)
+    log_odds_by_image = dict(zip(images, log_odds_n, strict=True))
     random_rank = {image: rank for rank, image in enumerate(shuffled)}
     groups: list[Group] = []
     used_first_images = set[ImageRecord]()

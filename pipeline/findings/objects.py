@@ -1,8 +1,8 @@
 """Locate the object of an image from its boxes or its mask, and paint over it."""
 
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Self, cast
 
 import numpy as np
@@ -13,7 +13,9 @@ from torch import Tensor
 from ..data import Sample
 from ..metrics.boxes import Boxes
 from ..players import View
+from ..players.bounding_boxes import rasterise_boxes
 from ..players.label_maps import LabelMaps
+from .rows import format_image_id
 
 
 @dataclass(frozen=True)
@@ -23,10 +25,13 @@ class ObjectLocator:
     Attributes:
         boxes: The reader of boxes, or None.
         masks: The reader of masks, or None. It takes precedence over `boxes`.
+        located: The corners of the boxes that a detector has found, by `format_image_id`. If there
+            are any, they replace the annotations.
     """
 
     boxes: Boxes | None = None
     masks: LabelMaps | None = None
+    located: Mapping[str, Sequence[Sequence[int]]] = field(default_factory=dict)
 
     @classmethod
     def from_settings(cls, boxes: Mapping[str, Any], masks: Mapping[str, Any]) -> Self:
@@ -46,9 +51,8 @@ class ObjectLocator:
 
     @property
     def members(self) -> tuple[str, ...]:
-        """The extensions of the sample's files that hold the annotations."""
-        reader = self.masks or self.boxes
-        return reader.members if reader else ()
+        """The extensions of the sample's files that hold its annotations and attributes."""
+        return (*(self.masks.members if self.masks else ()), "json")
 
     def locate(self, view: View, prediction: int) -> Tensor | None:
         """Mark the rectangles that hold the object of an image.
@@ -68,6 +72,9 @@ class ObjectLocator:
         """
         sample = view.sample
         assert sample is not None
+        if self.located:
+            boxes = self.located.get(format_image_id(sample.shard, sample.key))
+            return rasterise_boxes(boxes, "xyxy", sample, view.preprocessing) if boxes else None
         if self.masks:
             return _cover_with_rectangles(self.masks.read_labels(view) > 0, sample.key)
         if self.boxes is None or not _mentions_boxes(sample, self.boxes.field):
@@ -101,10 +108,10 @@ def fill_from_surroundings(image_CHW: Tensor, object_HW: Tensor) -> Tensor:
     return image_CHW[:, rows_HW, columns_HW]
 
 
-def _mentions_boxes(sample: Sample, field: str) -> bool:
+def _mentions_boxes(sample: Sample, name: str) -> bool:
     """Return whether a sample's JSON has boxes, or the reason why its boxes were rejected."""
     record = json.loads(sample.members.get("json", b"{}"))
-    return isinstance(record, dict) and bool(record.get(field) or record.get("box_error"))
+    return isinstance(record, dict) and bool(record.get(name) or record.get("box_error"))
 
 
 def _cover_with_rectangles(mask_HW: Tensor, key: str) -> Tensor:

@@ -1,8 +1,12 @@
 """The options of a search for findings. This module does not import PyTorch."""
 
 from dataclasses import dataclass, field
+from typing import Any
 
 from ..components.limits import at_least, inside, one_of, setting
+
+DEFAULT_DETECTOR = "google/owlvit-base-patch32"
+DEFAULT_IMAGE_TEXT_MODEL = "google/siglip-base-patch16-224"
 
 
 @dataclass
@@ -44,6 +48,10 @@ class FindingsOptions:
         confidence: The confidence level of the intervals.
         boxes: The location of the objects' boxes.
         masks: The location of the objects' masks, which take precedence over boxes.
+        detector: The OWL-ViT model that locates objects if there are no boxes or masks, or None.
+        image_text_model: The SigLIP model that checks the phrases and names the concepts, or None.
+        phrases: What the detector is to look for, by class name. The default is the name itself.
+        duplicates: Whether near-duplicates count as one image.
         objects: The IDs of the concepts that the user marks as the object. None keeps the marks of
             the previous search.
         context: The IDs of the concepts that the user marks as context, likewise.
@@ -56,5 +64,9 @@ class FindingsOptions:
     confidence: float = setting(0.95, inside(0, 1))
     boxes: BoxOptions = field(default_factory=BoxOptions)
     masks: MaskOptions = field(default_factory=MaskOptions)
+    detector: str | None = DEFAULT_DETECTOR
+    image_text_model: str | None = DEFAULT_IMAGE_TEXT_MODEL
+    phrases: dict[str, Any] = field(default_factory=dict)
+    duplicates: bool = True
     objects: list[str] | None = None
     context: list[str] | None = None

@@ -1,7 +1,8 @@
 """Read the rows of all steps, and decide what the findings of a run are."""
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -10,12 +11,19 @@ import pyarrow.compute as pc
 
 from ..errors import UsageError
 from ..report.image_reader import RunImageReader, index_by_fingerprint
+from ..statistics.duplicates import Duplicates
 from ..storage import RunDir
 from ..studies import AggregationOptions
 from . import verdicts, wording
 from .concepts.verdicts import Concept, judge_concepts, select_concept_findings
-from .coverage import describe_coverage
-from .rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from .coverage import (
+    describe_coverage,
+    describe_untested_contexts,
+    explain_untested_contexts,
+    state_result,
+)
+from .groups import is_misclassified
+from .rows import DESCRIPTION_COLUMNS, EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
 from .verdicts import Finding
 
 AnyFinding = Finding | Concept
@@ -29,13 +37,15 @@ class StoredFindings:
 
     Attributes:
         verdict: A sentence with the number of findings, or the reason why there is no result.
-        findings: The shortcuts: first the cues, then the contexts and concepts, each the most
-            severe first.
+        findings: The shortcuts, ranked by the number of real mistakes that they cause. Among
+            equals, the cues come first, and then the contexts and concepts, each by severity.
         concepts: The context and the concepts of each class, whether they are findings or not.
         coverage: Sentences on what was looked for, and on what could have been missed.
         manifest: The content of the file `MANIFEST_PATH`.
-        evidence: The rows of the evidence step.
-        image_reader: The reader of the run's images and class names, or None if nothing is shown.
+        evidence: The row of each image, from `read_images`.
+        image_reader: The reader of the run's images and class names, or None without a result.
+        untested_contexts: Why the context of a class was not tested, by class.
+        duplicates: The near-duplicates of the dataset.
     """
 
     verdict: str
@@ -45,6 +55,8 @@ class StoredFindings:
     manifest: Mapping[str, Any] = field(default_factory=dict, repr=False)
     evidence: pa.Table = field(default_factory=EVIDENCE.schema.empty_table, repr=False)
     image_reader: RunImageReader | None = field(default=None, repr=False)
+    untested_contexts: Mapping[int, str] = field(default_factory=dict, repr=False)
+    duplicates: Duplicates = field(default_factory=Duplicates, repr=False)
 
     def __str__(self) -> str:
         sentences = [f"{finding.id}: {self.describe(finding)}" for finding in self.findings]
@@ -99,8 +111,12 @@ class StoredFindings:
         """
         class_name = wording.quote_class_name(self.format_class(finding.target))
         if isinstance(finding, Finding):
-            return wording.describe_cue(finding, class_name)
-        return wording.describe_concept(finding, class_name)
+            text = wording.describe_cue(finding, class_name)
+        else:
+            text = wording.describe_concept(finding, class_name)
+        if any(finding is entry for entry in self.findings):
+            text += f" {wording.describe_impact(finding, class_name)}"
+        return text
 
 
 def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
@@ -120,36 +136,71 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
         return StoredFindings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
-    evidence, trials, census, cures = (
-        read_step_rows(run, manifest, step) for step in ("evidence", "trials", "census", "cures")
+    evidence = read_images(run, manifest)
+    trials, census, cures = (
+        read_step_rows(run, manifest, step) for step in ("trials", "census", "cures")
     )
     significant = verdicts.select_significant_cues(
         manifest["groups"], trials, manifest.get("classes", 0), options.confidence
     )
-    concepts = load_concepts(run, manifest, options.confidence)
-    cues = verdicts.attach_images(significant, census, cures)
-    findings = [*cues, *select_concept_findings(concepts)]
-
-    if findings:
-        verdict = f"Shortcuts found: {len(findings)}."
-    elif len(trials) or any(concept.effects for concept in concepts):
-        verdict = "No shortcut was found. That does not prove that the model has none."
-    else:
-        verdict = "Nothing was tested, because there are too few images of each class."
+    duplicates = Duplicates.load(run)
+    has_labels = evidence["label"].null_count < len(evidence)
+    n_mistakes = _count_mistakes(evidence, duplicates)
+    concepts = [
+        replace(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)
+        for concept in load_concepts(run, manifest, options.confidence)
+    ]
+    cues = [
+        replace(cue, duplicates=duplicates, has_labels=has_labels)
+        for cue in verdicts.attach_images(significant, census, cures)
+    ]
+    findings: list[AnyFinding] = [*cues, *select_concept_findings(concepts)]
+    findings.sort(key=lambda finding: -(finding.impact.caused if finding.impact else 0))
+    untested_contexts = explain_untested_contexts(manifest, evidence, concepts)
     provenance = index_by_fingerprint(run.read_all_metadata())
-    has_classes_to_name = findings or concepts or len(evidence["outside"].drop_null())
+    reader = RunImageReader(manifest["evidence"], provenance, options.plugins)
+    coverage = describe_coverage(manifest, evidence, trials, len(significant), concepts)
     return StoredFindings(
-        verdict=verdict,
+        verdict=state_result(len(findings), trials, concepts, len(untested_contexts)),
         findings=findings,
         concepts=concepts,
-        coverage=describe_coverage(manifest, evidence, trials, len(significant), concepts),
+        coverage=[*coverage, *describe_untested_contexts(untested_contexts, reader.format_class)],
         manifest=manifest,
         evidence=evidence,
-        image_reader=(
-            RunImageReader(manifest["evidence"], provenance, options.plugins)
-            if has_classes_to_name
-            else None
-        ),
+        image_reader=reader,
+        untested_contexts=untested_contexts,
+        duplicates=duplicates,
+    )
+
+
+def read_images(run: RunDir, manifest: Mapping[str, Any]) -> pa.Table:
+    """Read the rows of the evidence step in a fixed order, with what later steps add to them.
+
+    That is the share of each located object, and the `DESCRIPTION_COLUMNS` of rows that an earlier
+    release has written.
+    """
+    rows = read_step_rows(run, manifest, "evidence")
+    rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
+    columns: dict[str, Any] = {}
+    if "survey" in manifest:
+        survey = read_step_rows(run, manifest, "survey")
+        positions = pc.index_in(format_image_ids(rows), format_image_ids(survey).combine_chunks())
+        columns = {name: survey[name].take(positions) for name in DESCRIPTION_COLUMNS}
+    if objects := manifest.get("located", {}).get("objects"):
+        entries = map(objects.get, format_image_ids(rows).to_pylist())
+        columns["object_share"] = pa.array([entry and entry["share"] for entry in entries])
+    for name, values in columns.items():
+        rows = rows.set_column(rows.schema.get_field_index(name), name, values)
+    return rows
+
+
+def _count_mistakes(evidence: pa.Table, duplicates: Duplicates) -> Counter[int]:
+    """Return how many different images wrongly get each class."""
+    mistakes = evidence.select(["shard", "key", "prediction"]).filter(is_misclassified(evidence))
+    return Counter(
+        row["prediction"]
+        for row in mistakes.to_pylist()
+        if not duplicates.is_copy(row["shard"], row["key"])
     )
 
 
@@ -174,7 +225,15 @@ def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -
     usual_log_odds = {
         row["prediction"]: float(np.median(row["log_odds_list"])) for row in by_class.to_pylist()
     }
-    return judge_concepts(steps, usual_log_odds, manifest.get("marks", {}), confidence)
+    profiles = {
+        (row["finding"], row["objective"]): row
+        for step in ("context_profiles", "concept_profiles")
+        for row in read_step_rows(run, manifest, step).to_pylist()
+    }
+    return [
+        replace(entry, profile=profiles.get((entry.group["name"], entry.row["objective"]), {}))
+        for entry in judge_concepts(steps, usual_log_odds, manifest.get("marks", {}), confidence)
+    ]
 
 
 def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:

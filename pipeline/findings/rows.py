@@ -49,18 +49,32 @@ MANIFEST_PATH = "findings/trials.json"
 - `marks`: `object` or `context` by the ID of each concept that the user has marked.
 - `options`: The options of the search that differ from their defaults.
 
-Version 5 and earlier lack the last six keys.
+- `located`: What the detector has found, if the dataset has no boxes. See `locating.plan`.
+- `no_names`: A sentence on why the concepts have no names.
+
+Version 5 and earlier lack the keys from `context_groups` on. The last two keys are optional.
 """
+BOXES_FILE = "located_boxes.csv"
+"""The table of the boxes that the detector has found, in the run directory."""
+
 STEP_DESCRIPTIONS = {
     "evidence": "Regions: finding the part of each image that supports its prediction most.",
+    "survey": "Survey: describing the images that an earlier release has classified.",
+    "phrases": "Phrases: checking that the name of each class describes its images.",
+    "objects": "Objects: locating the labelled object of a sample of each class's images.",
     "context": "Context: hiding the object of each class's images.",
     "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
     "trials": "Trials: adding what a group of similar images shares to images of other classes.",
     "census": "Census: finding all images that have the cue of a finding.",
     "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
+    "mistaken_objects": "Objects: locating the labelled object of misclassified images.",
+    "context_profiles": "Profiles: naming each context, and removing it from real mistakes.",
+    "concept_profiles": "Profiles: naming each concept, and removing it from real mistakes.",
 }
 """The text that is printed when a step starts, by the name of the step."""
-STEP_UNITS = {"context": "classes", "concepts": "classes", "trials": "groups"}
+STEP_UNITS = {"trials": "groups"} | dict.fromkeys(
+    ("phrases", "context", "concepts", "context_profiles", "concept_profiles"), "classes"
+)
 """What the progress of a step counts, if it does not count images."""
 OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
@@ -79,6 +93,22 @@ PAIR_TYPE = pa.struct(
 )
 """One edited image and its control, in a test of a concept or a context."""
 
+MISTAKE_TYPE = pa.struct(
+    [(name, pa.bool_()) for name in ("present", "corrected", "corrected_control")]
+)
+"""Whether a misclassified image has a concept or a context, and whether it gets its label once that
+is removed, and after the control edit."""
+
+DESCRIPTION_COLUMNS = {
+    "embedding": pa.list_(pa.float16()),  # The features that the classifier head reads.
+    "thumbnail": pa.binary(),  # See `duplicates.make_thumbnail`.
+    "brightness": pa.float32(),
+    "sharpness": pa.float32(),
+    "pixels": pa.int64(),  # The size of the image before it is resized for the model.
+    "attributes": pa.string(),  # The user's own columns, as a JSON object.
+}
+"""The columns of the evidence step from which near-duplicates and failure groups are found."""
+
 SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "weights")),
@@ -90,7 +120,8 @@ SCHEMA = pa.schema(
         ("log_odds", pa.float64()),
         ("grid", pa.list_(pa.int32())),  # The cells of the feature map. It is null without one.
         ("object_share", pa.float64()),  # The fraction of the image in the object's rectangles.
-        ("object_error", pa.string()),  # Why the image's annotations cannot be used.
+        # Why the image's annotations cannot be used, or why an object cannot be located.
+        ("object_error", pa.string()),
         # The region of the evidence or of the cue, and the contribution of each cell.
         *((name, pa.list_(pa.float16())) for name in ("cells", "heat")),
         # The region's fraction of the image, and the fraction of it outside the object's boxes.
@@ -121,6 +152,12 @@ SCHEMA = pa.schema(
         ("held_out", pa.int32()),  # The number of images in which the concept could be tested.
         ("component", pa.list_(pa.float32())),  # The concept's direction in feature space.
         ("pairs", pa.list_(PAIR_TYPE)),
+        *DESCRIPTION_COLUMNS.items(),
+        ("boxes", pa.list_(pa.list_(pa.int32()))),  # The located object, in pixels of the image.
+        ("name", pa.string()),  # The model-labelled name of a concept or a context.
+        # The direction in which a concept or a context moves the `embedding` of an image.
+        ("direction", pa.list_(pa.float32())),
+        ("mistakes", pa.list_(MISTAKE_TYPE)),
         ("evaluations", pa.int64()),
         ("seconds", pa.float64()),
         ("status", pa.string()),
@@ -136,13 +173,14 @@ Group = Mapping[str, Any]
 - `predicted`: The class that the model predicts for all its images.
 - `of_images`: The number of images in the whole run with this prediction.
 - `of_mistakes`: The number of those images that have another label.
-- `members`: The indices of its images in the sorted evidence rows.
+- `members`: The indices of its images in the sorted evidence rows, without near-duplicates.
 - `tried`: The `ImageRecord`s of the images that cues are fitted to. The rows of the group's trials
   have the shard and key of the first record.
 - `log_odds`: The mean log-odds of the class in those images.
 - `cue`: The kind of cue that became a finding. Only the census has this key.
 
-The group of a whole class has only `name`, `predicted`, `of_images` and `tried`.
+The group of a whole class has only `name`, `predicted`, `of_images` and `tried`. `ProfileWork`
+describes the keys that it needs besides.
 """
 
 
@@ -166,6 +204,11 @@ class ImageRecord(NamedTuple):
     cells: str
     label: int | None = None
     object_share: float | None = None
+
+
+def format_image_id(shard: str, key: str) -> str:
+    """Name an image as the manifest does."""
+    return f"{shard}\t{key}"
 
 
 def encode_cells(cells_P: np.ndarray) -> str:

@@ -1,5 +1,6 @@
 """Build the findings section of the HTML report, and the sample images for experiment trackers."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -16,9 +17,16 @@ from . import tables
 from .cells import upsample_cells_to_mask
 from .concepts.verdicts import Concept
 from .cues import CUE_TYPES
-from .results import StoredFindings
+from .results import StoredFindings, read_step_rows
+from .rows import BOXES_FILE
 from .verdicts import Finding
-from .wording import TEST_EXPLANATIONS, describe_concept, list_caveats, quote_class_name
+from .wording import (
+    TEST_EXPLANATIONS,
+    describe_concept,
+    describe_impact,
+    list_caveats,
+    quote_class_name,
+)
 
 MAX_IMAGES_PER_FINDING = 8
 MAX_REPORTED_FINDINGS = 12
@@ -73,6 +81,8 @@ def build_section(
         n_unlisted_findings=len(stored.findings) - len(sheets),
         n_expanded=N_EXPANDED_FINDINGS,
         max_tiles=MAX_IMAGES_PER_FINDING,
+        located=_list_located_objects(run, stored) if has_images else [],
+        boxes_file=run.location(BOXES_FILE),
         suspects=[
             _build_concept_sheet(stored, concept, has_images=has_images)
             for concept in stored.suspects
@@ -148,6 +158,22 @@ def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[s
         yield sample | tables.build_record(stored, entry)
 
 
+def _list_located_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, Any]]:
+    """Return a sheet of boxes for each class on which the detector ran. Findings come first."""
+    rows = read_step_rows(run, stored.manifest, "objects").select(["key", "label", "shown"])
+    tiles = defaultdict[int, list[str]](list)
+    for row in rows.drop_null().sort_by("key").to_pylist():
+        tiles[row["label"]] += row["shown"]
+    targets = {finding.target for finding in stored.findings}
+    labels = sorted(tiles, key=lambda label: (label not in targets, label))
+    return [
+        {"class_name": stored.format_class(label), "tiles": tiles[label][:MAX_IMAGES_PER_FINDING]}
+        | stored.manifest["located"]["classes"][str(label)]
+        for label in labels[:MAX_REPORTED_CLASSES]
+        if str(label) in stored.manifest["located"]["classes"]
+    ]
+
+
 def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
     """Return the concepts of each class. Findings and suspicious concepts come first."""
     classes_with_findings = {finding.target for finding in stored.findings}
@@ -188,12 +214,15 @@ def _build_concept_sheet(
     ]
     parts.sort(key=lambda part: -part.summary.get("alone_log_odds", 0))
     class_name = quote_class_name(stored.format_class(concept.target))
+    statement = describe_concept(concept, class_name, with_caveats=False)
+    if "impact" in concept.summary and concept.role == "context":
+        statement += f" {describe_impact(concept, class_name)}"
     return {
         "id": concept.id,
         "kind": concept.kind,
         "what": concept.description,
         "class_name": class_name,
-        "statement": describe_concept(concept, class_name, with_caveats=False),
+        "statement": statement,
         "tiles": concept.row["shown"] if has_images else [],
         "table": Table(["test", *tables.EFFECT_HEADINGS], rows),
         "parts": [_build_concept_sheet(stored, part, has_images=has_images) for part in parts],
@@ -204,9 +233,11 @@ def _build_cue_sheet(
     stored: StoredFindings, finding: Finding, *, has_images: bool
 ) -> dict[str, Any]:
     """Return the template's values for a cue."""
+    class_name = quote_class_name(stored.format_class(finding.target))
     sheet = finding.summary | {
         "kind": finding.kind,
-        "class_name": quote_class_name(stored.format_class(finding.target)),
+        "class_name": class_name,
+        "impact_statement": describe_impact(finding, class_name),
         "control_description": CUE_TYPES[finding.kind].control_description,
     }
     if not has_images:

@@ -1,16 +1,12 @@
-"""Run the steps of a search for findings in turn, and record them in the manifest.
+"""Run the steps of a search for findings in turn, and record them in the manifest."""
 
-Each step is a run of its own, whose rows are kept. The input of a step is written to files that are
-named by a hash of their content. That name enters the step's fingerprint, so rows about other
-groups are never mistaken for rows about the current groups.
-"""
-
-import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import asdict, dataclass, field
-from typing import Any, Protocol
+import math
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from itertools import chain, compress
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -18,54 +14,47 @@ import pyarrow.compute as pc
 
 from ..components.options import read_options
 from ..data import build_dataset
-from ..data.key_lists import format_key_list
 from ..errors import UsageError
+from ..report.image_reader import RunImageReader, index_by_fingerprint
+from ..statistics.duplicates import Duplicates
 from ..storage import RunDir, rewrite
 from . import verdicts
 from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
+from .concepts.verdicts import Concept
+from .duplicates import group_duplicates
 from .features import DEFAULT_ENCODER, load_encoder
 from .groups import build_groups
+from .image_text import load_network
+from .locating.phrases import convert_to_phrase, names_an_object
+from .locating.plan import MIN_IMAGE_SIDE, ObjectSearch, attach_objects, build_step_input
+from .locating.table import save_box_table
 from .options import FindingsOptions
-from .results import format_image_ids, load_concepts, read_step_rows
+from .results import format_image_ids, load_concepts, read_images
 from .rows import (
     EVIDENCE,
     MANIFEST_PATH,
     METHOD,
-    ROWS_VERSION,
     STEP_DESCRIPTIONS,
-    STEP_UNITS,
-    Group,
     ImageRecord,
     encode_cells,
+    format_image_id,
 )
 from .sampling import build_pool, shuffle_images
+from .step_runner import Session, StepRunner
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
+
+MAX_EXAMINED_MISTAKES = 32
+"""The number of images with one wrong prediction from which a context or concept is removed."""
 
 MAX_CURES_PER_FINDING = 8
 """The number of a finding's misclassified images for which a cure is searched."""
 RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
 """The settings of a run that the steps take over, besides `engine`."""
-SEARCH_OPTIONS = ("images", "groups", "concepts", "encoder", "boxes", "masks")
+SEARCH_OPTIONS = (
+    *("images", "groups", "concepts", "encoder", "boxes", "masks"),
+    *("detector", "image_text_model", "phrases", "duplicates"),
+)
 """The options that decide which rows a search computes."""
-
-
-class Session(Protocol):
-    """The part of a `RunSession` of the study `evidence` that the steps use."""
-
-    def complete_step(self, settings: Mapping[str, Any], unit: str = "images") -> Any:
-        """Compute the missing rows of a step.
-
-        Args:
-            settings: The complete settings of the step.
-            unit: What the progress display counts, in the plural.
-
-        Returns:
-            The `Outcome`.
-
-        Raises:
-            RunError: If the step is stopped, or if too many of its rows fail.
-        """
-        ...
 
 
 def compute_findings(
@@ -89,63 +78,87 @@ def compute_findings(
     previous = RunDir(settings["out"], EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
     previous_marks = previous.get("marks", {})
     options = _inherit_options(options or FindingsOptions(), previous.get("options", {}))
-    search = _Search(_build_step_settings(settings, options), session, options)
-    search.manifest["options"] = _select_changed_options(options)
-    evidence = search.find_evidence()
-    images = _build_image_records(evidence)
-    shuffled = shuffle_images(images, evidence["dataset"][0].as_py() if images else None)
-    search.test_classes(shuffled, has_feature_map=evidence["grid"].null_count < len(evidence))
-    search.test_cues(evidence, images, shuffled)
+    runner = StepRunner(_build_step_settings(settings, options), session)
+    manifest = runner.manifest
+    manifest["options"] = _select_changed_options(options)
 
-    ids = {concept.id for concept in load_concepts(search.run, search.manifest, options.confidence)}
-    search.manifest["marks"] = {
+    search = _Search(runner, options, _survey_images(runner))
+    search.set_copies_aside()
+    search.locate_objects()
+    search.test_classes()
+    search.test_cues()
+    concepts = load_concepts(runner.run, manifest, options.confidence)
+    search.profile_concepts(concepts)
+
+    ids = {concept.id for concept in concepts}
+    manifest["marks"] = {
         concept_id: role for concept_id, role in previous_marks.items() if concept_id in ids
     }
-    if n_lost := len(previous_marks) - len(search.manifest["marks"]):
+    if n_lost := len(previous_marks) - len(manifest["marks"]):
         print(f"The concepts have changed, so {n_lost} of your marks no longer apply.")
     try:
-        search.manifest["marks"] = _update_marks(search.manifest["marks"], options, ids)
+        manifest["marks"] = _update_marks(manifest["marks"], options, ids)
     finally:  # A mistyped ID must not hide the results, which list the valid IDs.
-        search.run.write(search.run.path(MANIFEST_PATH), json.dumps(search.manifest).encode())
-        search.discard_replaced_rows()
+        search.save()
+        _discard_replaced_rows(runner)
 
 
-@dataclass
 class _Search:
-    """The state of one call of `compute_findings`.
+    """The steps that follow the first pass over the images, and what they hand to each other.
 
     Attributes:
-        settings: The settings that all steps share.
-        session: The session that computes the rows.
-        options: The options of the search.
-        manifest: The content of the file `MANIFEST_PATH` so far.
+        evidence: The rows of the first pass, in a fixed order.
+        images: The record of each of these rows.
+        shuffled: The records in random order, with only one image of each group of near-duplicates.
     """
 
-    settings: Mapping[str, Any]
-    session: Session
-    options: FindingsOptions
-    manifest: dict[str, Any] = field(default_factory=lambda: {"version": ROWS_VERSION})
+    def __init__(self, runner: StepRunner, options: FindingsOptions, evidence: pa.Table):
+        self.runner = runner
+        self.options = options
+        self.manifest = runner.manifest
+        self.evidence = evidence
+        self.images = _build_image_records(evidence)
+        dataset = evidence["dataset"][0].as_py() if self.images else None
+        self.shuffled = shuffle_images(self.images, dataset)
+        self._duplicates = Duplicates()
+        self._object_search = ObjectSearch(runner, options)
+        self._located = self._object_search.located
+        provenance = index_by_fingerprint(runner.run.read_all_metadata())
+        self._reader = RunImageReader(
+            self.manifest["evidence"], provenance, runner.settings.get("plugins", ())
+        )
 
-    @property
-    def run(self) -> RunDir:
-        """The run directory."""
-        return RunDir(self.settings["out"], EVIDENCE)
+    def set_copies_aside(self) -> None:
+        """Group the near-duplicates, and keep the first image of each group for the tests."""
+        if not self.options.duplicates:
+            return
+        ranks = {image: rank for rank, image in enumerate(self.shuffled)}
+        groups = (
+            sorted((self.images[index] for index in group), key=ranks.__getitem__)
+            for group in group_duplicates(self.evidence["thumbnail"].to_pylist())
+        )
+        self._duplicates = Duplicates([image[:2] for image in group] for group in groups)
+        is_copy = self._duplicates.is_copy
+        self.shuffled = [image for image in self.shuffled if not is_copy(image.shard, image.key)]
 
-    def find_evidence(self) -> pa.Table:
-        """Run the evidence step, and return the rows of the dataset's images in a fixed order."""
-        self._complete("evidence", {})
-        current = {f"{ref.shard}\t{ref.key}" for ref in build_dataset(self.settings).index()}
-        stored = set(format_image_ids(self.run.read(["shard", "key"])).to_pylist())
-        self.manifest["gone"] = sorted(stored - current)
-        evidence = read_step_rows(self.run, self.manifest, "evidence")
-        return evidence.sort_by([("shard", "ascending"), ("key", "ascending")])
+    def locate_objects(self) -> None:
+        """Let the detector stand in for boxes and masks, if no image has any."""
+        annotations = (self.evidence[name] for name in ("object_share", "object_error"))
+        if any(len(column.drop_null()) for column in annotations):
+            return
+        self._object_search.locate_sample(self.shuffled, self._reader.class_names, self._image_side)
+        self.manifest["located"] = self._located
+        self.shuffled = attach_objects(self.shuffled, self._located["objects"])
 
-    def test_classes(self, shuffled: Sequence[ImageRecord], *, has_feature_map: bool) -> None:
-        """Run the context step and the concept step, given all images in random order."""
-        groups = self.manifest["context_groups"] = plan_context_classes(shuffled)
-        self._run_group_step("context", groups, build_donor_pool(shuffled, groups))
+    def test_classes(self) -> None:
+        """Run the context step and the concept step."""
+        boxes = build_step_input(self._located["objects"])
+        groups = self.manifest["context_groups"] = plan_context_classes(self.shuffled)
+        pool = build_donor_pool(self.shuffled, groups)
+        self.runner.run_on_groups("context", groups, pool, **boxes)
 
-        groups = plan_concept_classes(shuffled)
+        groups = plan_concept_classes(self.shuffled)
+        has_feature_map = self.evidence["grid"].null_count < len(self.evidence)
         encoder = self.options.encoder or (None if has_feature_map else DEFAULT_ENCODER)
         if not self.options.concepts:
             self.manifest["no_concepts"] = "They are switched off by concepts=0."
@@ -159,79 +172,166 @@ class _Search:
         if "no_concepts" in self.manifest:
             groups = []
         self.manifest |= {"concept_groups": groups, "encoder": encoder}
-        pool = build_donor_pool(shuffled, groups)
-        self._run_group_step(
-            "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder
+        pool = build_donor_pool(self.shuffled, groups)
+        self.runner.run_on_groups(
+            "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder, **boxes
         )
 
-    def test_cues(
-        self, evidence: pa.Table, images: Sequence[ImageRecord], shuffled: Sequence[ImageRecord]
-    ) -> None:
+    def test_cues(self) -> None:
         """Run the trials, and then the census and the cures of those cues that are findings."""
-        all_groups = build_groups(evidence, images, shuffled, self.options.images)
+        runner, is_copy = self.runner, self._duplicates.is_copy
+        is_distinct = [not is_copy(image.shard, image.key) for image in self.images]
+        distinct = list(compress(self.images, is_distinct))
+        # The trials do not use located objects, so their rows stay valid when a phrase changes.
+        records = {image[:2]: image for image in distinct}
+        shuffled = [records[image[:2]] for image in self.shuffled]
+        all_groups = build_groups(
+            self.evidence, is_distinct, distinct, shuffled, self.options.images
+        )
         groups = all_groups[: self.options.groups]
-        n_classes = len(pc.unique(evidence["prediction"]))
+        n_classes = len(pc.unique(self.evidence["prediction"]))
         self.manifest |= {"groups": groups, "classes": n_classes}
         self.manifest["untried"] = len(all_groups) - len(groups)
         targets = (group["predicted"] for group in groups)
         pool = build_pool(shuffled, targets, MAX_IMAGES_OF_OTHER_CLASSES)
-        self._run_group_step("trials", groups, pool)
+        runner.run_on_groups("trials", groups, pool)
 
-        trials = read_step_rows(self.run, self.manifest, "trials")
-        confidence = self.options.confidence
-        findings = verdicts.select_significant_cues(groups, trials, n_classes, confidence)
+        findings = verdicts.select_significant_cues(
+            groups, runner.read_rows("trials"), n_classes, self.options.confidence
+        )
         if not findings:
             return
         classes = {finding.target for finding in findings}
         cue_groups = [{**finding.group, "cue": finding.kind} for finding in findings]
-        candidates = [image for image in images if image.prediction in classes]
-        self._run_step("census", candidates, _write_step_file(self.run, cue_groups, pool))
-        census = read_step_rows(self.run, self.manifest, "census")
+        candidates = [image for image in self.images if image.prediction in classes]
+        runner.run_on_images("census", candidates, runner.write_group_file(cue_groups, pool))
+
+        census = runner.read_rows("census")
         mistakes = [
             (row["shard"], row["key"])
             for finding in verdicts.attach_images(findings, census, census.schema.empty_table())
             for row in finding.misclassified_images[:MAX_CURES_PER_FINDING]
         ]
         if mistakes:
-            self._run_step("cures", mistakes, None)
+            runner.run_on_images("cures", mistakes, None)
 
-    def discard_replaced_rows(self) -> None:
-        """Delete the rows about earlier groups and classes of the same model."""
-        stored = set[str]()
-        for metadata in self.run.read_all_metadata():
-            config = metadata["config"]
-            # Up to version 5, the settings `trials` and `census` named the step's file.
-            is_about_groups = any(map(config.get, ("step_file", "trials", "census")))
-            if is_about_groups and config["model"] == self.settings["model"]:
-                stored.update(metadata["fingerprints"].values())
-        replaced = list(stored - {self.manifest.get(step) for step in STEP_DESCRIPTIONS})
-        if replaced:
-            rewrite.discard_rows(
-                self.run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced)
+    def profile_concepts(self, concepts: Sequence[Concept]) -> None:
+        """Name the contexts and concepts, and remove those that matter from real mistakes.
+
+        A concept of unknown role is examined too, because the user may mark it as context later.
+        """
+        if not concepts:
+            return
+        examined = [entry for entry in concepts if entry.is_relied_on and entry.role != "object"]
+        mistakes = self._sample_mistakes({concept.target for concept in examined})
+        boxes = build_step_input(self._located["objects"] | self._located["mistakes"])
+        namer = self._choose_namer()
+        for step, kind in (("context", "context"), ("concepts", "concept")):
+            objectives = defaultdict[int, list[str]](list)
+            for concept in examined:
+                if concept.kind == kind:
+                    objectives[concept.target].append(concept.row["objective"])
+            ids = [concept.id for concept in concepts if concept.kind == kind]
+            targets = {concept.target for concept in concepts if concept.kind == kind}
+            all_groups = self.manifest[f"{kind}_groups"]
+            groups = [
+                {
+                    **group,
+                    "examined": objectives[target],
+                    "mistakes": mistakes[target] if objectives[target] else [],
+                    "phrase": self._get_phrase(target),
+                }
+                for group in all_groups
+                if (target := group["predicted"]) in targets and (namer or objectives[target])
+            ]
+            self.runner.run_on_groups(
+                f"{kind}_profiles",
+                groups,
+                build_donor_pool(self.shuffled, all_groups),
+                source=self.manifest.get(step),
+                ids=ids,
+                concepts=self.options.concepts if kind == "concept" else 0,
+                encoder=self.manifest["encoder"],
+                image_text_model=namer,
+                **boxes,
             )
 
-    def _run_group_step(
-        self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
-    ) -> None:
-        """Run a step on the first image of each group, if any. `values` go into the step's file."""
-        if groups:
-            step_file = _write_step_file(self.run, groups, pool, **values)
-            self._run_step(step, [group["tried"][0] for group in groups], step_file)
+    def save(self) -> None:
+        """Write the near-duplicates, the table of located boxes and, last, the manifest."""
+        run = self.runner.run
+        self._duplicates.save(run)
+        if "located" in self.manifest:
+            save_box_table(run, self._located, self._reader.class_names)
+        run.write(run.path(MANIFEST_PATH), json.dumps(self.manifest).encode())
 
-    def _run_step(self, step: str, images: Iterable[Sequence[Any]], step_file: str | None) -> None:
-        """Run a step on some images, each of which starts with its shard and key."""
-        # The list of keys replaces every other way to select images.
-        selection: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
-        selection["keys"] = self.run.location(_write_key_list(self.run, images))
-        dataset = self.settings["dataset"] | selection
-        self._complete(step, {"step_file": step_file, "dataset": dataset})
+    @property
+    def _image_side(self) -> float:
+        """The side of a square with as many pixels as the median image."""
+        return math.sqrt(np.median(self.evidence["pixels"]))
 
-    def _complete(self, step: str, overrides: Mapping[str, Any]) -> None:
-        """Announce a step, compute its missing rows, and note their fingerprint in the manifest."""
-        print(f"\n{STEP_DESCRIPTIONS[step]}", flush=True)
-        settings = {**self.settings, "step": step, **overrides}
-        outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"))
-        self.manifest[step] = outcome.fingerprints[METHOD]
+    def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
+        """Return a random sample of the images that wrongly get each class, with their objects."""
+        mistakes = defaultdict[int, list[ImageRecord]](list)
+        for image in self.shuffled:
+            is_mistake = image.prediction in targets and image.label not in (None, image.prediction)
+            if is_mistake and len(mistakes[image.prediction]) < MAX_EXAMINED_MISTAKES:
+                mistakes[image.prediction].append(image)
+        if self._located["objects"]:
+            self._object_search.locate_mistakes(list(chain.from_iterable(mistakes.values())))
+            for target, images in mistakes.items():
+                mistakes[target] = attach_objects(images, self._located["mistakes"])
+        return mistakes
+
+    def _choose_namer(self) -> str | None:
+        """Return the model that names the concepts, or None after noting why there is none."""
+        namer = self.options.image_text_model
+        if min(self._image_side, *self._reader.preprocessing["input_size"][1:]) < MIN_IMAGE_SIDE:
+            self.manifest["no_names"] = f"The images have less than {MIN_IMAGE_SIDE} pixels a side."
+        elif namer is None:
+            self.manifest["no_names"] = "They are switched off by image_text_model=null."
+        elif "phrases" not in self.manifest:  # That step has loaded the model already.
+            try:
+                load_network("image_text_model", namer)
+            except UsageError as error:
+                self.manifest["no_names"] = str(error)
+        return None if "no_names" in self.manifest else namer
+
+    def _get_phrase(self, target: int) -> str:
+        """Return the words for the object of a class, or "" if its name has none."""
+        names = self._reader.class_names
+        phrase = convert_to_phrase(names[target]) if target < len(names) else ""
+        phrase = self._located["classes"].get(str(target), {}).get("phrase", phrase)
+        return phrase if names_an_object(phrase) else ""
+
+
+def _survey_images(runner: StepRunner) -> pa.Table:
+    """Look at every image once, and return the rows of the dataset's images in a fixed order."""
+    runner.run_on_dataset("evidence")
+    refs = build_dataset(runner.settings).index()
+    current = {format_image_id(ref.shard, ref.key) for ref in refs}
+    stored = set(format_image_ids(runner.run.read(["shard", "key"])).to_pylist())
+    runner.manifest["gone"] = sorted(stored - current)
+    evidence = read_images(runner.run, runner.manifest)
+    if evidence["thumbnail"].null_count:
+        runner.run_on_dataset("survey")
+        evidence = read_images(runner.run, runner.manifest).filter(pc.field("thumbnail").is_valid())
+    return evidence
+
+
+def _discard_replaced_rows(runner: StepRunner) -> None:
+    """Delete the rows about earlier groups and classes of the same model."""
+    stored = set[str]()
+    for metadata in runner.run.read_all_metadata():
+        config = metadata["config"]
+        # Up to version 5, the settings `trials` and `census` named the step's file.
+        is_about_groups = any(map(config.get, ("step_file", "trials", "census")))
+        if is_about_groups and config["model"] == runner.settings["model"]:
+            stored.update(metadata["fingerprints"].values())
+    replaced = list(stored - {runner.manifest.get(step) for step in STEP_DESCRIPTIONS})
+    if replaced:
+        rewrite.discard_rows(
+            runner.run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced)
+        )
 
 
 def _select_changed_options(options: FindingsOptions) -> dict[str, Any]:
@@ -300,37 +400,3 @@ def _build_image_records(evidence: pa.Table) -> list[ImageRecord]:
     columns = {name: evidence[name].to_pylist() for name in ImageRecord._fields if name != "cells"}
     columns["cells"] = list(map(encode_cells, evidence["cells"].to_numpy()))
     return list(map(ImageRecord, *(columns[name] for name in ImageRecord._fields)))
-
-
-def _write_step_file(
-    run: RunDir, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
-) -> str:
-    """Write the input of a step that reads groups, and return its path in the run directory."""
-    group_images = [image for group in groups for image in group["tried"]]
-    step = {
-        "groups": [{**group, "members": None} for group in groups],
-        "others": pool,
-        "images": _write_key_list(run, [*pool, *group_images]),
-        **values,
-    }
-    return _write_hashed_file(run, json.dumps(step), "json")
-
-
-def _write_key_list(run: RunDir, images: Iterable[Sequence[Any]]) -> str:
-    """Write the images as a file for `dataset.keys`, and return its path in the run directory."""
-    image_ids = sorted({(shard, key) for shard, key, *_ in images})
-    return _write_hashed_file(run, format_key_list(image_ids), "txt")
-
-
-def _write_hashed_file(run: RunDir, text: str, extension: str) -> str:
-    """Write text to a file that is named by its hash, and return its path in the run directory.
-
-    An intact file is left alone, and a damaged file is replaced.
-    """
-    content = text.encode()
-    path = f"findings/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
-    with suppress(FileNotFoundError):
-        if run.fs.cat_file(run.path(path)) == content:
-            return path
-    run.write(run.path(path), content)
-    return path

@@ -1,6 +1,5 @@
 """Summarise the findings of a run. Other packages reach this through `STUDY`."""
 
-import shlex
 import textwrap
 from collections.abc import Mapping
 from dataclasses import replace
@@ -11,7 +10,6 @@ from ..report.tables import Table
 from ..statistics.summary_files import build_typed_table
 from ..storage import RunDir
 from ..studies import AggregationOptions, Study, StudySummary
-from ..system.credentials import redact_secrets
 from . import tables
 from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
@@ -51,7 +49,7 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         run=run,
         name="findings",
         rows=[tables.build_record(stored, finding) for finding in stored.findings],
-        terminal_text=_format_terminal_text(stored, all_tables, run.out),
+        terminal_text=_format_terminal_text(stored, all_tables),
         tables=all_tables,
         extra_files={"concepts": build_typed_table(concept_records) if concept_records else None},
         numbers={"findings/count": len(stored.findings)} if stored.coverage else {},
@@ -59,6 +57,7 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         build_section=partial(build_section, run, stored, options.confidence),
         build_samples=partial(build_tracker_samples, stored),
         linked_images=list_linked_images(stored),
+        results=stored,
     )
 
 
@@ -75,8 +74,8 @@ def is_larger_better(
     """
 
 
-def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table], out: str) -> str:
-    """Return the verdict, the tables with rows, what could have been missed, and the next step."""
+def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table]) -> str:
+    """Return the verdict, the tables with rows, and what could have been missed."""
     wrap = partial(textwrap.fill, width=TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
     paragraphs = [stored.verdict]
     if all_tables["findings"].rows:
@@ -97,9 +96,6 @@ def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table
         legend.append("Each number is the rate of the class minus the rate for the control.")
         paragraphs += [table.to_text(), "\n".join(map(wrap, legend))]
     paragraphs += map(wrap, stored.coverage)
-    if stored.findings:
-        settings = [f"out={redact_secrets(out)}", f"findings=[{stored.findings[0].id}]"]
-        paragraphs.append(f"To remove a finding, run: pixel-quorum repair {shlex.join(settings)}")
     return "\n\n".join(paragraphs)
 
 

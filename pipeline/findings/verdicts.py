@@ -2,7 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
@@ -13,9 +13,11 @@ from scipy.stats import binom
 
 from ..components import compute_fingerprint
 from ..statistics.certainty import estimate_mean, estimate_proportion
+from ..statistics.duplicates import Duplicates
 from .cues import CUE_TYPES
 from .effects import correct_p_values
 from .groups import MIN_GROUP_SIZE
+from .impact import Impact, build_impact_columns
 from .rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -31,8 +33,13 @@ Row = Mapping[str, Any]
 MIN_EFFECT_OVER_CONTROL = 0.5
 """The normalised effect of a finding must exceed that of its control by this much."""
 MIN_EFFECT_WITH_MANY_FLIPS = 0.3
-"""This lower limit applies if the cue flips many predictions: `MANY_FLIPS_OVER_CHANCE` times the
-rate of chance, and significantly more than twice the rate of the control."""
+"""This lower limit applies if the cue flips many predictions: significantly more than twice the
+control's rate, and `MIN_FLIP_RATE` or `MANY_FLIPS_OVER_CHANCE` times the rate of chance."""
+
+MIN_FLIP_RATE = 0.2
+"""With few classes, chance is no yardstick: a harmless edit flips far less than half of the images
+of a two-class model, as the control shows. This rate then takes its place."""
+
 MIN_REMAINING_CONTENT = 0.35
 """If the model sees less than this in the images without the cue, the cue is the object itself."""
 FULL_REMAINING_CONTENT = 0.5
@@ -61,6 +68,8 @@ class Finding:
         confidence: The confidence level of the intervals in `summary`.
         images: The census rows of the images that have the cue, in a reproducible random order.
         cures: The rows of the misclassified images among them for which a cure was searched.
+        duplicates: The near-duplicates of the dataset.
+        has_labels: Whether any image of the dataset has a label.
     """
 
     group: Group
@@ -70,6 +79,8 @@ class Finding:
     confidence: float
     images: Sequence[Row] = ()
     cures: Sequence[Row] = ()
+    duplicates: Duplicates = field(default_factory=Duplicates, repr=False)
+    has_labels: bool = True
 
     @property
     def kind(self) -> str:
@@ -103,6 +114,18 @@ class Finding:
         return [row for row in self.images if row["label"] not in (None, row["prediction"])]
 
     @property
+    def impact(self) -> Impact | None:
+        """What the cue does to real mistakes, or None if the dataset has no labels."""
+        if not self.has_labels:
+            return None
+        mistakes, total = self.misclassified_images, self.group["of_mistakes"]
+        corrected, corrected_control = (
+            sum(row[column] == row["label"] for row in mistakes)
+            for column in ("without", "without_control")
+        )
+        return Impact(total, total, len(mistakes), corrected, corrected_control)
+
+    @property
     def description(self) -> str:
         """The cue in a few words, such as "a mark in the upper left"."""
         cells_cc = np.reshape(self.row["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
@@ -123,7 +146,8 @@ class Finding:
             # The images with the cue, and all images with this prediction.
             "images": len(self.images),
             "of_images": self.group["of_images"],
-            # The same two counts for misclassified images only.
+            **build_impact_columns(self.impact),
+            # The same two counts for misclassified images only. Without labels, they are 0.
             "mistakes": len(mistakes),
             "of_mistakes": self.group["of_mistakes"],
             **self._summarise_outcomes(),
@@ -145,8 +169,10 @@ class Finding:
         have no control for that test.
         """
         outcomes = {name: self.row[name] for name in OUTCOME_COLUMNS}
+        get_original = self.duplicates.get_original
+        distinct = {get_original(row["shard"], row["key"]): row for row in self.images[::-1]}
         for name, column in (("covered", "without"), ("covered_control", "without_control")):
-            predictions = [row[column] for row in self.images if row[column] is not None]
+            predictions = [row[column] for row in distinct.values() if row[column] is not None]
             outcomes[name] = [prediction == self.target for prediction in predictions]
         columns: dict[str, float | None] = {}
         for name, values in outcomes.items():
@@ -304,14 +330,13 @@ def _compute_effect_over_control(row: Row, strongest: Mapping[int, Row], n_class
     flip_rate, flip_rate_low, _ = _estimate_rate(row["put"], 1 - FAMILYWISE_ALPHA)
     chance_rate = 1 / n_classes  # Even an image that is merely damaged gets some class.
     has_many_flips = (
-        flip_rate >= MANY_FLIPS_OVER_CHANCE * chance_rate
+        flip_rate >= min(MIN_FLIP_RATE, MANY_FLIPS_OVER_CHANCE * chance_rate)
         and flip_rate_low > 2 * baseline_flip_rate
         and sum(row["put"]) >= MIN_GROUP_SIZE
     )
     min_effect = MIN_EFFECT_WITH_MANY_FLIPS if has_many_flips else MIN_EFFECT_OVER_CONTROL
-    if flip_rate_low > max(baseline_flip_rate, chance_rate) and effect >= min_effect:
-        return effect
-    return 0.0
+    beats_chance = flip_rate_low > max(baseline_flip_rate, chance_rate)
+    return effect if (has_many_flips or beats_chance) and effect >= min_effect else 0.0
 
 
 def _compute_baseline(

@@ -2,6 +2,7 @@
 
 import re
 
+from ..system.counts import format_count
 from .concepts.verdicts import MIN_NORMALISED_EFFECT, Concept
 from .cues import CUE_TYPES
 from .effects import Effect, Interval
@@ -41,6 +42,7 @@ _CONTROLS = {
     "removed": "when a region of the same shape is hidden elsewhere",
     "added": "for the same region of a third image",
 }
+_MISTAKE_CONTROLS = {"context": "other surroundings of the same kind"}
 
 
 def quote_class_name(name: str) -> str:
@@ -120,7 +122,7 @@ def describe_concept(concept: Concept, class_name: str, *, with_caveats: bool = 
             f"classified so: {format_percent(effect.rate)}, against "
             f"{format_percent(effect.control_rate)} for the control.",
             CONTEXT_EXPLANATION,
-            "The context changes the log-odds of the class by "
+            f"The context{format_name(concept)} changes the log-odds of the class by "
             f"{format_log_odds(effect.log_odds_change)}, which is "
             f"{concept.normalise_effect('alone'):z.0%} of the change that whole images of the "
             "class make.",
@@ -132,8 +134,8 @@ def describe_concept(concept: Concept, class_name: str, *, with_caveats: bool = 
             )
     else:
         sentences = [
-            f"This concept is in {n_present} of {n_images} held-out images that are classified as "
-            f"{class_name}.",
+            f"This concept{format_name(concept)} is in {n_present} of {n_images} held-out images "
+            f"that are classified as {class_name}.",
             _describe_role(concept),
             *(_describe_effect(effect, class_name) for effect in concept.decisive_effects),
         ]
@@ -148,6 +150,30 @@ def describe_concept(concept: Concept, class_name: str, *, with_caveats: bool = 
     if with_caveats:
         sentences += list_caveats(concept, class_name)
     return " ".join(sentences)
+
+
+def describe_impact(finding: Finding | Concept, class_name: str) -> str:
+    """Say how many real mistakes a finding causes. One that causes none is called a risk."""
+    impact = finding.impact
+    if impact is None or impact.kind == "unknown":
+        return "Whether it causes mistakes is unknown, because no labelled mistake was examined."
+    if not impact.total:
+        return f"It is a risk that causes no mistake here: no image is wrongly called {class_name}."
+    sample = "" if impact.examined == impact.total else f"{impact.examined} examined among the "
+    text = f"It is in {impact.present} of the {sample}{format_count(impact.total, 'images')} "
+    text += f"wrongly called {class_name}."
+    if impact.present:
+        control = _MISTAKE_CONTROLS.get(finding.kind, "a comparable edit elsewhere")
+        text += (
+            f" Removing it corrects {impact.corrected} of them, against "
+            f"{impact.corrected_control} for the control ({control})."
+        )
+    return text if impact.caused else f"It is a risk that causes no mistake here. {text}"
+
+
+def format_name(concept: Concept) -> str:
+    """Return the name of a concept or a context in brackets after a space, or "" without one."""
+    return f" ({concept.name}, model-labelled)" if concept.name else ""
 
 
 def list_caveats(concept: Concept, class_name: str) -> list[str]:

@@ -38,11 +38,12 @@ IRRELEVANT_CONFIG_KEYS = (
 
 
 @contextmanager
-def use_transformers(name: str) -> Iterator[Any]:
+def use_transformers(name: str, setting: str = "model.name") -> Iterator[Any]:
     """Import transformers, and switch off its log messages and progress bars inside the block.
 
     Args:
-        name: The value of `model.name`, for the error message.
+        name: The value of the setting that needs the package, for the error message.
+        setting: The name of that setting.
 
     Yields:
         The `transformers` module.
@@ -55,7 +56,7 @@ def use_transformers(name: str) -> Iterator[Any]:
         from transformers.utils import logging
     except ImportError as error:
         raise UsageError(
-            f"model.name={name!r} needs the package transformers, which cannot be imported "
+            f"{setting}={name!r} needs the package transformers, which cannot be imported "
             f"({format_one_line(error)}). Run `pip install 'pixel-quorum[transformers]'`."
         ) from None
     had_conversion_variable = CONVERSION_VARIABLE in os.environ

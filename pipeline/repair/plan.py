@@ -158,7 +158,8 @@ def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:
     distinct: dict[str, ImageRecord] = {}
     dataset = stored.evidence["dataset"][0].as_py()
     for image in shuffle_images((ImageRecord(**row, cells="") for row in rows), dataset):
-        distinct.setdefault(image.content.split()[0], image)  # The other words are annotations.
+        if not stored.duplicates.is_copy(image.shard, image.key):
+            distinct.setdefault(image.content.split()[0], image)  # The other words are annotations.
     return list(distinct.values())
 
 

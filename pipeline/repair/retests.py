@@ -18,7 +18,7 @@ from ..errors import UsageError
 from ..findings.concepts.verdicts import Concept
 from ..findings.results import AnyFinding
 from ..findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
-from ..findings.steps import Session
+from ..findings.step_runner import Session
 from ..findings.wording import quote_class_name
 from ..storage import RunDir, Storage
 from ..system.credentials import redact_secrets

@@ -13,7 +13,7 @@ from ..data.key_lists import format_key_list
 from ..errors import UsageError
 from ..findings.results import StoredFindings, load_findings
 from ..findings.rows import EVIDENCE, METHOD
-from ..findings.steps import Session
+from ..findings.step_runner import Session
 from ..report.image_reader import index_by_fingerprint
 from ..storage import RunDir
 from ..studies import AggregationOptions

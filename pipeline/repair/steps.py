@@ -13,7 +13,7 @@ from ..components import build_from_settings, compute_fingerprint
 from ..errors import UsageError
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding
-from ..findings.steps import Session
+from ..findings.step_runner import Session
 from ..models import Model
 from ..storage import Storage
 from .export import export_training_images

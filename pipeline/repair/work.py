@@ -16,8 +16,8 @@ from torch.nn.functional import interpolate
 from ..data import SampleRef
 from ..findings.class_probe import ClassProbe
 from ..findings.concepts.verdicts import Concept
-from ..findings.concepts.work import TILE_SIDE_PIXELS
 from ..findings.replay import FindingReplay
+from ..findings.tiles import TILE_SIDE_PIXELS
 from ..findings.work import StepWork
 from ..game.session import EngineCoroutine
 from ..players import View

@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 
 APP_DIRECTORY = Path(__file__).with_name("app")
+VERDICT_STYLE_SHEET = APP_DIRECTORY / "verdict.css"
 ASSETS_DIRECTORY = Path(__file__).with_name("assets")
 _IMPORT_PATTERN = re.compile(r'^import (\{[^}]*\}) from "\./([a-z_]+)\.js";$', re.MULTILINE)
 _EXPORT_PATTERN = re.compile(r"^export ((?:async )?(?:function|const) (\w+))", re.MULTILINE)
@@ -38,7 +39,7 @@ def read_uplot_script() -> str:
 
 def read_style_sheets() -> str:
     """Return the CSS of the report followed by the CSS of uPlot."""
-    paths = (APP_DIRECTORY / "theme.css", ASSETS_DIRECTORY / "uPlot.min.css")
+    paths = (APP_DIRECTORY / "theme.css", VERDICT_STYLE_SHEET, ASSETS_DIRECTORY / "uPlot.min.css")
     return "".join(path.read_text("utf-8") for path in paths)
 
 

@@ -180,6 +180,11 @@ class RunImageReader:
         )
         return self._build_component(provenance["config"]["methods"][name])
 
+    @property
+    def class_names(self) -> Sequence[str]:
+        """The names of the model's classes by index. It is empty if they are unknown."""
+        return self._class_names or ()
+
     def format_class(self, index: int) -> str:
         """Return the display name of a class.
 

@@ -299,7 +299,7 @@ class Schedule:
             return []
         state.holds_suspects = bool(self.suspects.groups) and not state.held
         if state.holds_suspects:
-            spans = _merge_into_spans(self.suspects.groups.popleft())
+            spans = merge_into_spans(self.suspects.groups.popleft())
         else:
             spans = self._take_waiting(self._compute_target_level(state) - len(state.held))
         images = [image for span in spans for image in span.list_images()]
@@ -439,11 +439,11 @@ class Schedule:
 
     def _requeue(self, images: Sequence[Image]) -> None:
         """Put images at the front of the queue, so that early images also finish early."""
-        self._waiting_spans.extendleft(reversed(_merge_into_spans(images)))
+        self._waiting_spans.extendleft(reversed(merge_into_spans(images)))
         self.waiting += len(images)
 
 
-def _merge_into_spans(images: Sequence[Image]) -> list[Span]:
+def merge_into_spans(images: Sequence[Image]) -> list[Span]:
     """Join consecutive images into spans, keeping their order."""
     spans: list[Span] = []
     for shard, position in images:

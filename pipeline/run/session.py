@@ -4,9 +4,9 @@ import json
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import wait
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -168,6 +168,7 @@ class RunSession(ExitStack):
     Attributes:
         outcomes: The outcomes of the runs that computed anything or ended early.
         scope: The rows that the runs have requested in the directory that is locked.
+        first_images: The shard and key of the images that runs compute before all others.
     """
 
     def __init__(
@@ -191,7 +192,9 @@ class RunSession(ExitStack):
         self.images = images
         self.on_scope = on_scope
         self.record_scope = record_scope
+        self._describes_directory = record_scope  # Unlike `record_scope`, helper studies keep this.
         self.outcomes: list[Outcome] = []
+        self.first_images: Collection[tuple[str, str]] = ()
         self._row_kind = studies.load_row_kind(study)
         self._requests_by_out: dict[str, list[RowRequest]] = {}
 
@@ -337,25 +340,34 @@ class RunSession(ExitStack):
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
         return self._load_model(settings)
 
-    def switch_to_helper_study(self, study: str) -> None:
-        """Let the following runs compute another study, with the same Ray, workers and model.
+    @contextmanager
+    def switch_to_helper_study(self, study: str) -> Iterator[None]:
+        """Let the runs inside a block compute another study, with the same workers and model.
 
         Those runs only help the command, so neither their settings nor their scope are recorded.
-        The lock is released, and the next run acquires it again.
+        The block must come before the session's own runs.
 
         Args:
             study: The name of the study.
         """
-        announced_datasets = self._dataset_summaries
-        self._release_run_directory()
-        self._dataset_summaries = announced_datasets
+        own_state = (self.record, self.record_scope, self.on_worklist, self.on_scope, self.images)
+        own_study = self.study
+        self._select_study(study)
+        self.record, self.record_scope = lambda settings, is_repeat: None, False
+        self.on_worklist, self.on_scope, self.images = None, None, 0
+        try:
+            yield
+        finally:
+            self._select_study(own_study)
+            self.record, self.record_scope, self.on_worklist, self.on_scope, self.images = own_state
+
+    def _select_study(self, study: str) -> None:
+        """Forget the runs of the previous study. The lock and the announced datasets are kept."""
         self.study = study
         self._row_kind = studies.load_row_kind(study)
-        self.record = lambda settings, is_repeat: None
-        self.record_scope = False
-        self.on_worklist = self.on_scope = None
-        self.images = 0
+        self.scope = RowScope()
         self.outcomes = []
+        self._recorded_settings = []
         self._requests_by_out = {}
         self._recomputed_fingerprints = {}
 
@@ -554,6 +566,8 @@ class RunSession(ExitStack):
 
         stop = early_stopping or self.stop
         take_spans = Worklist.take_spans
+        if self.first_images:
+            take_spans = partial(Worklist.take_spans_in_order, first_images=self.first_images)
         if early_stopping is not None:
             early_stopping.start()
             take_spans = early_stopping.take_shuffled_spans
@@ -673,7 +687,7 @@ class RunSession(ExitStack):
         text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
         path = run.directory.path(SUMMARY_FILE)
         with translate_write_errors(run.directory.out):
-            if self.record_scope or not run.directory.fs.exists(path):
+            if self._describes_directory or not run.directory.fs.exists(path):
                 run.directory.write(path, text.encode())
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:

@@ -8,7 +8,7 @@ In array names, n is the number of samples in a shard and W the number of rows e
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -20,7 +20,7 @@ from ..errors import UsageError
 from ..storage import CommittedIndex, PartRef, RunDir
 from ..storage.writer import RowIdentity, recover_staging
 from .resume import drop_failed_rows
-from .schedule import Image, Lease, Span
+from .schedule import Image, Lease, Span, merge_into_spans
 from .staleness import discard_stale_rows
 from .stamps import ShardStamps
 
@@ -151,6 +151,14 @@ class Worklist:
             spans = self.spans
             self.spans = []
         return spans
+
+    def take_spans_in_order(self, first_images: Container[tuple[str, str]]) -> list[Span]:
+        """Do the same as `take_spans` once the scan has ended, but begin with some images."""
+        if not self.is_scanned:
+            return []
+        images = [image for span in self.take_spans() for image in span.list_images()]
+        images.sort(key=lambda image: self.get_shard_and_key(image) not in first_images)
+        return merge_into_spans(images)
 
     def build_leases(self, spans: Iterable[Span]) -> Iterator[Lease]:
         """Collect everything that a worker needs in order to compute some images.

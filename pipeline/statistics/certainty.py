@@ -242,7 +242,9 @@ def estimate_mean(
     return replace(estimate, low=low, high=high)
 
 
-def estimate_proportion(count: int, n: int, confidence: float = 0.95) -> tuple[float, float, float]:
+def estimate_proportion(
+    count: float, n: float, confidence: float = 0.95
+) -> tuple[float, float, float]:
     """Estimate a proportion with Wilson's interval, which is also valid for 0 and for 1.
 
     Args:

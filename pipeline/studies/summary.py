@@ -78,6 +78,7 @@ class StudySummary:
             them. They are written as nulls, so that the files of several runs share one schema.
         linked_images: The (dataset, shard, key) of each image that the section links to. The
             gallery must contain these images.
+        results: The study's own form of its results, from which the verdict is built.
     """
 
     run: RunDir
@@ -95,3 +96,4 @@ class StudySummary:
     texts: Mapping[str, str] = field(default_factory=dict)
     optional_columns: Sequence[str] = ()
     linked_images: Sequence[tuple[str, ...]] = ()
+    results: Any = None

@@ -28,11 +28,14 @@ ROW_DIRECTORIES = ["results", "audit", "masks"]
 
 
 @contextmanager
-def track_evaluation(settings: Mapping[str, Any]) -> Iterator[Callable[["Outcome"], None]]:
+def track_evaluation(
+    settings: Mapping[str, Any], known_values: Mapping[str, Any] | None = None
+) -> Iterator[Callable[["Outcome"], None]]:
     """Track the evaluation that runs inside this context, unless tracking is disabled.
 
     Args:
         settings: The complete settings of the evaluation, which are logged as the run's config.
+        known_values: Results that are known beforehand, which are logged when the run starts.
 
     Yields:
         A function to call with the outcome of the evaluation.
@@ -44,7 +47,7 @@ def track_evaluation(settings: Mapping[str, Any]) -> Iterator[Callable[["Outcome
         yield lambda outcome: None
         return
     check_tracker_available(settings)
-    with EvaluationTracker(settings) as evaluation_tracker:
+    with EvaluationTracker(settings, known_values) as evaluation_tracker:
         yield evaluation_tracker.log_outcome
 
 
@@ -56,9 +59,11 @@ class EvaluationTracker:
 
     Args:
         settings: The complete settings of the evaluation, which are logged as the run's config.
+        known_values: Results that are known beforehand, which are logged when the run starts.
     """
 
-    def __init__(self, settings: Mapping[str, Any]):
+    def __init__(self, settings: Mapping[str, Any], known_values: Mapping[str, Any] | None = None):
+        self._known_values = known_values
         self._settings = settings
         self._options = TrackingOptions.from_settings(settings)
         self._has_given_up = False
@@ -136,6 +141,8 @@ class EvaluationTracker:
         try:
             if self._tracker is None:
                 self._tracker = self._open_run()
+                if self._known_values:
+                    self._tracker.numbers(self._known_values)
             log(self._tracker)
         except Exception as error:
             self._has_given_up = True

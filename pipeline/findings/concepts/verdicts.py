@@ -1,7 +1,5 @@
 """Decide which concepts and contexts the model relies on, and which concepts are the object."""
 
-import base64
-import io
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -17,6 +15,7 @@ from ...components import compute_fingerprint
 from ...statistics.certainty import estimate_mean, estimate_proportion
 from ..cells import pool_to_cells, upsample_grid
 from ..effects import LOG_ODDS_DECIMALS, TESTS, Effect, Interval, correct_p_values, estimate_effect
+from ..impact import Impact, build_impact_columns
 from ..rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -25,6 +24,7 @@ from ..rows import (
     Group,
     ImageRecord,
 )
+from ..tiles import decode_tile
 
 Row = Mapping[str, Any]
 
@@ -49,6 +49,8 @@ class Concept:
         mark: `object` or `context` if the user has marked the concept, or else None.
         suspicion: A guess from 0 to 1 that a concept of unknown role is context which the model
             relies on. It is None if the role is known.
+        profile: The stored row of `ProfileWork`. It is empty if that step has not covered it.
+        n_mistakes: The different images that wrongly get the class, or None without labels.
     """
 
     group: Group = field(repr=False)
@@ -60,6 +62,8 @@ class Concept:
     p_values: Mapping[str, float] = field(default_factory=dict)
     mark: str | None = None
     suspicion: float | None = None
+    profile: Row = field(default_factory=dict, repr=False)
+    n_mistakes: int | None = None
 
     @property
     def kind(self) -> str:
@@ -91,6 +95,18 @@ class Concept:
         if self.row["cut_object"]:
             return "context"
         return "unknown" if self.row["outside"] is None else "object"
+
+    @property
+    def name(self) -> str | None:
+        """The word that an image-text model has chosen for it, if any. It is only a hint."""
+        return self.profile.get("name")
+
+    @property
+    def impact(self) -> Impact | None:
+        """What it does to real mistakes, or None without labels or if that was not examined."""
+        if self.n_mistakes is None or (self.n_mistakes and self.profile.get("mistakes") is None):
+            return None
+        return Impact.count(self.n_mistakes, self.profile.get("mistakes") or ())
 
     @property
     def description(self) -> str:
@@ -192,10 +208,7 @@ class Concept:
     @property
     def sheet(self) -> Image.Image | None:
         """The most typical cut-outs side by side, or None if there are none."""
-        tiles = [
-            np.asarray(Image.open(io.BytesIO(base64.b64decode(uri.partition(",")[2]))))
-            for uri in self.row["shown"]
-        ]
+        tiles = list(map(decode_tile, self.row["shown"]))
         return Image.fromarray(np.hstack(tiles)) if tiles else None
 
     @cached_property
@@ -230,6 +243,7 @@ class Concept:
             "predicted": self.target,
             "cue": self.kind,
             "what": self.description,
+            "model_labelled_name": self.name,
             "role": self.role,
             "marked": self.mark is not None,
             "relied_on": self.is_relied_on,
@@ -240,6 +254,8 @@ class Concept:
             "of_images": n_images,
             "p": min(self.p_values.values(), default=None),
         }
+        if self.is_relied_on and self.role != "object":
+            columns |= build_impact_columns(self.impact)
         if n_images and self.kind == "concept":
             presence = Interval(*estimate_proportion(n_present, n_images, self.confidence))
             columns |= presence.to_columns("present")

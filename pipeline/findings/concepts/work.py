@@ -13,13 +13,13 @@ from ...data import Sample, SampleRef
 from ...engine import ObjectRows, Request
 from ...game.session import EngineCoroutine
 from ...players import View
-from ...report import encoding, figures
 from ...studies.work import KnownRows, RequestedRows, Row
 from ..class_probe import ClassProbe, compute_log_odds
 from ..effects import MIN_PAIRS
 from ..features import FeatureMapProgram, load_encoder
 from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord
 from ..sampling import select_others
+from ..tiles import encode_tile
 from ..work import GroupWork
 from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
@@ -36,7 +36,6 @@ A test with the usual limit gives an interval, but is too small to be significan
 MAX_OBJECT_PAIRS = MAX_PAIRS | {"alone": 8}
 """The limits for a concept that the annotations show to be the object, which gets no pilot."""
 SHEET_TILES = 8
-TILE_SIDE_PIXELS = 112
 
 
 class ClassImages:
@@ -218,13 +217,7 @@ class ClassWork(GroupWork):
 
     def _encode_tile(self, pixels_CHW: Tensor, region_HW: Tensor | None = None) -> str:
         """Return a small copy of an image as a data URI, dimmed outside an optional region."""
-        pixels_HWC = View(pixels_CHW, self.model.preprocessing).pixels_HWC / 255
-        if region_HW is not None:
-            pixels_HWC = figures.highlight_image(pixels_HWC, region_HW.numpy())
-        pixels_1CHW = torch.from_numpy(pixels_HWC).permute(2, 0, 1)[None]
-        size = (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS)
-        tile_CHW = torch.nn.functional.interpolate(pixels_1CHW, size, mode="area")[0]
-        return encoding.encode_rgb_image(tile_CHW.permute(1, 2, 0).numpy())
+        return encode_tile(View(pixels_CHW, self.model.preprocessing), region_HW)
 
 
 @dataclass(frozen=True, kw_only=True)

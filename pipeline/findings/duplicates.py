@@ -1,0 +1,115 @@
+"""Group the images that are copies of one photograph: saved again, resized, brighter or mirrored.
+
+Two images are compared by their thumbnails. They must agree in every cell, not only on average, so
+that different objects in front of the same backdrop stay different images.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+from PIL import Image
+from scipy import fft, ndimage
+from scipy.cluster.hierarchy import DisjointSet
+from scipy.spatial import KDTree
+
+THUMBNAIL_SIDE = 16
+
+N_FREQUENCIES = 4
+"""Candidates are the nearest neighbours in this many of the lowest frequencies along each axis."""
+
+N_CANDIDATES = 6
+NEIGHBOUR_SLACK = 1.0
+"""The search may return neighbours that are farther by this factor, which keeps it fast."""
+
+MAX_CONTRAST_RATIO = 1.5
+"""Of two copies, neither has more than this many times the contrast of the other."""
+
+MAX_MEAN_DIFFERENCE = 0.25
+"""The largest root mean square difference of two copies, in units of their contrast."""
+
+MAX_COLOUR_SHIFT = 0.2
+"""The largest difference between the mean colours of two copies. White is 1."""
+
+CELL_TOLERANCE = 0.3
+EDGE_TOLERANCE = 0.3
+"""A cell of two copies may differ by `CELL_TOLERANCE` times their contrast, plus `EDGE_TOLERANCE`
+times the range of values around it in both. The second term allows for a slight shift or crop."""
+
+
+def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
+    """Return the uint8 colours (side, side, 3) by which an RGB image is compared with others."""
+    size = (THUMBNAIL_SIDE, THUMBNAIL_SIDE)
+    return Image.fromarray(pixels_HWC).resize(size, Image.Resampling.BILINEAR).tobytes()
+
+
+def group_duplicates(thumbnails: Sequence[bytes]) -> list[list[int]]:
+    """Return the indices of each group of two or more near-duplicates, in ascending order.
+
+    Each image is compared with a few neighbours only. A group can be larger than their number, so
+    the search is repeated on one image of each group until no groups merge.
+    """
+    shape = (len(thumbnails), THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
+    thumbnails_nHWC = np.frombuffer(b"".join(thumbnails), np.uint8).reshape(shape)
+    groups = DisjointSet(range(len(thumbnails)))
+    signatures_nF = np.array([_compute_signature(thumbnail) for thumbnail in thumbnails_nHWC])
+    remaining = list(range(len(thumbnails)))
+    while len(remaining) > 1:
+        searched_nF = signatures_nF[remaining]
+        k = min(N_CANDIDATES + 1, len(remaining))
+        distances_nk, neighbours_nk = KDTree(searched_nF).query(
+            searched_nF, k, eps=NEIGHBOUR_SLACK, distance_upper_bound=MAX_MEAN_DIFFERENCE
+        )
+        for position, rank in np.argwhere(np.isfinite(distances_nk)):
+            first, second = (
+                remaining[position],
+                remaining[np.asarray(neighbours_nk)[position, rank]],
+            )
+            if not groups.connected(first, second) and _are_copies(
+                thumbnails_nHWC[first], thumbnails_nHWC[second]
+            ):
+                groups.merge(first, second)
+        if groups.n_subsets == len(remaining):
+            break
+        remaining = sorted(min(group) for group in groups.subsets())
+    return sorted(sorted(group) for group in groups.subsets() if len(group) > 1)
+
+
+def _standardise(thumbnail_HWC: np.ndarray) -> tuple[np.ndarray, np.ndarray, float]:
+    """Return a thumbnail with the mean 0 and the contrast 1, its mean colour and its contrast."""
+    values_HWC = thumbnail_HWC / 255
+    colour_C = values_HWC.mean((0, 1))
+    contrast = max(float((values_HWC - colour_C).std()), 1 / 255)
+    return (values_HWC - colour_C) / contrast, colour_C, contrast
+
+
+def _compute_signature(thumbnail_HWC: np.ndarray) -> np.ndarray:
+    """Return low frequencies, whose distance is at most the mean difference of two thumbnails."""
+    grey_HW = _standardise(thumbnail_HWC)[0].mean(2)
+    spectrum_HW = np.asarray(fft.dctn(grey_HW, norm="ortho")) / THUMBNAIL_SIDE
+    lowest_FF = spectrum_HW[:N_FREQUENCIES, :N_FREQUENCIES]
+    lowest_FF[:, 1::2] = np.abs(lowest_FF[:, 1::2])  # Mirroring changes the sign of these.
+    return lowest_FF.flatten()
+
+
+def _are_copies(first_HWC: np.ndarray, second_HWC: np.ndarray) -> bool:
+    """Return whether two thumbnails show the same picture, possibly mirrored."""
+    first_HWC, first_colour_C, first_contrast = _standardise(first_HWC)
+    second_HWC, second_colour_C, second_contrast = _standardise(second_HWC)
+    contrasts = (first_contrast, second_contrast)
+    if max(contrasts) > MAX_CONTRAST_RATIO * min(contrasts):
+        return False
+    shift_C = second_colour_C - first_colour_C
+    if np.abs(shift_C).max() > MAX_COLOUR_SHIFT or np.ptp(shift_C) > MAX_COLOUR_SHIFT / 3:
+        return False
+    return _agree_everywhere(first_HWC, second_HWC) or _agree_everywhere(
+        first_HWC, second_HWC[:, ::-1]
+    )
+
+
+def _agree_everywhere(first_HWC: np.ndarray, second_HWC: np.ndarray) -> bool:
+    """Return whether two standardised thumbnails are close on average and in every cell."""
+    difference_HWC = np.abs(first_HWC - second_HWC)
+    if np.sqrt(np.mean(difference_HWC**2)) > MAX_MEAN_DIFFERENCE:
+        return False
+    ranges = [ndimage.morphological_gradient(x, size=(3, 3, 1)) for x in (first_HWC, second_HWC)]
+    return bool((difference_HWC <= CELL_TOLERANCE + EDGE_TOLERANCE * np.minimum(*ranges)).all())

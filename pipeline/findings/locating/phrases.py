@@ -1,0 +1,106 @@
+"""Decide whether a detector can be asked for the object of a class.
+
+A detector answers even a meaningless word with a box, usually around something prominent. Its
+scores therefore cannot tell a rare name from nonsense, but those of an image-text model can.
+"""
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import ClassVar
+
+import numpy as np
+from PIL import Image
+
+from ...game.session import EngineCoroutine
+from ...players import View
+from ...studies.work import Row
+from ..concepts.work import ClassImages, ClassWork
+from ..image_text import match_texts
+from ..rows import METHOD
+
+N_CHECKED_IMAGES = 8
+
+ABSTRACT_WORDS = frozenset(
+    "abnormal anomaly bad benign class defect defective fail fake false good group healthy label "
+    "malignant negative ng no non none normal not ok other others pass positive real true unknown "
+    "yes".split()
+)
+"""Words that name no object. A name that consists of them needs no download to be rejected."""
+
+MEANINGLESS_WORDS = ("blicket", "dax", "fep", "plonk", "toma", "vexil", "wug", "zorp")
+
+MIN_MATCH = -4.5
+"""A text describes a class if its median log-odds over the images reach this value."""
+
+MIN_LEAD = 2.0
+"""The log-odds by which a phrase must beat every meaningless word."""
+
+UNSUITABLE_IMAGES = {
+    "an x-ray.": "X-rays",
+    "an mri or ct scan.": "medical scans",
+    "an ultrasound image.": "medical scans",
+    "a photo of a retina.": "medical scans",
+    "a microscope image of cells.": "microscope images",
+    "a seamless texture.": "textures",
+    "a satellite image.": "satellite images",
+    "a scanned document.": "documents",
+}
+"""The kinds of images in which a class is not an object in front of a background."""
+
+
+def convert_to_phrase(class_name: str) -> str:
+    """Return the words of a name such as `001.Black_footed_Albatross` or `tench, Tinca tinca`."""
+    spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", class_name.partition(",")[0])
+    return " ".join(re.findall(r"[^\W\d_]+", spaced)).lower()
+
+
+def names_an_object(phrase: str) -> bool:
+    """Return whether a phrase has a word that could name an object, and does not negate it."""
+    words = phrase.lower().split()
+    is_negated = not {"no", "non", "not", "without"}.isdisjoint(words[:1])
+    return not is_negated and any(len(word) > 1 and word not in ABSTRACT_WORDS for word in words)
+
+
+def describe_vague_phrase(phrase: str) -> str:
+    """Return the reason why a class is not tested if its phrase does not fit its images."""
+    return f"An image-text model does not see “{phrase}” in the images."
+
+
+@dataclass(frozen=True, kw_only=True)
+class PhraseWork(ClassWork):
+    """The work that checks the `phrase` of each group on a few of its images."""
+
+    forwards_per_row: ClassVar[int] = N_CHECKED_IMAGES
+
+    image_text_model: str
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each class."""
+        return [(METHOD, "phrase")]
+
+    def compute_columns(
+        self, image: ClassImages, facets: Sequence[str]
+    ) -> EngineCoroutine[list[Row]]:
+        """Return `object_error`, which is None if the detector can be asked for the phrase."""
+        phrase = image.group["phrase"]
+        images = [
+            Image.fromarray(View(member.pixels_CHW, self.model.preprocessing).pixels_HWC)
+            for member in image.members
+        ]
+        texts = [f"a photo of a {words.lower()}." for words in (phrase, *MEANINGLESS_WORDS)]
+        logits_IT = yield from match_texts(
+            self.image_text_model, images, [*texts, *UNSUITABLE_IMAGES]
+        )
+        (match,), meaningless, unsuitable = np.split(np.median(logits_IT, 0), [1, len(texts)])
+        problem = None
+        if unsuitable.max() >= MIN_MATCH:
+            kind = list(UNSUITABLE_IMAGES.values())[unsuitable.argmax()]
+            problem = (
+                f"The images look like {kind} (model-labelled), which the detector cannot read."
+            )
+        elif match < max(MIN_MATCH, meaningless.max() + MIN_LEAD):
+            problem = describe_vague_phrase(phrase)
+        return [{"object_error": problem, "evaluations": 0}]
