@@ -18,6 +18,7 @@ from typing import Any
 
 import numpy as np
 from pixel_quorum.findings.results import StoredFindings
+from pixel_quorum.studies import AggregationOptions
 from pixel_quorum.verdict.results import build_verdict
 from scipy.special import expit
 from sklearn.decomposition import PCA
@@ -114,11 +115,15 @@ def fit_slices(
     ]
 
 
-def measure_model(data: Path, weights: Path, out: Path, *, is_biased: bool) -> dict[str, Any]:
+def measure_model(
+    data: Path, weights: Path, out: Path, settings: Sequence[str], *, is_biased: bool
+) -> dict[str, Any]:
     """Compute the verdict on one model, and compare it with the truth."""
     overrides = [f"dataset={data / 'audit'}", "dataset.boxes=none", f"out={out}"]
-    stored, cost = measure_search([*overrides, "model=resnet18", f"model.weights={weights}"])
-    verdict = build_verdict(str(out), stored.evidence, stored, confidence=0.95)
+    stored, cost = measure_search(
+        [*overrides, "model=resnet18", f"model.weights={weights}", *settings]
+    )
+    verdict = build_verdict(str(out), stored.evidence, stored, AggregationOptions())
     result: dict[str, Any] = {
         "accuracy": round(verdict.accuracy or 0, 3),
         "findings": [f"{entry.id} ({entry.summary['impact']})" for entry in verdict.findings],
@@ -149,6 +154,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, nargs="+", required=True)
     parser.add_argument("--bias", type=float, default=0.95)
     parser.add_argument("--heads", type=int, default=1, help="The models for each seed's images.")
+    parser.add_argument("--settings", nargs="*", default=[], help="Such as cluster.threads=1.")
     arguments = parser.parse_args()
     results = {}
     for seed in arguments.seeds:
@@ -165,7 +171,9 @@ def main() -> None:
             out = data / f"run-{weights.stem}"
             file = out / "result.json"
             if not file.exists():
-                result = measure_model(data, weights, out, is_biased=arguments.bias > 0.5)
+                result = measure_model(
+                    data, weights, out, arguments.settings, is_biased=arguments.bias > 0.5
+                )
                 file.write_text(json.dumps(result), "utf8")
             results[f"seed {seed}, {weights.stem}"] = json.loads(file.read_text("utf8"))
     for name, result in results.items():

@@ -29,7 +29,7 @@ findings:
   confidence: 0.95  # The confidence level of the intervals.
   detector: google/owlvit-base-patch32  # The OWL-ViT model, on the hub or in a folder, that locates objects if there are no boxes or masks. null locates nothing.
   image_text_model: google/siglip-base-patch16-224  # The SigLIP model that checks class names for the detector, and names concepts. null does neither.
-  phrases: {}  # What the detector looks for instead of a class's name, as in 'findings.phrases={n042: sea bird}'.
+  phrases: {}  # What the detector looks for instead of a class's name, as in 'findings.phrases.n042=sea bird'.
   duplicates: true  # Whether near-duplicates count as one image in intervals and tests.
   boxes:  # Bounding boxes, which tell the object from its context.
     field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.

@@ -4,4 +4,4 @@ defaults:
   - _self_
 
 out: runs/quickstart  # The run directory, which receives the results and the report.
-photographs: 5  # The number of example images to audit. There are five.
+photographs: null  # A number up to 5 audits that many photographs with the released ResNet-18, instead of the digits.

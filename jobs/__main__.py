@@ -18,14 +18,14 @@ Find the pixels that carry an image model's decisions, and the method that finds
   pixel-quorum audit photos/ model=resnet50
 
 Main commands
-  audit         Find the evidence for each prediction and the shortcuts, and write a report.
+  audit         Say how good a model is, where it fails and why, and write a report.
   run           Compare attribution methods on a model, with whole curves. Run it again to resume.
   findings      Look for shortcuts that the model relies on, and test each on other images.
   repair        Remove shortcuts by refitting the last layer, and measure what that costs.
   recommend     Find the best attribution method for a model, using as few images as possible.
   compare       Compare two runs. reevaluate checks a new checkpoint against a baseline.
   show          Plot one image's results. export writes all heatmaps, and figures plots curves.
-  quickstart    Audit a few example images.
+  quickstart    Audit a small example model that has learnt a shortcut.
 Single steps    check, plan, evaluate, aggregate, decide
 Managing runs   verify, compact, select, sync, submit
 Data, models    pack, demo, prototypes, evidential

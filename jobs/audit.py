@@ -12,7 +12,7 @@ audit. There is one row for each image in <out>/audit.
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
     pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth
-    pixel-quorum audit photos/ model=resnet18 'findings.phrases={n042: sea bird}'
+    pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
 
@@ -294,7 +294,7 @@ def _compute_evidence(
     preview: "Preview | None",
     verdict: "StudySummary | None",
 ) -> "Outcome":
-    """Compute the missing evidence and print how long that took. Its tracked run has the verdict."""
+    """Compute the missing evidence, and log it to the tracker in a run that has the verdict."""
     from pixel_quorum import tracking
 
     known_values = {**verdict.numbers, **verdict.texts} if verdict else None
@@ -333,7 +333,7 @@ class AuditAnnouncer(run.RunAnnouncer):
             self._print_warnings(model)
 
     def __call__(self, worklist: "Worklist") -> None:
-        """Print the plan of the evidence on the first call. The progress display gives its time."""
+        """Print the plan of the evidence on the first call."""
         if not self.has_announced:
             self.has_announced = True
             self._print_plan(worklist)

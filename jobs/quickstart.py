@@ -1,14 +1,16 @@
-"""Try Pixel Quorum in about a minute: explain one image, then audit five images and write a report.
+"""Try Pixel Quorum in about two minutes: audit a fine-tuned model that has learnt a shortcut.
 
 The command saves a figure that explains one image, and packs the demo dataset for later examples.
-It then runs `pixel-quorum audit` with ResNet-18 on five images that the installed packages ship.
-If you run it again, it computes only the results that are missing.
+It then trains the last layer of a ResNet-18 on handwritten threes and eights, of which the eights
+carry a stamp, and runs `pixel-quorum audit` on 120 other digits. If you run it again, it computes
+only the results that are missing.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
 """
 
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 from omegaconf import MISSING
@@ -25,7 +27,7 @@ class QuickstartConfig:
     """The settings of `pixel-quorum quickstart`. `conf/quickstart.yaml` describes each of them."""
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
-    photographs: int = setting(5, at_least(1))
+    photographs: int | None = setting(None, at_least(1))
 
 
 @entry_point("quickstart", QuickstartConfig)
@@ -35,25 +37,52 @@ def main(settings: dict[str, Any]) -> None:
     Args:
         settings: The resolved settings, with the fields of `QuickstartConfig`.
     """
+    config = read_options(QuickstartConfig, settings)
+    demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
+    if config.photographs is None:
+        overrides = _prepare_digits(Path(config.out, "digits"))
+    else:
+        overrides = _prepare_photographs(f"{config.out}/images", config.photographs)
+    # Converting the model to a faster arithmetic would take longer than it saves.
+    audit.main.job(audit.main.settings([f"out={config.out}", "engine.ranking=fp32", *overrides]))
+
+
+def _prepare_digits(folder: Path) -> list[str]:
+    """Train the example model unless it exists, and return the arguments of its audit."""
+    from pixel_quorum.training import stamped_digits as example
+
+    if not (folder / example.WEIGHTS_FILE).exists():
+        print("Training a last layer to tell handwritten eights from threes ...", flush=True)
+        example.build_example(folder)
+    return [
+        str(folder / example.IMAGE_LIST),
+        "dataset.name=digits",
+        f"model={example.ARCHITECTURE}",
+        f"model.weights={folder / example.WEIGHTS_FILE}",
+        f"model.preprocessing.input_size=[3,{example.SIDE},{example.SIDE}]",
+        "players.grid=4",
+        "evidence.controls=0.25",
+        # A digit has no background to test, so the example needs no further downloads.
+        "findings.concepts=0",
+        "findings.detector=null",
+    ]
+
+
+def _prepare_photographs(folder: str, n_photographs: int) -> list[str]:
+    """Pack the photographs of the installed packages, and return the arguments of their audit."""
     from pixel_quorum.data.packers.demo import QUICKSTART_IMAGES, Demo
     from pixel_quorum.data.packing import pack_shards, plan_packing
     from pixel_quorum.storage import Storage
 
-    config = read_options(QuickstartConfig, settings)
-    demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
-    folder = f"{config.out}/images"
     plan = plan_packing(Demo(images=QUICKSTART_IMAGES), name="quickstart", samples_per_shard=8)
     pack_shards(plan, Storage(folder), source={"packages": "scikit-image, matplotlib"})
-    overrides = [
-        f"out={config.out}",
+    return [
         "dataset.name=quickstart",
         f"dataset.shards={folder}/quickstart-000000.tar",
         "dataset.class_names=imagenet",
-        f"dataset.limit={config.photographs}",
+        f"dataset.limit={n_photographs}",
         "evidence.controls=1",  # A sample of so few images would usually be empty.
-        "engine.ranking=fp32",  # Converting the model would take longer than it saves.
     ]
-    audit.main.job(audit.main.settings(overrides))
 
 
 if __name__ == "__main__":

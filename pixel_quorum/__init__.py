@@ -20,6 +20,7 @@ from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
     from pipeline.api import (
+        audit,
         evaluate_heatmaps,
         explain,
         judge,
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
 __all__ = [
     "RunError",
     "UsageError",
+    "audit",
     "evaluate_heatmaps",
     "explain",
     "judge",

@@ -1,5 +1,6 @@
-"""Explain images and evaluate heatmaps from Python, without Ray or a run directory.
+"""Audit models, explain images and evaluate heatmaps from Python.
 
+- `audit` says how good a model is, where it fails and why. Only it uses Ray and a run directory.
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
@@ -14,6 +15,7 @@ Example:
     >>> judge(result.heatmaps_BHW, "resnet18", "cat.jpg").auc
 """
 
+from .audits import AuditResult, audit
 from .curve import Curve
 from .explanation import evaluate_heatmaps, explain, judge
 from .findings import load_findings
@@ -22,9 +24,11 @@ from .repairs import load_repair
 from .results import Explained
 
 __all__ = [
+    "AuditResult",
     "Curve",
     "Explained",
     "ValueFunction",
+    "audit",
     "evaluate_heatmaps",
     "explain",
     "judge",

@@ -236,7 +236,7 @@ def _build_group(
             f"{split.condition}"
         )
     return FailureGroup(
-        id=f"group-{compute_fingerprint([split.attribute, split.condition, label])[:ID_DIGITS]}",
+        id=f"group-{compute_fingerprint([split.attribute, members.tolist()])[:ID_DIGITS]}",
         kind=split.kind,
         attribute=split.attribute,
         label=label,

@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 from markupsafe import Markup
 
@@ -37,9 +38,11 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
     """Build the verdict from a run's findings, or else from its audit, if that has one model."""
     by_type = {type(summary.results): summary for summary in summaries}
     search, audit = by_type.get(StoredFindings), by_type.get(AuditAggregate)
+    if search and audit and not _share_a_model(search.results.evidence, audit.results.rows):
+        search = None
     if search and len(search.results.evidence):
         stored = search.results
-        return build_verdict(search.run.out, stored.evidence, stored, options.confidence)
+        return build_verdict(search.run.out, stored.evidence, stored, options)
     if audit is None or len(audit.results.summaries) != 1 or options.subset != "all":
         return None
     rows = audit.results.rows.filter(pc.field("status") == "ok")
@@ -51,7 +54,13 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
         image_reader=RunImageReader(rows["fingerprint"][0].as_py(), provenance, options.plugins),
         duplicates=Duplicates.load(audit.run),
     )
-    return build_verdict(audit.run.out, rows, stored, options.confidence)
+    return build_verdict(audit.run.out, rows, stored, options)
+
+
+def _share_a_model(search_rows: pa.Table, audit_rows: pa.Table) -> bool:
+    """Return False if a search is about none of the weights that the audit's rows are about."""
+    searched = pc.unique(search_rows["weights"]).to_pylist()
+    return set(searched) <= set(pc.unique(audit_rows["weights"]).to_pylist())
 
 
 def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> StudySummary:

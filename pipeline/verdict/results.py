@@ -8,6 +8,7 @@ import pyarrow as pa
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from ..statistics.duplicates import Duplicates
+from ..studies import AggregationOptions
 from .accuracy import Confusion, LabelledImages, Rate, list_confusions, measure_class_accuracies
 from .failure_groups import FailureGroup, find_failure_groups
 from .splits import iter_splits, read_columns
@@ -30,6 +31,7 @@ class Verdict:
         columns: The user's columns among which groups were sought, or None if none were sought.
         stored: The search for shortcuts. If it has not run, it only gives the reason.
         duplicates: The near-duplicates of the dataset.
+        plugins: The packages that a further command on the run directory must allow.
     """
 
     out: str
@@ -44,6 +46,7 @@ class Verdict:
     columns: Sequence[str] | None = field(repr=False)
     stored: StoredFindings = field(repr=False)
     duplicates: Duplicates = field(repr=False)
+    plugins: Sequence[str] = field(default=(), repr=False)
 
     @property
     def accuracy(self) -> float | None:
@@ -64,12 +67,14 @@ class Verdict:
         return self.stored.format_class(index).removesuffix(f" ({index})")
 
 
-def build_verdict(out: str, rows: pa.Table, stored: StoredFindings, confidence: float) -> Verdict:
+def build_verdict(
+    out: str, rows: pa.Table, stored: StoredFindings, options: AggregationOptions
+) -> Verdict:
     """Judge a model by one successful row for each image.
 
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
-    images = LabelledImages.select(rows, stored.duplicates, confidence)
+    images = LabelledImages.select(rows, stored.duplicates, options.confidence)
     is_described = "thumbnail" in rows.column_names and len(rows["thumbnail"].drop_null()) > 0
     groups = []
     if is_described:
@@ -83,7 +88,7 @@ def build_verdict(out: str, rows: pa.Table, stored: StoredFindings, confidence: 
         model=rows["model"][0].as_py(),
         dataset=rows["dataset"][0].as_py(),
         n_images=len(rows),
-        confidence=confidence,
+        confidence=options.confidence,
         overall=images.estimate_rate(~images.is_wrong_n) if images.names else None,
         class_accuracies=measure_class_accuracies(images),
         confusions=list_confusions(images),
@@ -91,4 +96,5 @@ def build_verdict(out: str, rows: pa.Table, stored: StoredFindings, confidence: 
         columns=list(read_columns(images)) if is_described else None,
         stored=stored,
         duplicates=stored.duplicates,
+        plugins=options.plugins,
     )

@@ -1,6 +1,6 @@
 """State a verdict in sentences, which are the same in the terminal, the report and trackers."""
 
-import json
+import re
 import shlex
 import textwrap
 from collections.abc import Sequence
@@ -176,7 +176,7 @@ def _state_failure_groups(verdict: Verdict) -> list[Statement]:
     if statements:
         return _limit(statements, "failure_groups.csv")
     attributes = "brightness, blur and size"
-    if any(concept.profile.get("direction") for concept in verdict.stored.concepts):
+    if any(finding.kind in ("context", "concept") for finding in verdict.findings):
         attributes = f"the contexts that the model relies on, {attributes}"
     if verdict.columns:
         attributes = f"your {format_count(len(verdict.columns), 'columns')}, {attributes}"
@@ -222,6 +222,8 @@ def _state_advice(verdict: Verdict) -> list[Statement]:
     causes = [entry for entry in verdict.findings if entry.impact and entry.impact.caused]
     if chosen := causes[:MAX_LISTED_ENTRIES] or verdict.findings[:1]:
         settings = [f"out={out}", f"findings=[{','.join(finding.id for finding in chosen)}]"]
+        if verdict.plugins:
+            settings.append(f"plugins=[{','.join(verdict.plugins)}]")
         text = "To weaken the shortcut without retraining, refit the last layer:"
         if not causes:
             text = f"The shortcut may cause mistakes on other data, so watch it there. {text}"
@@ -247,10 +249,10 @@ def _advise_on_boxes(verdict: Verdict) -> list[Statement]:
     if stored.untested_contexts and not (located.get("objects") and verdict.findings):
         text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
         if located.get("classes") and not located["problem"]:
-            name = verdict.name_class(next(iter(stored.untested_contexts)))
-            setting = shlex.quote(
-                f"findings.phrases={{{json.dumps(name, ensure_ascii=False)}: small dog}}"
-            )
+            target = next(iter(stored.untested_contexts))
+            name = verdict.name_class(target)
+            key = name if re.fullmatch(r"\w+", name) else target
+            setting = shlex.quote(f"findings.phrases.{key}=small dog")
             advice.append(Statement(f"{text}, or say what the object is, as in:", setting))
         elif stored.evidence["object_share"].null_count == len(stored.evidence):
             advice.append(Statement(f"{text}."))

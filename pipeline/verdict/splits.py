@@ -138,16 +138,16 @@ def _cut_tails(name: str, value_n: np.ndarray) -> Iterator[tuple[str, np.ndarray
 
 
 def _split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
-    """Yield the images whose context is unusual for their class, for each context that matters.
+    """Yield the images whose context is unusual for their class, for each context finding.
 
     Every image is scored along the direction of the context, and has it if its score is nearer to
-    the median of the context's class than to that of the other classes. Concepts that are not the
-    object are treated alike.
+    the median of the context's class than to that of the other classes. A concept that is a finding
+    is treated alike.
     """
     concepts = [
-        concept
-        for concept in stored.concepts
-        if concept.role == "context" and concept.profile.get("direction")
+        finding
+        for finding in stored.findings
+        if isinstance(finding, Concept) and finding.profile.get("direction")
     ]
     if not concepts:
         return

@@ -1,0 +1,277 @@
+"""Run `pixel-quorum audit` from Python.
+
+The command runs as a process of its own, so the caller's process gets neither Ray nor new signal
+handlers. A module and a data set object are first written to files in the run directory.
+"""
+
+import os
+import subprocess
+import sys
+from collections import deque
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, fields
+from pathlib import Path
+from typing import Any
+
+import torch
+from torch import nn
+
+from ..auditing.rows import AUDIT
+from ..errors import RunError, UsageError
+from ..models import Model
+from ..models.layers import get_module_dtype, make_example_image
+from ..models.loading import hash_weights, unwrap_module
+from ..models.pickled_network import copy_module, save_module
+from ..models.saved_program import PROGRAM_PLUGIN
+from ..models.timm import create_network, read_preprocessing
+from ..report.bundle import VERDICT_STYLE_SHEET
+from ..storage import RowScope, RunDir, Storage
+from ..storage.scope import load_last_scope
+from ..studies import AggregationOptions, summarize_run
+from ..verdict.presentation import load_verdict, render_verdict
+from ..verdict.results import Verdict
+from ..verdict.sentences import format_verdict
+from ..verification import read_last_accepted_settings
+from .borrowing import use_pytorch_defaults
+from .data_configs import DataConfig, infer_data_config
+from .dataset_objects import StoredDataset, store_dataset
+from .modules import adapt_module, find_default_transform, get_module_class_names
+from .transforms import Transform
+
+INPUTS_DIRECTORY = "inputs"
+N_COMPARED_OUTPUTS = 8
+
+
+@dataclass(frozen=True, kw_only=True, repr=False)
+class AuditResult(Verdict):
+    """The verdict of an audit. It prints as sentences, and a notebook shows it with pictures.
+
+    Attributes:
+        report: The path of the HTML report.
+    """
+
+    report: str
+
+    def __repr__(self) -> str:
+        return format_verdict(self)
+
+    def _repr_html_(self) -> str:
+        """Return the verdict as the report shows it."""
+        return f"<style>{VERDICT_STYLE_SHEET.read_text('utf8')}</style>{render_verdict(self)}"
+
+
+def audit(
+    model: str | os.PathLike[str] | nn.Module,
+    dataset: Any,
+    *,
+    out: str | os.PathLike[str],
+    transform: Transform | None = None,
+    class_names: Sequence[str] | str | None = None,
+    settings: Sequence[str] = (),
+    verbose: bool = True,
+) -> AuditResult:
+    """Find out how good a classifier is, where it fails and why, as `pixel-quorum audit` does.
+
+    A repeated call computes only what is missing.
+
+    Args:
+        model: Whatever the command takes as `model=`, or a module, which is not changed.
+        dataset: Whatever the command takes as its data set, such as a folder or a pattern of tars.
+            Or a PyTorch or Hugging Face data set whose items are pairs of an image and a label, or
+            dictionaries with `image` and `label`. Their further values are searched for failure
+            groups. Float tensors count as finished inputs of the model.
+        out: The run directory. It must be local if a module or a data set object is passed.
+        transform: The function from a PIL image to the model's input. A module needs it unless it
+            comes from timm or transformers, or the data set returns tensors.
+        class_names: The names of the model's outputs in their order, or `imagenet`. By default
+            they come from the model, or else from the data set.
+        settings: Further arguments of the command, such as `["model.weights=mine.pth"]`.
+        verbose: Whether to print the command's output while it runs.
+
+    Returns:
+        The verdict, with `accuracy`, `failure_groups` and `findings`.
+
+    Raises:
+        UsageError: If the arguments cannot work.
+        RunError: If the audit ends early, or if too many images fail.
+
+    Example:
+        >>> result = audit(network, "photos/", out="runs/photos", transform=transform)
+        >>> print(result.accuracy, [group.description for group in result.failure_groups])
+    """
+    if isinstance(settings, str) or not all("=" in str(setting) for setting in settings):
+        raise UsageError(
+            "settings: Pass a list of the command's arguments, such as ['retry=failed']."
+        )
+    run = Storage(os.fspath(out))
+    arguments = _prepare_arguments(model, dataset, run, transform, class_names, settings)
+    _run_command([*arguments, f"out={os.fspath(out)}", *settings], verbose=verbose)
+    return _load_result(os.fspath(out))
+
+
+@use_pytorch_defaults()
+def _prepare_arguments(
+    model: Any,
+    dataset: Any,
+    run: Storage,
+    transform: Transform | None,
+    class_names: Sequence[str] | str | None,
+    settings: Sequence[str],
+) -> list[str]:
+    """Write what the command cannot read from Python, and return the arguments that name it."""
+    if paths := _list_paths(dataset):
+        stored = StoredDataset(paths, transform and _require_data_config(transform))
+    else:
+        stored = store_dataset(dataset, transform, _get_inputs_directory(run) / "images")
+    arguments, config = list(stored.arguments), stored.data_config
+
+    if isinstance(model, nn.Module):
+        module = copy_module(unwrap_module(model))
+        model = _find_release(module)
+        is_set = any(setting.startswith("model.preprocessing") for setting in settings)
+        config = config or (None if is_set else _read_own_config(module))
+        if model is None:
+            arguments += _save_for_workers(module, config, _get_inputs_directory(run))
+    elif not isinstance(model, str | os.PathLike):
+        raise UsageError(
+            f"model: An object of type {type(model).__name__} cannot be audited. Pass a "
+            "torch.nn.Module, or what the command takes as model=, such as 'resnet50'."
+        )
+    if model is not None:
+        arguments.append(f"model={os.fspath(model)}")
+    for name, value in (config or {}).items():
+        text = list(value) if isinstance(value, tuple | list) else value
+        arguments.append(f"model.preprocessing.{name}={text}")
+
+    names = class_names or stored.class_names
+    if isinstance(names, str):
+        arguments.append(f"dataset.class_names={names}")
+    elif names:
+        run.write(run.path(INPUTS_DIRECTORY, "classes.txt"), "\n".join(names).encode())
+        arguments.append(f"dataset.class_names={run.location(INPUTS_DIRECTORY, 'classes.txt')}")
+    return arguments
+
+
+def _list_paths(dataset: Any) -> list[str]:
+    """Return the paths that a dataset consists of, or no paths if it is a Python object."""
+    entries = dataset if isinstance(dataset, list | tuple) else [dataset]
+    are_paths = all(isinstance(entry, str | os.PathLike) for entry in entries)
+    return [os.fspath(entry) for entry in entries] if are_paths else []
+
+
+def _get_inputs_directory(run: Storage) -> Path:
+    """Return the local directory for the files that stand for Python objects."""
+    if not run.is_local:
+        raise UsageError(
+            f"out={run.out}: A module or a data set object is passed on through local files. Use a "
+            "local directory, or name the model and the data set as the command does."
+        )
+    return Path(run.location(INPUTS_DIRECTORY))
+
+
+def _require_data_config(transform: Transform) -> DataConfig:
+    """Return the config that equals a transform, or raise UsageError."""
+    config = infer_data_config(transform)
+    if config is None:
+        raise UsageError(
+            "transform: It does more than resize, crop and normalise, so the workers cannot repeat "
+            "it. Pass a data set that applies it, such as ImageFolder(folder, transform)."
+        )
+    return config
+
+
+def _read_own_config(module: nn.Module) -> DataConfig:
+    """Return the preprocessing that a module of timm or transformers states, or raise."""
+    if hasattr(module, "pretrained_cfg"):
+        return read_preprocessing(module)
+    if transform := find_default_transform(module, has_pil_images=True):
+        return _require_data_config(transform)
+    raise UsageError(
+        "model: This module does not specify how its images are preprocessed. Pass "
+        "transform=<the function from a PIL image to a tensor that you use for evaluation>."
+    )
+
+
+def _find_release(module: nn.Module) -> str | None:
+    """Return the name of the timm release that a module equals, because it knows its classes."""
+    config = getattr(module, "pretrained_cfg", None) or {}
+    if not config.get("tag") or getattr(module, "num_classes", None) != config.get("num_classes"):
+        return None
+    name = f"{config['architecture']}.{config['tag']}"
+    with suppress(UsageError):  # Without the release, the module is audited like any other.
+        release = create_network(name, "hub", match="name", kwargs={})
+        if repr(release) == repr(module) and hash_weights(release) == hash_weights(module):
+            return name
+    return None
+
+
+def _save_for_workers(module: nn.Module, config: DataConfig | None, directory: Path) -> list[str]:
+    """Write a copy of the caller's module, and return the arguments that load it."""
+    arguments, outputs = [], ""
+    if config is not None:
+        adapted, output = adapt_module(module, config["input_size"], None)
+        with torch.inference_mode():
+            logits_1K = Model(module=adapted, preprocessing=config, output=output).logits(
+                make_example_image(config["input_size"]).to(get_module_dtype(module))
+            )
+        outputs = " ".join(f"{logit:.2f}" for logit in logits_1K[0, :N_COMPARED_OUTPUTS].tolist())
+        arguments = [f"model.output={output}"] if output == "sigmoid" else []
+    file = save_module(module, directory, list(get_module_class_names(module)), outputs)
+    return [
+        "model=module",
+        "model._target_=pipeline.models.pickled_network.PickledNetwork",
+        f"model.name={file}",
+        f"model.label={type(module).__name__}@{hash_weights(module)[:8]}",
+        f"plugins=[{PROGRAM_PLUGIN}]",
+        *arguments,
+    ]
+
+
+def _run_command(arguments: Sequence[str], *, verbose: bool) -> None:
+    """Run the command with the caller's import path, and raise its error if it fails."""
+    environment = os.environ | {
+        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
+        "PYTHONIOENCODING": "utf8",
+    }
+    last_lines = deque[str](maxlen=20)
+    with subprocess.Popen(
+        [sys.executable, "-m", "pixel_quorum", "audit", *arguments],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        encoding="utf8",
+        errors="replace",
+        env=environment,
+        start_new_session=True,  # An interrupt must reach it once, and only from this function.
+    ) as process:
+        assert process.stdout is not None
+        try:
+            for line in process.stdout:
+                last_lines.append(line)
+                if verbose or line.startswith(("warning:", "labels:")):
+                    print(line, end="", flush=True)
+        except KeyboardInterrupt:
+            process.terminate()  # The command then saves its finished images, and reports them.
+            print(process.communicate()[0], end="")
+            raise
+    if process.returncode:
+        errors = [line.removeprefix("error: ") for line in last_lines if line.startswith("error: ")]
+        error_type = UsageError if process.returncode == 2 else RunError
+        raise error_type("".join(errors[-1:] or last_lines).strip())
+
+
+@use_pytorch_defaults()
+def _load_result(out: str) -> AuditResult:
+    """Read the verdict on the model and the images of a run directory's last audit."""
+    run = RunDir(out, AUDIT)
+    *_, settings = read_last_accepted_settings(run)
+    values = {"plugins": settings["plugins"], "confidence": settings["findings"]["confidence"]}
+    scopes: dict[str, RowScope | None] = {"audit": load_last_scope(run, AUDIT)}
+    if settings["findings"]["enabled"]:
+        scopes["evidence"] = None
+    summaries = summarize_run({"out": out, **values}, scopes)
+    verdict = load_verdict(summaries, AggregationOptions(**values))
+    if verdict is None:
+        raise RunError(f"out={out}: No image could be classified. The report lists the errors.")
+    parts = {field.name: getattr(verdict, field.name) for field in fields(verdict)}
+    return AuditResult(**parts, report=run.location("report", "index.html"))

@@ -1,0 +1,99 @@
+"""Hand a module of a Python program to the workers, even if its class exists only in a notebook."""
+
+import hashlib
+import io
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import cloudpickle
+import torch
+from torch import nn
+
+from ..errors import UsageError
+from ..system.error_messages import translate_errors
+from ..system.files import write_atomically
+from .loading import complete_class_names, hash_weights, set_training_mode
+from .model import Model
+from .own_network import OwnNetwork
+from .saved_program import PROGRAM_PLUGIN
+from .settings import Device, Plugins
+from .weight_matching import WeightsMismatchError
+
+CLASS_NAMES_ATTRIBUTE = "pixel_quorum_class_names"
+"""The attribute of the saved copy that holds the names of its classes."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PickledNetwork(OwnNetwork):
+    """Loads the file that `name` gives, as `save_module` has written it.
+
+    Such a file runs code when it is opened, so it is loaded only if `plugins` contains torch.
+    """
+
+    def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
+        """Load the module, and prepare it like a network of the user's own package."""
+        model = super().load(device, precision, plugins)
+        saved = (getattr(part, CLASS_NAMES_ATTRIBUTE, ()) for part in model.module.modules())
+        names = next(filter(None, saved), None)
+        if names is None:
+            return model
+        return replace(model, class_names=complete_class_names(names, model.module))
+
+    def _create_network(self, plugins: Plugins, **head_kwargs: int) -> nn.Module:
+        """Open the file, or raise UsageError if it is not trusted or cannot be read."""
+        if PROGRAM_PLUGIN not in plugins:
+            raise UsageError(
+                f"model.name={self.name!r}: A saved module can run code when it is opened. If you "
+                f"trust the file, allow it with plugins=[{PROGRAM_PLUGIN}]."
+            )
+        with translate_errors(
+            f"model.name={self.name!r} cannot be opened",
+            "The packages that define the module must be importable.",
+        ):
+            return torch.load(self.name, map_location="cpu", weights_only=False)
+
+    def _infer_head_kwargs(self, error: WeightsMismatchError, plugins: Plugins) -> dict[str, int]:
+        """Return no argument, because a saved module cannot be built with other classes."""
+        return {}
+
+
+def copy_module(module: nn.Module) -> nn.Module:
+    """Return the copy that workers would get of a module: on the CPU, and in eval mode.
+
+    Raises:
+        UsageError: If the module cannot be pickled.
+    """
+    with translate_errors(
+        "model: The module cannot be sent to the workers",
+        "Remove what cannot be pickled, or give its class with model='module' and the setting "
+        "model.name=<package>.<class>.",
+    ):
+        content = io.BytesIO(_serialise(module))
+        copy = torch.load(content, map_location="cpu", weights_only=False)
+    set_training_mode(copy, False)
+    return copy
+
+
+def save_module(copy: nn.Module, directory: Path, class_names: list[str], outputs: str) -> Path:
+    """Write a result of `copy_module` to a file whose name changes only with its behaviour.
+
+    Args:
+        copy: The module. It gets the class names as an attribute.
+        directory: The directory of the file.
+        class_names: The names by class index, or an empty list.
+        outputs: The module's outputs for a fixed image, which reveal a change of its code.
+    """
+    setattr(copy, CLASS_NAMES_ATTRIBUTE, class_names)
+    layers = [type(part).__name__ for part in copy.modules()]
+    identity = repr([hash_weights(copy), layers, class_names, outputs])
+    file = directory / f"{hashlib.sha256(identity.encode()).hexdigest()[:16]}.pickle"
+    directory.mkdir(parents=True, exist_ok=True)
+    write_atomically(str(file), _serialise(copy))
+    return file
+
+
+def _serialise(module: nn.Module) -> bytes:
+    """Pickle a module, together with the code of the classes that no package defines."""
+    buffer = io.BytesIO()
+    torch.save(module, buffer, pickle_module=cloudpickle)
+    return buffer.getvalue()

@@ -1,0 +1,134 @@
+"""Objects are located from their class names, or their context is not tested."""
+
+import io
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from pipeline.api import load_findings
+from pipeline.errors import UsageError
+from pipeline.findings.image_text import load_network
+from pipeline.findings.locating.detection import drop_enclosed_boxes
+from pipeline.findings.locating.phrases import convert_to_phrase, names_an_object
+from pipeline.findings.locating.table import save_box_table
+from pipeline.findings.options import DEFAULT_DETECTOR, DEFAULT_IMAGE_TEXT_MODEL
+from pipeline.storage import Storage
+from pipeline.system.csv_text import parse_csv
+from tests.repair.support import run_job
+from tests.support import pets
+from tests.support.inline_workers import use_inline_workers
+
+N_PER_CLASS = 8
+SIDE, OBJECT_SIDE = 224, 110
+SOURCES = {"cat": "chelsea.png", "motorcycle": "motorcycle_left.png"}
+GROUNDS = {"cat": (70, 190, 70), "motorcycle": (150, 150, 150)}
+
+
+@pytest.mark.parametrize(
+    ("name", "phrase"),
+    [
+        ("001.Black_footed_Albatross", "black footed albatross"),
+        ("tench, Tinca tinca", "tench"),
+        ("GolfBall", "golf ball"),
+        ("Möwe", "möwe"),
+    ],
+)
+def test_a_class_name_becomes_its_words(name, phrase):
+    assert convert_to_phrase(name) == phrase and names_an_object(phrase)
+
+
+@pytest.mark.parametrize("name", ["0", "NORMAL", "class_1", "group_a", "n0144", "not_cat"])
+def test_a_name_without_an_object_is_rejected_without_a_model(name):
+    assert not names_an_object(convert_to_phrase(name))
+
+
+def test_enclosed_repeated_and_empty_boxes_are_dropped():
+    boxes = np.array([[0, 0, 9, 9], [2, 2, 5, 5], [0, 0, 9, 9], [8, 8, 12, 12], [20, 3, 20, 9]])
+    assert drop_enclosed_boxes(boxes).tolist() == [[0, 0, 9, 9], [8, 8, 12, 12]]
+
+
+def test_a_corrected_table_is_never_overwritten(tmp_path, capsys):
+    def save(right: int) -> None:
+        objects = {"photos\t=cat/1": {"label": 0, "boxes": [[1, 2, right, 9]]}}
+        save_box_table(Storage(str(tmp_path)), {"objects": objects, "mistakes": {}}, ["cat"])
+
+    table = tmp_path / "located_boxes.csv"
+    save(7)
+    save(8)
+    assert table.read_text().splitlines()[1] == "'=cat/1,cat,1,2,8,9"
+    table.write_text(table.read_text().replace(",8,", ",30,"))
+    save(9)
+    assert ",30," in table.read_text() and "dataset.boxes=" in capsys.readouterr().out
+
+
+@pytest.fixture
+def scenes(tmp_path, monkeypatch, photographs) -> dict[str, list[int]]:
+    """Paste a photograph of each class onto its own kind of ground, and return the true boxes."""
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    rng = np.random.default_rng(0)
+    boxes = {}
+    for name, source in SOURCES.items():
+        Path("scenes", name).mkdir(parents=True)
+        photo = Image.open(io.BytesIO(photographs[source])).convert("RGB")
+        for number in range(N_PER_CLASS):
+            noise = rng.normal(GROUNDS[name], 8, (6, 6, 3)).astype(np.uint8)
+            scene = Image.fromarray(noise).resize((SIDE, SIDE), Image.Resampling.BICUBIC)
+            left, top = 10 + 12 * number, int(rng.integers(10, 100))
+            scene.paste(photo.resize((OBJECT_SIDE, OBJECT_SIDE)), (left, top))
+            scene.save(f"scenes/{name}/{number}.v1.png")
+            boxes[f"{name}/{number}_v1"] = [left, top, left + OBJECT_SIDE, top + OBJECT_SIDE]
+    return boxes
+
+
+@pytest.fixture(scope="module")
+def released_networks() -> None:
+    try:
+        load_network("detector", DEFAULT_DETECTOR)
+        load_network("image_text_model", DEFAULT_IMAGE_TEXT_MODEL)
+    except UsageError as error:
+        if "cannot be reached" not in str(error):
+            raise
+        pytest.skip(str(error))
+
+
+def audit(*settings: str, out: str = "run") -> dict:
+    model = (*pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=0", "findings.groups=1")
+    assert run_job("audit", "scenes", *model, f"out={out}", *settings) == 0
+    return json.loads(Path(out, "report/verdict.json").read_text())
+
+
+@pytest.mark.thorough
+def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes, released_networks):
+    Path("scenes/motorcycle").rename("scenes/quorble")
+    untested = audit()["contexts_not_tested"]
+    assert "another class" in untested[0]["reason"] and "“quorble”" in untested[1]["reason"]
+
+    verdict = audit("findings.phrases.quorble=motorcycle")
+    assert verdict["contexts_not_tested"] == []
+    assert [finding["id"] for finding in verdict["findings"]] == ["context-0"]
+    assert "The objects that the detector has located" in Path("run/report/index.html").read_text()
+    records = parse_csv(Path("run/located_boxes.csv").read_text())
+    for key, (left, top, right, bottom) in scenes.items():
+        covered_HW = np.zeros((SIDE, SIDE), bool)
+        for box in records:
+            if box["path"] == key.replace("motorcycle", "quorble"):
+                rows = slice(int(box["top"]), int(box["bottom"]))
+                covered_HW[rows, int(box["left"]) : int(box["right"])] = True
+        assert covered_HW[top:bottom, left:right].mean() > 0.6 > covered_HW.mean(), key
+
+    audit("dataset.boxes=run/located_boxes.csv", out="again")
+    located, given = (load_findings(out).find("context-0").effects for out in ("run", "again"))
+    assert given["alone"].rate == located["alone"].rate
+
+
+@pytest.mark.thorough
+def test_a_network_that_cannot_be_loaded_leaves_the_rest_of_the_verdict(scenes):
+    Path("empty").mkdir()
+    verdict = audit("findings.image_text_model=empty")
+    assert verdict["accuracy_n"] == 2 * N_PER_CLASS
+    reasons = {entry["reason"] for entry in verdict["contexts_not_tested"]}
+    assert len(reasons) == 1 and "image_text_model=empty cannot be loaded" in reasons.pop()
