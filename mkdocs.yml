@@ -16,6 +16,7 @@ nav:
       - "Notebook: explain": docs/explain.ipynb
       - "Notebook: audit and repair": docs/audit-and-repair.ipynb
   - Audit and repair:
+      - docs/verdict.md
       - docs/audit.md
       - docs/findings.md
       - docs/repair.md

@@ -32,7 +32,6 @@ import torch
 from torch import Tensor
 
 from benchmarks.turns import describe_machine
-from jobs.audit import FINDINGS_ANNOUNCEMENT
 from pipeline.auditing.rows import AUDIT
 from pipeline.report.image_reader import RunImageReader, index_by_fingerprint
 from pipeline.storage import open_rows
@@ -251,9 +250,9 @@ def measure_job(
     shutil.rmtree(out, ignore_errors=True)
     arguments = [job, str(options.data.resolve()), f"model={options.model}", f"out={out}"]
     arguments += [f"dataset.limit={n_images}", "dataset.seed=0"]
-    arguments += options.set if job == "audit" else []
-    marks = (EVIDENCE_ANNOUNCEMENT, FINDINGS_ANNOUNCEMENT)
-    return measure_command(checkout, arguments, out.with_suffix(".log"), marks)
+    # The plain loop and exact greedy search check the definition of evidence with one fill.
+    arguments += ["evidence.share=0.5", *options.set] if job == "audit" else []
+    return measure_command(checkout, arguments, out.with_suffix(".log"), [EVIDENCE_ANNOUNCEMENT])
 
 
 class Results(dict):
@@ -313,14 +312,12 @@ def report_speed(options: argparse.Namespace, results: Results, run: Path) -> No
     if "audit" in options.steps and not options.run:
         name = " ".join(["audit", options.model, str(options.images), *options.set])
         audit = results.compute_once(name, measure_job, options, ROOT, "audit", options.images, run)
-        evidence_end = FINDINGS_ANNOUNCEMENT if FINDINGS_ANNOUNCEMENT in audit["cpu_s"] else "end"
         n_images = open_rows(str(run), AUDIT, "last").count_rows()
-        cpu_s = (audit["cpu_s"][evidence_end] - audit["cpu_s"][EVIDENCE_ANNOUNCEMENT]) / n_images
+        cpu_s = (audit["cpu_s"]["end"] - audit["cpu_s"][EVIDENCE_ANNOUNCEMENT]) / n_images
         wall_s = audit["wall_s"]
         print(
             f"audit of {n_images} images: {wall_s['end']:.0f} s, of which "
-            f"{wall_s[EVIDENCE_ANNOUNCEMENT]:.0f} s to start and "
-            f"{wall_s['end'] - wall_s[evidence_end]:.0f} s for findings and the report; "
+            f"{wall_s[EVIDENCE_ANNOUNCEMENT]:.0f} s to start and to reach the verdict; "
             f"peak memory {audit['peak_gb']:.2f} GB\n"
             f"evidence, removal set and controls: {cpu_s:.2f} CPU s per image"
         )

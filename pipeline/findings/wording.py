@@ -160,14 +160,18 @@ def describe_impact(finding: Finding | Concept, class_name: str) -> str:
     if not impact.total:
         return f"It is a risk that causes no mistake here: no image is wrongly called {class_name}."
     sample = "" if impact.examined == impact.total else f"{impact.examined} examined among the "
+    if not impact.present:
+        return (
+            "It is a risk that causes no mistake here: it is in no image that was examined among "
+            f"the {impact.total} wrongly called {class_name}."
+        )
     text = f"It is in {impact.present} of the {sample}{format_count(impact.total, 'images')} "
     text += f"wrongly called {class_name}."
-    if impact.present:
-        control = _MISTAKE_CONTROLS.get(finding.kind, "a comparable edit elsewhere")
-        text += (
-            f" Removing it corrects {impact.corrected} of them, against "
-            f"{impact.corrected_control} for the control ({control})."
-        )
+    control = _MISTAKE_CONTROLS.get(finding.kind, "a comparable edit elsewhere")
+    text += (
+        f" Removing it corrects {impact.corrected} of them, against {impact.corrected_control} "
+        f"for the control ({control})."
+    )
     return text if impact.caused else f"It is a risk that causes no mistake here. {text}"
 
 

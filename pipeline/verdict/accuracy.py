@@ -110,7 +110,7 @@ def measure_class_accuracies(images: LabelledImages) -> dict[int, Rate]:
 def list_confusions(images: LabelledImages) -> list[Confusion]:
     """Return all confusions, the most common first."""
     mistakes = defaultdict[tuple[int, int], list[ImageName]](list)
-    for index in np.flatnonzero(images.is_wrong_n):
+    for index in np.flatnonzero(images.is_wrong_n).tolist():
         classes = (int(images.label_n[index]), int(images.prediction_n[index]))
         mistakes[classes].append(images.names[index])
     confusions = [Confusion(*classes, names) for classes, names in sorted(mistakes.items())]

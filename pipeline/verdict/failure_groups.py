@@ -244,6 +244,6 @@ def _build_group(
         error_rate=rate,
         rest_error_rate=rest,
         p_value=p_value,
-        images=[images.names[index] for index in members],
-        mistakes=[images.names[index] for index in members[is_wrong_n[members]]],
+        images=[images.names[index] for index in members.tolist()],
+        mistakes=[images.names[index] for index in members[is_wrong_n[members]].tolist()],
     )

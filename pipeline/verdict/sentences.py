@@ -49,8 +49,7 @@ class Statement(NamedTuple):
 def state_headline(verdict: Verdict) -> str:
     """Return the first sentence of a verdict."""
     if verdict.overall is None:
-        images = format_count(verdict.n_images, "images")
-        return f"How good the model is cannot be told, because none of {images} has a label."
+        return "The accuracy is unknown, because no image is labelled with a class of the model."
     rate = verdict.overall
     return (
         f"The model is right on {100 * rate.value:.1f}% [{100 * rate.low:.1f}, "

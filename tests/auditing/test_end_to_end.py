@@ -10,6 +10,7 @@ import pytest
 
 from pipeline.auditing.rows import AUDIT
 from pipeline.storage import RunDir
+from tests.support import pets
 from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
 from tests.support.processes import Started, job
 from tests.support.shown import read_inline_images
@@ -47,22 +48,22 @@ def read_rows(out) -> list[dict]:
     return rows.drop_columns("seconds").to_pylist()
 
 
-def test_a_first_report_precedes_the_results(finished):
+def test_the_verdict_precedes_the_evidence(finished):
     out, said = finished
-    headline = "2 of 16 patches are enough for the model's decision, with a probability of 0.72."
-    assert f"so far: {headline}" in said and f"\n{headline}\n" in said
+    headline = "3 of 16 patches are enough for the model's decision, with a probability of 0.95."
+    assert said.index("Verdict on") < said.index("Searching 16") < said.index(f"\n{headline}\n")
     assert "For 27 of 30 images (90% [74, 97])" in said and "Hiding a median of 3 of 16" in said
     assert "The total includes 3 images whose class even a blank image gets" in said
     assert "For 3 images, the model predicts the same class for a blank image" in said
     assert said.rstrip().endswith(f"report: {out}/report/index.html")
     (summary,) = pq.read_table(out / "audit.parquet").to_pylist()
-    assert (summary["n"], summary["evidence_size"], summary["wrong_class_rate"]) == (30, 2, 0)
+    assert (summary["n"], summary["evidence_size"], summary["wrong_class_rate"]) == (30, 3, 0)
 
 
 def test_the_report_shows_both_sets_and_escapes_names(finished):
     out, _ = finished
     page = (out / "report" / "index.html").read_text()
-    assert page.count("2 of 16, probability 0.72</a>") == page.count("without 3: class 2</a>") == 8
+    assert page.count("3 of 16, probability 0.95</a>") == page.count("without 3: class 2</a>") == 8
     assert "<b>.png" not in page and "03<b>" not in page
     images = read_inline_images(page)
     headings = {tuple(item["heading"] for item in image["views"][0]["items"]) for image in images}
@@ -74,27 +75,41 @@ def test_the_tracker_gets_the_numbers_and_the_pictures(finished):
     runs = [read_wandb_run(path) for path in out.glob("wandb/offline-run-*")]
     (run,) = (run for run in runs if "evidence/evidence_size" in run["state"]["summary"])
     assert run["state"]["summary"]["evidence/evidence_rate"] == 0.9
+    assert all("Verdict on" in run["state"]["summary"]["verdict/text"] for run in runs)
     samples, _ = read_image_table(run, "audit")
     assert {"evidence", "removal"} <= set(samples[0])
 
 
 def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(finished, given, tmp_path):
     arguments = [*given, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
-    said = Started("audit", *arguments, patched={"jobs.audit.write_report": kill_process}).wait()
+    said = Started(
+        "audit", *arguments, patched={"jobs.audit._print_progress_report": kill_process}
+    ).wait()
     assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, said
     assert "images are already done" in job("audit", *arguments).stdout
     assert read_rows(tmp_path) == read_rows(finished[0])
 
 
+def test_the_misclassified_images_get_their_rows_first(tmp_path, shared_ray):
+    dogs = [{"name": "dog", "grass": number >= 36} for number in range(40)]
+    pets.save_pets(tmp_path / "pets", [{"name": "cat"}] * 4 + dogs, with_boxes=False)
+    settings = [*pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=0", "findings.groups=1"]
+    settings += [shared_ray, "cluster.actors=1", "engine.images_in_flight=1"]
+    job("audit", str(tmp_path / "pets"), *settings, f"out={tmp_path / 'run'}")
+    first_file = min((tmp_path / "run" / "audit").glob("*.parquet"))
+    first_keys = pq.read_table(first_file)["key"].to_pylist()[:6]
+    assert {f"dog/{number:03}" for number in range(40, 44)} <= set(first_keys)
+
+
 def test_other_commands_read_the_directory_of_an_audit(finished):
     arguments = (f"out={finished[0]}", "plugins=[tests]")
     assert "audit: 30 rows expected" in job("verify", *arguments).stdout
-    assert "2 of 16 patches" in job("aggregate", *arguments, "tracking=disabled").stdout
+    assert "3 of 16 patches" in job("aggregate", *arguments, "tracking=disabled").stdout
 
 
 def test_the_report_covers_only_the_settings_of_the_command(given, tmp_path):
     arguments = [*given, f"out={tmp_path}", "findings.enabled=false", "dataset.limit=8"]
     job("audit", *arguments)
-    said = job("audit", *arguments, "evidence.share=0.9", "dataset.limit=6").stdout
-    assert "3 of 16 patches are enough" in said and "For 3 of 6 images" in said
-    assert "2 of 16" not in said
+    said = job("audit", *arguments, "evidence.share=0.5", "dataset.limit=6").stdout
+    assert "2 of 16 patches are enough" in said and "For 3 of 6 images" in said
+    assert "3 of 16 patches are enough" not in said

@@ -46,12 +46,49 @@ def compute_row(folder, patches, *overrides, model=SETTINGS, is_ok=True):
 def test_the_sets_follow_the_rule_of_the_network(tmp_path, overrides, is_guided):
     row = compute_row(tmp_path, {RED: RED_PATCHES}, "evidence.controls=0", *overrides)
     assert (row["outcome"], row["prediction"], row["guided"]) == ("found", RED, is_guided)
-    assert (row["evidence"], row["removal"]) == ([5, 6], [5, 6, 9])
+    # The log-odds are 4.95 for the whole image, 0.95 for two patches and 2.95 for three.
+    assert (row["evidence"], row["removal"]) == ([5, 6, 9], [5, 6, 9])
     assert row["evidence_probability"] == pytest.approx(
-        math.exp(4) / (math.exp(4) + 1 + math.exp(3))
+        math.exp(6) / (math.exp(6) + 1 + math.exp(3))
     )
-    assert (row["masking"], row["second_masking"], row["second_holds"]) == ("zero", "black", True)
+    fills = (row["masking"], row["paired_masking"], row["second_masking"])
+    assert fills == ("zero", "black", "mean") and row["second_holds"]
     assert row["removal_prediction"] == GREY and "wrong_class" not in row
+
+
+def test_a_given_share_of_the_probability_is_the_whole_definition(tmp_path):
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, "evidence.share=0.5")
+    assert row["evidence"] == [5, 6]
+    assert (row["masking"], row["paired_masking"], row["second_masking"]) == ("zero", None, "black")
+
+
+def test_evidence_must_hold_under_the_less_favourable_fill(tmp_path):
+    """Each black patch raises the logit of GREY by 0.1, so three patches suffice under zero only."""
+    row = compute_row(tmp_path, {RED: RED_PATCHES}, "+model.kwargs.darkness=-0.1")
+    assert set(row["evidence"]) == set(RED_PATCHES)
+    assert row["evidence_probability"] == pytest.approx(
+        math.exp(8) / (math.exp(8) + 1 + math.exp(3 + 1.2))
+    )
+
+
+def test_a_wrong_class_that_only_just_wins_has_no_evidence(tmp_path):
+    patches = {RED: [*RED_PATCHES, 13, 14], GREEN: [0, 1]}
+    found = {}
+    for definition in ("share", "log_odds_share"):
+        settings = ("evidence.controls=1", f"evidence.{definition}=0.5")
+        rows = [
+            compute_row(tmp_path, patches, *settings, f"evidence.seed={n}") for n in range(8, 12)
+        ]
+        found[definition] = {r["wrong_class_found"] for r in rows if r.get("wrong_class") == GREEN}
+    assert found == {"share": {True}, "log_odds_share": {False}}
+
+
+@pytest.mark.parametrize("bias", [1.0, 4.0])
+def test_the_class_of_the_blank_image_has_evidence_where_the_image_adds_to_it(tmp_path, bias):
+    """RED has the log-odds `bias` in every blank image, and each red patch adds 2."""
+    model = (*SETTINGS, "model.name=tests.support.colour_network.build_two_class_network")
+    row = compute_row(tmp_path, {RED: [5, 6]}, f"+model.kwargs.bias={bias}", model=model)
+    assert row["outcome"] == "found" and set(row["evidence"]) <= {5, 6}
 
 
 def test_a_lack_of_memory_for_the_heatmap_fails_the_row(tmp_path, monkeypatch):
@@ -80,7 +117,7 @@ def test_the_default_class_has_no_evidence(tmp_path):
 
 def test_another_fill_is_used_where_the_blank_image_gives_the_class(tmp_path):
     """Under black, the logit of GREY is 3 - 16 / 4, and each visible patch adds 1 / 4."""
-    row = compute_row(tmp_path, {}, "+model.kwargs.darkness=0.25")
+    row = compute_row(tmp_path, {}, "+model.kwargs.darkness=0.25", "evidence.share=0.5")
     assert (row["prediction"], row["masking"], len(row["evidence"])) == (GREY, "black", 7)
     assert "second_holds" not in row  # Every other fill gives GREY by itself.
 
@@ -96,7 +133,9 @@ def test_the_control_finds_a_wrong_class_only_where_it_has_evidence(
 ):
     patches = {RED: RED_PATCHES, GREEN: green_patches}
     rows = [
-        compute_row(tmp_path, patches, "evidence.controls=1", f"evidence.seed={seed}")
+        compute_row(
+            tmp_path, patches, "evidence.controls=1", "evidence.share=0.5", f"evidence.seed={seed}"
+        )
         for seed in range(8, 12)
     ]
     controls = {row.get("wrong_class"): row.get("wrong_class_found") for row in rows}
@@ -107,7 +146,8 @@ def test_the_control_finds_a_wrong_class_only_where_it_has_evidence(
 def test_a_multi_label_model_is_held_to_its_threshold(tmp_path):
     sigmoid = ("model.output=sigmoid", "+model.kwargs={bias:0,offset:-5}", "evidence.controls=1")
     row = compute_row(tmp_path, {RED: RED_PATCHES}, *sigmoid)
-    assert (len(row["evidence"]), len(row["removal"])) == (3, 2)
+    # Three patches give the log-odds 1, which is less than half of the whole image's 3.
+    assert (len(row["evidence"]), len(row["removal"])) == (4, 2)
     assert row["removal_probability"] < 0.5 and row["wrong_class_found"] is False
     assert compute_row(tmp_path, {RED: [0]}, *sigmoid)["outcome"] == "no_prediction"
 

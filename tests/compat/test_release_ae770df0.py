@@ -18,6 +18,8 @@ import torch
 import yaml
 
 from pipeline.api import load_findings, load_repair
+from pipeline.findings.rows import EVIDENCE, MANIFEST_PATH
+from pipeline.storage import RunDir
 from tests.repair.support import run_job
 from tests.support import pets
 from tests.support.inline_workers import use_inline_workers
@@ -41,6 +43,14 @@ def stored(tmp_path, monkeypatch) -> None:
 
 def read_files(folder: str) -> dict[str, bytes]:
     return {str(path): path.read_bytes() for path in Path(folder).rglob("*.parquet")}
+
+
+def read_findings_rows() -> list[str]:
+    run = RunDir("run", EVIDENCE)
+    manifest = run.read_optional_json(MANIFEST_PATH, dict)
+    steps = ("evidence", "context", "concepts", "trials")
+    tables = [run.read(fingerprint=manifest[step]).to_pylist() for step in steps]
+    return sorted(repr(row) for table in tables for row in table)
 
 
 def read_summary(name: str) -> dict[str, dict]:
@@ -71,10 +81,11 @@ def test_aggregating_again_gives_every_stored_number(stored):
 
 @pytest.mark.thorough
 def test_the_same_audit_keeps_every_stored_row_and_finding(stored):
-    audit_files, findings_files = read_files("run/audit"), read_files("run/evidence")
+    """Only the census is repeated, because cues of two-class models now need fewer flips."""
+    audit_files, findings_rows = read_files("run/audit"), read_findings_rows()
     assert run_job("audit", *AUDIT) == 0
     assert read_files("run/audit") == audit_files
-    assert read_files("run/evidence").items() >= findings_files.items()
+    assert read_findings_rows() == findings_rows
     assert read_summary("findings").keys() == FINDING_IDS
 
 

@@ -238,7 +238,7 @@ def test_a_few_images_are_classified_once_and_told_what_is_missing(tmp_path):
     session = InProcessSession(build_model(grass=2))
     stored = search(tmp_path, write_dataset(tmp_path, per_class=4), session)
     assert session.passes == {"evidence": 8} and stored.verdict.startswith("Nothing was tested")
-    assert "needs 12 images" in str(stored) and "needs 8 images" in str(stored)
+    assert "needs 12 images" in str(stored) and "needs 8 different images" in str(stored)
 
 
 @pytest.mark.thorough

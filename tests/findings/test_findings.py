@@ -241,9 +241,16 @@ def test_the_best_of_many_trials_has_to_be_surer(mark):
     assert passing(row, *[idle] * 6) and not passing(row, *[idle] * 7)
 
 
-def test_a_quarter_of_photographs_is_much_among_many_classes_only(mark):
-    row = mark | {"put": [True] * 6 + [False] * 18, "way": 0.4, "way_control": 0}
-    assert passing(row, classes=400) and not passing(row, classes=10)
+@pytest.mark.parametrize(
+    ("n_flipped", "n_control", "classes", "is_finding"),
+    [(6, 0, 400, True), (6, 0, 2, True), (6, 3, 2, False), (5, 0, 400, True), (4, 0, 2, False)],
+)
+def test_the_flips_of_a_cue_are_compared_with_its_control_whatever_the_number_of_classes(
+    mark, n_flipped, n_control, classes, is_finding
+):
+    flips = {"put": n_flipped, "put_control": n_control}
+    row = mark | {name: [True] * n + [False] * (24 - n) for name, n in flips.items()}
+    assert bool(passing(row | {"way": 0.4, "way_control": 0}, classes=classes)) == is_finding
 
 
 def table(rows: list[dict]) -> pa.Table:

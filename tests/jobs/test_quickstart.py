@@ -1,16 +1,18 @@
-"""Runs the quickstart on a single image, and checks the choice of its images."""
+"""Runs the quickstart on a single photograph and on its digits, and checks the choice of its images."""
 
+import json
 import time
 from contextlib import suppress
 
 import psutil
+import pytest
 import torch
 from PIL import Image
 
 from pipeline.auditing.rows import AUDIT
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.storage import RunDir
-from tests.support.processes import Started
+from tests.support.processes import Started, job
 
 
 def test_it_ends_in_a_report_and_leaves_no_process(tmp_path, resnet18):
@@ -27,9 +29,18 @@ def test_it_ends_in_a_report_and_leaves_no_process(tmp_path, resnet18):
     assert running.stdout.rstrip().endswith(f"report: {out}/report/index.html")
     assert (out / "first.png").is_file() and (out / "report" / "index.html").is_file()
     (row,) = RunDir(str(out), AUDIT).read().to_pylist()
-    assert row["prediction"] == row["label"] and 0 < len(row["evidence"]) < 10
+    assert row["prediction"] == row["label"] and 0 < len(row["evidence"]) < 15
     assert row["evidence_probability"] >= row["probability"] / 2 and not row["wrong_class_found"]
     assert len(begun) >= 4 and not [p for p in begun if p.is_running() and p.status() != "zombie"]
+
+
+@pytest.mark.thorough
+def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(tmp_path, resnet18):
+    job("quickstart", f"out={tmp_path}")
+    verdict = json.loads((tmp_path / "report" / "verdict.json").read_text())
+    finding = verdict["findings"][0]
+    assert (finding["class"], finding["cue"], finding["impact"]) == ("eight", "mark", "cause")
+    assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
 
 
 def test_the_model_recognises_all_its_images(resnet18):

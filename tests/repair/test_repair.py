@@ -44,7 +44,7 @@ def search(folder: Path, weights: dict, kwargs: str = "{}") -> Path:
         "+model.preprocessing={input_size:[3,32,32],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
         *("players.grid=2", "methods=[random_0]"),
     )
-    run_job("findings", f"out={out}", "concepts=2", PLUGINS)
+    run_job("findings", f"out={out}", "concepts=2", "duplicates=false", PLUGINS)
     return out
 
 

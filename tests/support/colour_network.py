@@ -50,6 +50,15 @@ class ColourNetwork(nn.Module):
         return logits_BK if self.has_gradients else logits_BK.detach()
 
 
+def build_two_class_network(bias: float) -> nn.Module:
+    """Return a network of RED and GREEN alone, in which the logit of RED starts at `bias`."""
+    network = ColourNetwork()
+    head = nn.Linear(3, 2)
+    head.weight.data, head.bias.data = network.head.weight.data[:2], torch.tensor([bias, 0.0])
+    network.head = head
+    return network
+
+
 def save_image(path: Path, patches: Mapping[int, Sequence[int]]) -> None:
     """Save a grey image in which the patches listed under RED and under GREEN have that colour."""
     colours_N3 = np.full((GRID**2, 3), 128, np.uint8)

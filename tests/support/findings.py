@@ -50,12 +50,16 @@ class InProcessSession:
 def search(
     out: Any, dataset: Mapping[str, Any], session: InProcessSession, **options: Any
 ) -> StoredFindings:
-    """The findings of the session's model on a dataset."""
+    """The findings of the session's model on a dataset.
+
+    By default nothing is downloaded, and every image counts, however alike the drawings are.
+    """
+    defaults = {"image_text_model": None, "duplicates": False}
     settings = {
         "out": str(out),
         "dataset": dict(dataset),
         "model": {"_target_": "toy", "name": session.model.name},
         "engine": {"precision": "fp32"},
     }
-    compute_findings(settings, session, FindingsOptions(**options))
+    compute_findings(settings, session, FindingsOptions(**defaults | options))
     return load_findings(RunDir(str(out), EVIDENCE), AggregationOptions())

@@ -104,7 +104,7 @@ class ProfileWork(ConceptWork):
         else:
             words = [*SURROUNDINGS, *THINGS]
             if (phrase := images.group["phrase"]) and not row["cut_object"]:
-                words.append(f"a {phrase}")
+                words.append(f"{'an' if phrase[0] in 'aeiou' else 'a'} {phrase}")
             pictures = [self._draw_cut_outs(images, row)]
         texts = [f"a photo of {word}." for word in words]
         logits_IT = yield from match_texts(self.image_text_model, pictures, texts)

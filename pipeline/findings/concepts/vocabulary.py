@@ -8,9 +8,10 @@ SURROUNDINGS = (
     *("bricks", "a fence", "a cage", "a net", "a window", "a door", "a room", "a kitchen"),
     *("a workshop", "a shop", "a stage", "a stadium", "a floor", "a carpet", "tiles", "a table"),
     *("a sofa", "a bed", "shelves", "fabric", "paper", "metal", "glass", "a white background"),
-    *("a black background", "a blurred background", "a shadow", "a reflection", "lights"),
+    *("a black background", "a blurred background", "a shadow", "lights"),
 )
-"""What may lie around an object."""
+"""What may lie around an object. "A reflection" is left out, because an object is painted over with
+the mirror image of its surroundings."""
 
 THINGS = (
     *("a person", "a crowd", "a face", "hair", "hands", "legs", "clothes", "a hat", "glasses"),

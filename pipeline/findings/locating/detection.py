@@ -67,14 +67,7 @@ class DetectionWork(StepWork):
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> Photograph:
         """Decode the image once for both networks."""
-        sample = self.read_sample(ref)
-        decoded = read_sample_image(sample, self.model.preprocessing["input_size"][0])
-        view = View(self.model.transform(decoded), self.model.preprocessing, sample)
-        if isinstance(decoded, np.ndarray):
-            colours_HWC = decoded[..., :3] if decoded.shape[2] > 2 else decoded[..., [0, 0, 0]]
-            decoded = Image.fromarray((255 * colours_HWC).round().clip(0, 255).astype(np.uint8))
-        size = (DETECTOR_SIDE, DETECTOR_SIDE)
-        return Photograph(view, decoded.resize(size, Image.Resampling.BICUBIC))
+        return read_photograph(self, ref)
 
     def compute_columns(
         self, image: Photograph, facets: Sequence[str]
@@ -138,6 +131,18 @@ class DetectionWork(StepWork):
         found_N4 = found_N5[found_N5[:, 0] >= min_score, 1:].clip(0, 1)
         is_new_N = [_is_new(box, np.asarray(hidden)) for box in found_N4]
         return found_N4[np.array(is_new_N, bool)]
+
+
+def read_photograph(work: StepWork, ref: SampleRef) -> Photograph:
+    """Read an image, or raise ValueError if it cannot be decoded."""
+    sample = work.read_sample(ref)
+    decoded = read_sample_image(sample, work.model.preprocessing["input_size"][0])
+    view = View(work.model.transform(decoded), work.model.preprocessing, sample)
+    if isinstance(decoded, np.ndarray):
+        colours_HWC = decoded[..., :3] if decoded.shape[2] > 2 else decoded[..., [0, 0, 0]]
+        decoded = Image.fromarray((255 * colours_HWC).round().clip(0, 255).astype(np.uint8))
+    size = (DETECTOR_SIDE, DETECTOR_SIDE)
+    return Photograph(view, decoded.resize(size, Image.Resampling.BICUBIC))
 
 
 def widen_boxes(boxes_N4: np.ndarray) -> np.ndarray:

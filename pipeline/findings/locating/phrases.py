@@ -8,17 +8,18 @@ import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import ClassVar
+from typing import ClassVar, NamedTuple
 
 import numpy as np
 from PIL import Image
 
+from ...data import Sample, SampleRef
 from ...game.session import EngineCoroutine
-from ...players import View
-from ...studies.work import Row
-from ..concepts.work import ClassImages, ClassWork
+from ...studies.work import KnownRows, RequestedRows, Row
 from ..image_text import match_texts
 from ..rows import METHOD
+from ..work import GroupWork
+from .detection import read_photograph
 
 N_CHECKED_IMAGES = 8
 
@@ -68,8 +69,16 @@ def describe_vague_phrase(phrase: str) -> str:
     return f"An image-text model does not see “{phrase}” in the images."
 
 
+class PhraseCheck(NamedTuple):
+    """The first sample of a class, under which its row is stored, with its phrase and images."""
+
+    sample: Sample
+    phrase: str
+    images: list[Image.Image]
+
+
 @dataclass(frozen=True, kw_only=True)
-class PhraseWork(ClassWork):
+class PhraseWork(GroupWork):
     """The work that checks the `phrase` of each group on a few of its images."""
 
     forwards_per_row: ClassVar[int] = N_CHECKED_IMAGES
@@ -81,15 +90,20 @@ class PhraseWork(ClassWork):
         """One row for each class."""
         return [(METHOD, "phrase")]
 
+    def prepare_image(
+        self, ref: SampleRef, requested: RequestedRows, known: KnownRows
+    ) -> PhraseCheck:
+        """Read the images of the class that `ref` represents."""
+        group = self.groups[ref.shard, ref.key]
+        refs = (self.refs[shard, key] for shard, key, *_ in group["tried"])
+        images = [read_photograph(self, member).whole for member in refs]
+        return PhraseCheck(self.read_sample(ref), group["phrase"], images)
+
     def compute_columns(
-        self, image: ClassImages, facets: Sequence[str]
+        self, image: PhraseCheck, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
         """Return `object_error`, which is None if the detector can be asked for the phrase."""
-        phrase = image.group["phrase"]
-        images = [
-            Image.fromarray(View(member.pixels_CHW, self.model.preprocessing).pixels_HWC)
-            for member in image.members
-        ]
+        _, phrase, images = image
         texts = [f"a photo of a {words.lower()}." for words in (phrase, *MEANINGLESS_WORDS)]
         logits_IT = yield from match_texts(
             self.image_text_model, images, [*texts, *UNSUITABLE_IMAGES]

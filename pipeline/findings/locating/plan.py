@@ -96,7 +96,7 @@ class ObjectSearch:
         """Return whether a test is still possible. A class that is left alone is rejected too."""
         if len(self._phrases) == 1:
             problem = "The control needs the objects of another class, and none could be located."
-            self._reject(*self._phrases, problem)
+            self._reject(next(iter(self._phrases)), problem)
         return bool(self._phrases)
 
     def _find_general_problem(self, has_labels: bool, image_side: float) -> str | None:

@@ -9,7 +9,7 @@ from ...storage import Storage
 from ...system.csv_text import format_csv
 from ..rows import BOXES_FILE
 
-COLUMNS = ("path", "class_name", "left", "top", "right", "bottom")
+COLUMNS: Sequence[str] = ("path", "class_name", "left", "top", "right", "bottom")
 
 HASH_FILE = "findings/located_boxes.sha256"
 """The hash of the table as it was written. A table with another hash holds a user's corrections."""
@@ -43,7 +43,7 @@ def _get_key(image_id: str) -> str:
 
 def _name(entry: Mapping[str, Any], class_names: Sequence[str]) -> str:
     """Return the name of an object's class, or else its index."""
-    label = entry["label"]
+    label = int(entry["label"])
     return class_names[label] if label < len(class_names) else str(label)
 
 
