@@ -178,6 +178,10 @@ def write_report(
         _print_progress_report(settings, scopes)
         return
     report_path, summaries = _aggregate(settings, scopes)
+    if (
+        "evidence" in scopes
+    ):  # The verdict came first and has scrolled away, so it is repeated last.
+        summaries = [*summaries[1:], summaries[0]]
     text = "\n\n".join(summary.terminal_text for summary in summaries)
     print(f"\n{text}\n\nreport: {report_path}", flush=True)
 

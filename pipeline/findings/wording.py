@@ -42,7 +42,11 @@ _CONTROLS = {
     "removed": "when a region of the same shape is hidden elsewhere",
     "added": "for the same region of a third image",
 }
-_MISTAKE_CONTROLS = {"context": "other surroundings of the same kind"}
+_MISTAKE_WORDS = {
+    "context": ("background", "swapping it for a similar one"),
+    "concept": ("concept", "hiding another region"),
+}
+"""What is removed from the mistakes, and the control, by the kind of finding."""
 
 
 def quote_class_name(name: str) -> str:
@@ -157,22 +161,20 @@ def describe_impact(finding: Finding | Concept, class_name: str) -> str:
     impact = finding.impact
     if impact is None or impact.kind == "unknown":
         return "Whether it causes mistakes is unknown, because no labelled mistake was examined."
+    risk = "This is a risk that causes no mistake here"
     if not impact.total:
-        return f"It is a risk that causes no mistake here: no image is wrongly called {class_name}."
-    sample = "" if impact.examined == impact.total else f"{impact.examined} examined among the "
+        return f"{risk}: no image is wrongly called {class_name}."
+    noun, control = _MISTAKE_WORDS.get(finding.kind, ("cue", "a comparable harmless edit"))
+    images = f"{format_count(impact.examined, 'images')} wrongly called {class_name}"
+    if impact.examined < impact.total:
+        images += f" ({impact.total - impact.examined} more not examined)"
     if not impact.present:
-        return (
-            "It is a risk that causes no mistake here: it is in no image that was examined among "
-            f"the {impact.total} wrongly called {class_name}."
-        )
-    text = f"It is in {impact.present} of the {sample}{format_count(impact.total, 'images')} "
-    text += f"wrongly called {class_name}."
-    control = _MISTAKE_CONTROLS.get(finding.kind, "a comparable edit elsewhere")
-    text += (
-        f" Removing it corrects {impact.corrected} of them, against {impact.corrected_control} "
-        f"for the control ({control})."
+        return f"{risk}: the {noun} is in none of {images}."
+    text = (
+        f"The {noun} is in {impact.present} of {images}. Removing the {noun} corrects "
+        f"{impact.corrected} of them, and {control} corrects {impact.corrected_control}."
     )
-    return text if impact.caused else f"It is a risk that causes no mistake here. {text}"
+    return text if impact.caused else f"{risk}. {text}"
 
 
 def format_name(concept: Concept) -> str:

@@ -127,6 +127,7 @@ def _build_section(
         html=render_verdict(verdict, has_images=bool(gallery_size), has_links=has_gallery),
         models=[verdict.model],
         datasets=[verdict.dataset],
+        n_images=verdict.n_images,
         n_mistakes=sum(len(confusion.images) for confusion in verdict.confusions),
         image_groups={
             group.description: ["/".join((verdict.dataset, *image)) for image in group.mistakes]

@@ -51,10 +51,14 @@ def state_headline(verdict: Verdict) -> str:
     if verdict.overall is None:
         return "The accuracy is unknown, because no image is labelled with a class of the model."
     rate = verdict.overall
-    return (
+    text = (
         f"The model is right on {100 * rate.value:.1f}% [{100 * rate.low:.1f}, "
-        f"{100 * rate.high:.1f}] of {format_count(rate.n, 'images')}."
+        f"{100 * rate.high:.1f}] of {format_count(rate.n, 'images')}"
     )
+    if verdict.failure_groups:
+        worst = max(group.error_rate.value for group in verdict.failure_groups)
+        text += f", but on {1 - worst:.0%} in its worst group"
+    return f"{text}."
 
 
 def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
@@ -109,8 +113,8 @@ def describe_finding(verdict: Verdict, finding: AnyFinding) -> str:
         effect = finding.effects["alone"]
         test = (
             f"The model tells {name} by the background{format_name(finding)}. With the object "
-            f"hidden, {format_percent(effect.rate)} keep the class, against "
-            f"{effect.control_rate.value:.0%} for the backgrounds of other classes."
+            f"hidden, {format_percent(effect.rate)} of its images are still called {name}, but "
+            f"only {effect.control_rate.value:.0%} of other images are."
         )
     else:
         test = f"The model tells {name} by something{format_name(finding)} that is not the object."
@@ -193,7 +197,7 @@ def _state_findings(verdict: Verdict) -> list[Statement]:
     stored = verdict.stored
     statements = [
         Statement(
-            f"{describe_finding(verdict, finding)} [{finding.id}]",
+            f"{finding.id}: {describe_finding(verdict, finding)}",
             tiles=finding.row["shown"],
             caption=_TILE_CAPTIONS.get(finding.kind, "other images, with the cue added"),
         )
@@ -206,7 +210,10 @@ def _state_findings(verdict: Verdict) -> list[Statement]:
     ]
 
 
-_TILE_CAPTIONS = {"context": "keep the class without the object", "concept": "the concept"}
+_TILE_CAPTIONS = {
+    "context": "still get the class, with the object hidden",
+    "concept": "the concept",
+}
 
 
 def _state_advice(verdict: Verdict) -> list[Statement]:

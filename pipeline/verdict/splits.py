@@ -184,6 +184,6 @@ def _describe_concept(concept: Concept, stored: StoredFindings) -> tuple[str, st
         return f"with {concept.id}{name}", f"without {concept.id}{name}"
     class_name = quote_class_name(stored.format_class(concept.target))
     return (
-        f"in the surroundings that are usual for {class_name}{name}",
-        f"outside their usual surroundings{name}",
+        f"on the usual background of {class_name}{name}",
+        f"without their usual background{name and f' (not {concept.name}, model-labelled)'}",
     )

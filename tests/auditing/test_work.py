@@ -63,7 +63,7 @@ def test_a_given_share_of_the_probability_is_the_whole_definition(tmp_path):
 
 
 def test_evidence_must_hold_under_the_less_favourable_fill(tmp_path):
-    """Each black patch raises the logit of GREY by 0.1, so three patches suffice under zero only."""
+    """Each black patch raises the logit of GREY by 0.1, so three patches fail under black."""
     row = compute_row(tmp_path, {RED: RED_PATCHES}, "+model.kwargs.darkness=-0.1")
     assert set(row["evidence"]) == set(RED_PATCHES)
     assert row["evidence_probability"] == pytest.approx(

@@ -1,4 +1,4 @@
-"""Runs the quickstart on a single photograph and on its digits, and checks the choice of its images."""
+"""Runs the quickstart on a single photograph and on its digits."""
 
 import json
 import time
@@ -36,10 +36,11 @@ def test_it_ends_in_a_report_and_leaves_no_process(tmp_path, resnet18):
 
 @pytest.mark.thorough
 def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(tmp_path, resnet18):
-    job("quickstart", f"out={tmp_path}")
+    said = job("quickstart", f"out={tmp_path}").stdout
     verdict = json.loads((tmp_path / "report" / "verdict.json").read_text())
     finding = verdict["findings"][0]
-    assert (finding["class"], finding["cue"], finding["impact"]) == ("eight", "mark", "cause")
+    assert (finding["class"], finding["impact"]) == ("eight", "cause")
+    assert "upper left" in finding["what"] and finding["id"] in said[said.rindex("Verdict on") :]
     assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
 
 

@@ -69,7 +69,7 @@ def test_a_context_that_causes_no_mistake_is_called_a_risk():
     assert verdict["accuracy"] == 1 and not verdict["failure_groups"]
     impacts = {entry["id"]: entry["impact"] for entry in verdict["findings"]}
     assert "context-0" in impacts and set(impacts.values()) == {"risk"}
-    assert "It is a risk that causes no mistake here" in verdict["text"]
+    assert "This is a risk that causes no mistake here" in verdict["text"]
     assert "hides pixels with the mean colour" in Path("run/report/index.html").read_text()
 
 
@@ -136,7 +136,7 @@ def test_the_verdict_is_stored_before_the_first_image_gets_its_evidence(monkeypa
     monkeypatch.setattr(RunSession, "complete_after_preview", stop)
     with pytest.raises(RunError):
         audit("model.kwargs.grass=20", *QUICK)
-    assert "The model is right on 92.0% [85.0, 95.9] of 100 images." in capsys.readouterr().out
+    assert "The model is right on 92.0% [85.0, 95.9] of 100 images" in capsys.readouterr().out
     assert "right on 92.0%" in Path("run/report/index.html").read_text()
     assert sorted(first_images) == [
         tuple(name) for name in read_verdict()["confusions"][0]["images"]
