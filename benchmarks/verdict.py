@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from pixel_quorum.findings.options import FindingsOptions
 from pixel_quorum.findings.results import StoredFindings
 from pixel_quorum.studies import AggregationOptions
 from pixel_quorum.verdict.results import build_verdict
@@ -116,12 +117,13 @@ def fit_slices(
 
 
 def measure_model(
-    data: Path, weights: Path, out: Path, settings: Sequence[str], *, is_biased: bool
+    data: Path, weights: Path, out: Path, arguments: argparse.Namespace
 ) -> dict[str, Any]:
     """Compute the verdict on one model, and compare it with the truth."""
     overrides = [f"dataset={data / 'audit'}", "dataset.boxes=none", f"out={out}"]
     stored, cost = measure_search(
-        [*overrides, "model=resnet18", f"model.weights={weights}", *settings]
+        [*overrides, "model=resnet18", f"model.weights={weights}", *arguments.settings],
+        FindingsOptions(groups=arguments.groups),
     )
     verdict = build_verdict(str(out), stored.evidence, stored, AggregationOptions())
     result: dict[str, Any] = {
@@ -131,7 +133,7 @@ def measure_model(
         "failure groups": [group.description for group in verdict.failure_groups],
         "seconds": cost["seconds"],
     }
-    if not is_biased:
+    if arguments.bias == 0.5:
         return result
     true_groups = [
         {
@@ -154,6 +156,7 @@ def main() -> None:
     parser.add_argument("--seeds", type=int, nargs="+", required=True)
     parser.add_argument("--bias", type=float, default=0.95)
     parser.add_argument("--heads", type=int, default=1, help="The models for each seed's images.")
+    parser.add_argument("--groups", type=int, default=FindingsOptions.groups, help="For cues.")
     parser.add_argument("--settings", nargs="*", default=[], help="Such as cluster.threads=1.")
     arguments = parser.parse_args()
     results = {}
@@ -171,9 +174,7 @@ def main() -> None:
             out = data / f"run-{weights.stem}"
             file = out / "result.json"
             if not file.exists():
-                result = measure_model(
-                    data, weights, out, arguments.settings, is_biased=arguments.bias > 0.5
-                )
+                result = measure_model(data, weights, out, arguments)
                 file.write_text(json.dumps(result), "utf8")
             results[f"seed {seed}, {weights.stem}"] = json.loads(file.read_text("utf8"))
     for name, result in results.items():
