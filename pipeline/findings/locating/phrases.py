@@ -25,8 +25,8 @@ N_CHECKED_IMAGES = 8
 
 ABSTRACT_WORDS = frozenset(
     "abnormal anomaly bad benign class defect defective fail fake false good group healthy label "
-    "malignant negative ng no non none normal not ok other others pass positive real true unknown "
-    "yes".split()
+    "malignant negative ng no non none normal not ok one other others pass positive real true two "
+    "unknown yes".split()
 )
 """Words that name no object. A name that consists of them needs no download to be rejected."""
 
@@ -35,8 +35,9 @@ MEANINGLESS_WORDS = ("blicket", "dax", "fep", "plonk", "toma", "vexil", "wug", "
 MIN_MATCH = -4.5
 """A text describes a class if its median log-odds over the images reach this value."""
 
-MIN_LEAD = 2.0
-"""The log-odds by which a phrase must beat every meaningless word."""
+MIN_LEAD = 3.5
+"""The log-odds by which a phrase must beat the median meaningless word. It must beat each of them
+too, but by no margin, because one may fit by chance: "wug" suggests a bird."""
 
 UNSUITABLE_IMAGES = {
     "an x-ray.": "X-rays",
@@ -115,6 +116,6 @@ class PhraseWork(GroupWork):
             problem = (
                 f"The images look like {kind} (model-labelled), which the detector cannot read."
             )
-        elif match < max(MIN_MATCH, meaningless.max() + MIN_LEAD):
+        elif match < max(MIN_MATCH, meaningless.max(), np.median(meaningless) + MIN_LEAD):
             problem = describe_vague_phrase(phrase)
         return [{"object_error": problem, "evaluations": 0}]
