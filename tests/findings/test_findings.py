@@ -195,8 +195,8 @@ def test_a_mark_beside_which_there_is_nothing_is_the_object():
 
 
 def test_a_mark_that_may_be_the_object_has_to_do_more(mark):
-    row = mark | {"way": 0.55, "way_control": 0}
-    assert passing(row) and passing(row | {"beside": 0.4, "way": 0.9})
+    row = mark | {"way": 0.35, "way_control": 0}
+    assert passing(row) and passing(row | {"beside": 0.4, "way": 0.4})
     assert not passing(row | {"beside": 0.4})
 
 
