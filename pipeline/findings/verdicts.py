@@ -14,7 +14,7 @@ from scipy.stats import binom
 from ..components import compute_fingerprint
 from ..statistics.certainty import estimate_mean, estimate_proportion
 from ..statistics.duplicates import Duplicates
-from .cues import CUE_TYPES
+from .cues import CUE_TYPES, ObjectColour
 from .effects import correct_p_values
 from .groups import MIN_GROUP_SIZE
 from .impact import Impact, build_impact_columns
@@ -38,7 +38,8 @@ control's rate, and `MIN_FLIP_RATE` or `MANY_FLIPS_OVER_CHANCE` times the rate o
 
 MIN_FLIP_RATE = 0.2
 """With few classes, chance is no yardstick: a harmless edit flips far less than half of the images
-of a two-class model, as the control shows. This rate then takes its place."""
+of a two-class model, as the control shows. This rate then takes its place, except for the colour of
+the object, which may well be what tells two classes apart."""
 
 MIN_REMAINING_CONTENT = 0.35
 """If the model sees less than this in the images without the cue, the cue is the object itself."""
@@ -329,8 +330,11 @@ def _compute_effect_over_control(row: Row, strongest: Mapping[int, Row], n_class
     effect *= min(1, remaining_content / FULL_REMAINING_CONTENT)
     flip_rate, flip_rate_low, _ = _estimate_rate(row["put"], 1 - FAMILYWISE_ALPHA)
     chance_rate = 1 / n_classes  # Even an image that is merely damaged gets some class.
+    many_flips_rate = MANY_FLIPS_OVER_CHANCE * chance_rate
+    if CUE_TYPES[row["objective"]] is not ObjectColour:
+        many_flips_rate = min(many_flips_rate, MIN_FLIP_RATE)
     has_many_flips = (
-        flip_rate >= min(MIN_FLIP_RATE, MANY_FLIPS_OVER_CHANCE * chance_rate)
+        flip_rate >= many_flips_rate
         and flip_rate_low > 2 * baseline_flip_rate
         and sum(row["put"]) >= MIN_GROUP_SIZE
     )

@@ -10,7 +10,6 @@ import pytest
 
 from pipeline.auditing.rows import AUDIT
 from pipeline.storage import RunDir
-from tests.support import pets
 from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
 from tests.support.processes import Started, job
 from tests.support.shown import read_inline_images
@@ -52,7 +51,9 @@ def test_the_verdict_precedes_the_evidence(finished):
     out, said = finished
     headline = "3 of 16 patches are enough for the model's decision, with a probability of 0.95."
     assert said.index("Verdict on") < said.index("Searching 16") < said.index(f"\n{headline}\n")
-    assert "For 27 of 30 images (90% [74, 97])" in said and "Hiding a median of 3 of 16" in said
+    # The three grey images are copies, which widens the interval from [74, 97].
+    assert "For 27 of 30 images (90% [7" in said and "(90% [74, 97])" not in said
+    assert "near-duplicates" in said and "Hiding a median of 3 of 16" in said
     assert "The total includes 3 images whose class even a blank image gets" in said
     assert "For 3 images, the model predicts the same class for a blank image" in said
     assert said.rstrip().endswith(f"report: {out}/report/index.html")
@@ -88,17 +89,6 @@ def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(finished, gi
     assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, said
     assert "images are already done" in job("audit", *arguments).stdout
     assert read_rows(tmp_path) == read_rows(finished[0])
-
-
-def test_the_misclassified_images_get_their_rows_first(tmp_path, shared_ray):
-    dogs = [{"name": "dog", "grass": number >= 36} for number in range(40)]
-    pets.save_pets(tmp_path / "pets", [{"name": "cat"}] * 4 + dogs, with_boxes=False)
-    settings = [*pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=0", "findings.groups=1"]
-    settings += [shared_ray, "cluster.actors=1", "engine.images_in_flight=1"]
-    job("audit", str(tmp_path / "pets"), *settings, f"out={tmp_path / 'run'}")
-    first_file = min((tmp_path / "run" / "audit").glob("*.parquet"))
-    first_keys = pq.read_table(first_file)["key"].to_pylist()[:6]
-    assert {f"dog/{number:03}" for number in range(40, 44)} <= set(first_keys)
 
 
 def test_other_commands_read_the_directory_of_an_audit(finished):

@@ -373,7 +373,7 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
         *("players.grid=2", "methods=[random_0]", "tracking=disabled"),
         *(shared_ray, "cluster.actors=2", "cluster.threads=1"),
     )
-    arguments += ("concepts=2", "groups=1")
+    arguments += ("concepts=2", "groups=1", "duplicates=false")
     patched: dict[str, object] = {"pipeline.findings.steps.plan_concept_classes": kill_process}
     Started("findings", *arguments, patched=patched).wait()
     assert len(RunDir(str(tmp_path), EVIDENCE).read()) == 2 * PER_CLASS + 2

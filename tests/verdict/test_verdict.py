@@ -143,6 +143,25 @@ def test_the_verdict_is_stored_before_the_first_image_gets_its_evidence(monkeypa
     ]
 
 
+def test_the_misclassified_images_are_handed_to_the_workers_first(monkeypatch):
+    save_pets_on_grass()
+    compute_rows, keys = RunSession._compute_missing_rows, []
+
+    def record_order(session, run, worklist, early_stopping):
+        if session.study != "audit":
+            return compute_rows(session, run, worklist, early_stopping)
+        while not worklist.is_scanned:
+            worklist.wait_for_missing_rows()
+        spans = worklist.take_spans_in_order(session.first_images)
+        keys.extend(lease.ref.key for lease in worklist.build_leases(spans))
+        raise RunError("The run was stopped.")
+
+    monkeypatch.setattr(RunSession, "_compute_missing_rows", record_order)
+    with pytest.raises(RunError):
+        audit("model.kwargs.grass=20", *QUICK)
+    assert keys[:8] == [f"dog/{n:03}" for n in range(40, 48)] and len(set(keys)) == len(keys) == 100
+
+
 def test_without_the_search_the_verdict_still_gives_the_accuracy():
     save_pets_on_grass()
     verdict = audit("model.kwargs.grass=20", "findings.enabled=false")
