@@ -125,7 +125,7 @@ def main(settings: dict[str, Any]) -> None:
     def report_so_far() -> None:
         """Report the evidence that is stored for the latest request, if there is any."""
         if (scope := reported.get("audit")) and scope.open(config.out, AUDIT).count_rows():
-            _print_progress_report(settings, reported)
+            write_report(settings, reported, is_final=False)
 
     print("Checking a few images ...", flush=True)
     try:
@@ -174,20 +174,21 @@ def write_report(
         scopes: The rows to report, by the name of their study.
         is_final: Whether the audit has finished. If not, only the headline is printed.
     """
+    report_path, summaries = _aggregate(settings, scopes, is_tracked=is_final)
     if not is_final:
-        _print_progress_report(settings, scopes)
+        text = next(summary.terminal_text for summary in summaries if summary.name == "audit")
+        headline = text.partition("\n")[0]
+        print(f"{run.PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
         return
-    report_path, summaries = _aggregate(settings, scopes)
-    if (
-        "evidence" in scopes
-    ):  # The verdict came first and has scrolled away, so it is repeated last.
+    if "evidence" in scopes:
+        # The verdict came first and has scrolled away, so it is repeated last.
         summaries = [*summaries[1:], summaries[0]]
     text = "\n\n".join(summary.terminal_text for summary in summaries)
     print(f"\n{text}\n\nreport: {report_path}", flush=True)
 
 
 def _aggregate(
-    settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]", *, is_tracked: bool = True
+    settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]", *, is_tracked: bool
 ) -> "tuple[str, Sequence[StudySummary]]":
     """Write the result files and the report, and return the report's path and the summaries."""
     shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
@@ -197,16 +198,6 @@ def _aggregate(
     defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
     _, report_path, summaries = aggregate.aggregate_and_report(defaults | shared_settings, scopes)
     return report_path, summaries
-
-
-def _print_progress_report(
-    settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]"
-) -> None:
-    """Write the report of an unfinished audit, and print the headline of its evidence."""
-    report_path, summaries = _aggregate(settings, scopes, is_tracked=False)
-    text = next(summary.terminal_text for summary in summaries if summary.name == "audit")
-    headline = text.partition("\n")[0]
-    print(f"{run.PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
 
 
 def _count_images(data: "Shards") -> tuple[int, bool]:
@@ -330,10 +321,8 @@ class AuditAnnouncer(run.RunAnnouncer):
             format_count(n_images, "images") if self.is_counted else f"{n_images} or more images"
         )
         print(f"{self.data.name}: {images}, {model.name}", flush=True)
-        if (
-            sum(weight.numel() for weight in model.module.parameters())
-            <= run.MAX_CHECKED_PARAMETERS
-        ):
+        n_parameters = sum(parameter.numel() for parameter in model.module.parameters())
+        if n_parameters <= run.MAX_CHECKED_PARAMETERS:
             self._print_warnings(model)
 
     def __call__(self, worklist: "Worklist") -> None:

@@ -1,4 +1,4 @@
-"""Try Pixel Quorum in about two minutes: audit a fine-tuned model that has learnt a shortcut.
+"""Try Pixel Quorum in a few minutes: audit a fine-tuned model that has learnt a shortcut.
 
 The command saves a figure that explains one image, and packs the demo dataset for later examples.
 It then trains the last layer of a ResNet-18 on handwritten threes and eights, of which the eights

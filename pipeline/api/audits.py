@@ -29,7 +29,7 @@ from ..report.bundle import VERDICT_STYLE_SHEET
 from ..storage import RowScope, RunDir, Storage
 from ..storage.scope import load_last_scope
 from ..studies import AggregationOptions, summarize_run
-from ..verdict.presentation import load_verdict, render_verdict
+from ..verdict.presentation import load_verdict, render_verdict_html
 from ..verdict.results import Verdict
 from ..verdict.sentences import format_verdict
 from ..verification import read_last_accepted_settings
@@ -45,7 +45,7 @@ N_COMPARED_OUTPUTS = 8
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class AuditResult(Verdict):
-    """The verdict of an audit. It prints as sentences, and a notebook shows it with pictures.
+    """The accuracy, failure groups and shortcuts of a model. It prints as text or notebook HTML.
 
     Attributes:
         report: The path of the HTML report.
@@ -58,7 +58,7 @@ class AuditResult(Verdict):
 
     def _repr_html_(self) -> str:
         """Return the verdict as the report shows it."""
-        return f"<style>{VERDICT_STYLE_SHEET.read_text('utf8')}</style>{render_verdict(self)}"
+        return f"<style>{VERDICT_STYLE_SHEET.read_text('utf8')}</style>{render_verdict_html(self)}"
 
 
 def audit(
@@ -119,7 +119,7 @@ def _prepare_arguments(
     class_names: Sequence[str] | str | None,
     settings: Sequence[str],
 ) -> list[str]:
-    """Write what the command cannot read from Python, and return the arguments that name it."""
+    """Save an in-memory model or dataset, and return the command-line arguments for both."""
     if paths := _list_paths(dataset):
         stored = StoredDataset(paths, transform and _require_data_config(transform))
     else:
@@ -171,7 +171,7 @@ def _get_inputs_directory(run: Storage) -> Path:
 
 
 def _require_data_config(transform: Transform) -> DataConfig:
-    """Return the config that equals a transform, or raise UsageError."""
+    """Return the timm data config that reproduces a transform, or raise UsageError."""
     config = infer_data_config(transform)
     if config is None:
         raise UsageError(

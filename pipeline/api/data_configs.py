@@ -68,7 +68,7 @@ def infer_data_config(transform: Transform) -> DataConfig | None:
 
 
 def build_identity_config(tensors: Sequence[Tensor], transform: Transform | None) -> DataConfig:
-    """Return a config whose normalisation turns images from 0 to 1 into some finished inputs.
+    """Return a data config whose normalisation maps [0, 1] onto already preprocessed tensors.
 
     That is the transform's normalisation, or else a usual one. One that gives whole levels of 8
     bits is preferred, because that proves it to be right.

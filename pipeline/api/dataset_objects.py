@@ -36,7 +36,7 @@ N_INSPECTED_IMAGES = 16
 
 
 class Item(NamedTuple):
-    """One item of a data set, with its further columns."""
+    """One example of a data set: its image, its label and its metadata."""
 
     image: InputImage
     label: int | str | None
@@ -70,12 +70,12 @@ def store_dataset(dataset: Any, transform: Transform | None, directory: Path) ->
     if isinstance(dataset, Mapping):
         raise UsageError(f"dataset: It has several splits. Pass one of {', '.join(dataset)}.")
     own_transform = _find_attribute(dataset, "transform")
-    if own_transform is not None and transform is None and _is_image_folder(dataset):
+    if own_transform is not None and transform is None and _is_plain_image_folder(dataset):
         transform = own_transform
     config = None if transform is None else infer_data_config(transform)
     directory.mkdir(parents=True, exist_ok=True)
     arguments = [str(directory / LIST_NAME), "dataset.name=images"]
-    if _is_image_folder(dataset) and (config or transform is None):
+    if _is_plain_image_folder(dataset) and (config or transform is None):
         root = os.path.abspath(dataset.root)
         records = [
             {"path": os.path.relpath(path, root), "label": label} for path, label in dataset.samples
@@ -199,7 +199,7 @@ def _check_is_repeatable(dataset: Any, first_images: Sequence[Any]) -> None:
 
 
 def _convert_input(image_CHW: Tensor, config: DataConfig, index: int) -> Image.Image | np.ndarray:
-    """Return the image from which a config makes a finished input again."""
+    """Undo the preprocessing of a tensor, so that the data config reproduces it from the image."""
     if tuple(image_CHW.shape) != config["input_size"]:
         raise UsageError(
             f"dataset[{index}]: The image has the shape {tuple(image_CHW.shape)}, but the first "
@@ -228,7 +228,7 @@ def _encode_image(image: Any) -> tuple[str, bytes]:
     return "png", buffer.getvalue()
 
 
-def _is_image_folder(dataset: Any) -> bool:
+def _is_plain_image_folder(dataset: Any) -> bool:
     """Return whether a data set is torchvision's `ImageFolder` with its usual loader and labels."""
     is_plain = type(dataset) is ImageFolder and dataset.loader is default_loader
     return is_plain and dataset.target_transform is None

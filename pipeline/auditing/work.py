@@ -37,7 +37,7 @@ from .search import (
 )
 
 FORWARDS_PER_PLAYER = {True: 2.2, False: 6.0}
-"""The typical forward passes of an image for each of its players, with and without a heatmap."""
+"""A rough estimate of the forward passes per player, with and without a heatmap."""
 SEARCH_MARGIN = 0.2
 """A search ends at the first set that suffices, which would often fail under any other fill. It
 therefore aims this share of the way from the required log-odds to those of the whole image."""
@@ -230,7 +230,9 @@ class AuditWork(Work):
                 "evidence_probability": evidence.reading.probability,
             }
             row |= yield from self._test_second_fill(session, rule, fill, evidence.players)
-        removal = yield from _play(session, search.find_removal(row.get("evidence", ())), fill)
+        removal = yield from _run_search(
+            session, search.find_removal(row.get("evidence", ())), fill
+        )
         if removal:
             row |= {
                 "removal": removal.players,
@@ -254,7 +256,9 @@ class AuditWork(Work):
             n_players, rule, heat, has_fast_copy=has_fast_copy, has_paired_fill=bool(paired_fill)
         )
         max_size = math.ceil(self.options.max_size * n_players)
-        evidence = yield from _play(session, search.find_evidence(max_size), fill, paired_fill)
+        evidence = yield from _run_search(
+            session, search.find_evidence(max_size), fill, paired_fill
+        )
         return search, evidence
 
     def _choose_paired_fill(self, fill: Masking) -> Masking | None:
@@ -326,7 +330,7 @@ class AuditWork(Work):
         return evidence is not None, search.evaluations
 
 
-def _play(
+def _run_search(
     session: ImageSession,
     search: SearchCoroutine[FoundSet | None],
     fill: Masking,

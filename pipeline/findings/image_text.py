@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 from PIL import Image
+from timm.data.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
 from torch import Tensor
 from torch.nn.functional import normalize
 
@@ -36,13 +37,11 @@ MODEL_TYPES = {"detector": "owlvit", "image_text_model": "siglip"}
 DETECTOR_SIDE = 384
 """Half of the side at which OWL-ViT was trained, which makes it four times as fast."""
 
-CLIP_MEAN = (0.48145466, 0.4578275, 0.40821073)
-CLIP_STD = (0.26862954, 0.26130258, 0.27577711)
 TEXTS_PER_BATCH = 16
 
 
 class Network(NamedTuple):
-    """A model of transformers with its tokenizer."""
+    """A Hugging Face Transformers model and its tokenizer."""
 
     module: Any
     tokenizer: Any
@@ -111,7 +110,7 @@ class _DetectionProgram(SmallBatchProgram):
         queries = [f"a photo of a {phrase}" for phrase in phrases]
         tokens = tokenizer(queries, padding="max_length", truncation=True, return_tensors="pt")
         outputs = module(
-            pixel_values=_normalise(images, CLIP_MEAN, CLIP_STD, model.device),
+            pixel_values=_normalise(images, OPENAI_CLIP_MEAN, OPENAI_CLIP_STD, model.device),
             interpolate_pos_encoding=True,
             **tokens.to(model.device),
         )

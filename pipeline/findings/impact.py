@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 
 
 class Impact(NamedTuple):
-    """What removing a shortcut does to the images that wrongly get its class.
+    """How many false positives of a shortcut's class are corrected when the shortcut is removed.
 
     Attributes:
         total: The images that wrongly get the class.

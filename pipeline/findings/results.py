@@ -195,7 +195,7 @@ def read_images(run: RunDir, manifest: Mapping[str, Any]) -> pa.Table:
 
 
 def _count_mistakes(evidence: pa.Table, duplicates: Duplicates) -> Counter[int]:
-    """Return how many different images wrongly get each class."""
+    """Count the false positives of each class, without near-duplicates."""
     mistakes = evidence.select(["shard", "key", "prediction"]).filter(is_misclassified(evidence))
     return Counter(
         row["prediction"]

@@ -41,7 +41,7 @@ class Session(Protocol):
 
 @dataclass
 class StepRunner:
-    """The steps of one search.
+    """Runs the steps of a shortcut search on the workers, and reads their stored rows.
 
     Attributes:
         settings: The settings that all steps share.

@@ -75,7 +75,7 @@ def is_larger_better(
 
 
 def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table]) -> str:
-    """Return the verdict, the tables with rows, and what could have been missed."""
+    """Format a shortcut search for the terminal: its conclusion, its tables and its limitations."""
     wrap = partial(textwrap.fill, width=TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)
     paragraphs = [stored.verdict]
     if all_tables["findings"].rows:

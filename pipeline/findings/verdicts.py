@@ -14,7 +14,7 @@ from scipy.stats import binom
 from ..components import compute_fingerprint
 from ..statistics.certainty import estimate_mean, estimate_proportion
 from ..statistics.duplicates import Duplicates
-from .cues import CUE_TYPES, ObjectColour
+from .cues import CUE_TYPES
 from .effects import correct_p_values
 from .groups import MIN_GROUP_SIZE
 from .impact import Impact, build_impact_columns
@@ -38,8 +38,8 @@ control's rate, and `MIN_FLIP_RATE` or `MANY_FLIPS_OVER_CHANCE` times the rate o
 
 MIN_FLIP_RATE = 0.2
 """With few classes, chance is no yardstick: a harmless edit flips far less than half of the images
-of a two-class model, as the control shows. This rate then takes its place, except for the colour of
-the object, which may well be what tells two classes apart."""
+of a two-class model, as the control shows. This rate then takes its place, except for cues with
+`may_define_class`."""
 
 MIN_REMAINING_CONTENT = 0.35
 """If the model sees less than this in the images without the cue, the cue is the object itself."""
@@ -331,7 +331,7 @@ def _compute_effect_over_control(row: Row, strongest: Mapping[int, Row], n_class
     flip_rate, flip_rate_low, _ = _estimate_rate(row["put"], 1 - FAMILYWISE_ALPHA)
     chance_rate = 1 / n_classes  # Even an image that is merely damaged gets some class.
     many_flips_rate = MANY_FLIPS_OVER_CHANCE * chance_rate
-    if CUE_TYPES[row["objective"]] is not ObjectColour:
+    if not CUE_TYPES[row["objective"]].may_define_class:
         many_flips_rate = min(many_flips_rate, MIN_FLIP_RATE)
     has_many_flips = (
         flip_rate >= many_flips_rate

@@ -35,18 +35,18 @@ class Duplicates:
         run.write(run.path(DUPLICATES_PATH), json.dumps({"groups": self.groups}).encode())
 
     def get_original(self, shard: str, key: str) -> ImageName:
-        """Return the image that stands for an image, which is usually that image itself."""
+        """Return the representative of an image's near-duplicates, or the image if it has none."""
         return self._first_images.get((shard, key), (shard, key))
 
     def is_copy(self, shard: str, key: str) -> bool:
-        """Return whether another image stands for an image."""
+        """Return whether an image is a near-duplicate that another image represents."""
         return self.get_original(shard, key) != (shard, key)
 
 
 def estimate_grouped_proportion(
     flags: Sequence[bool], groups: Sequence[Hashable], confidence: float
 ) -> tuple[float, float, float]:
-    """Estimate the fraction of true flags, if the images of a group may all have the same flag.
+    """Estimate a proportion with an interval that allows for correlated images within groups.
 
     The interval is Wilson's for Kish's effective sample size, which equals the number of images if
     every image is a group of its own. There must be at least one image.

@@ -11,15 +11,15 @@ import pyarrow as pa
 from ..statistics.duplicates import Duplicates, ImageName, estimate_grouped_proportion
 
 
-class Rate(NamedTuple):
-    """A fraction of some images, with its confidence interval.
+class RateEstimate(NamedTuple):
+    """An accuracy or an error rate, with its confidence interval and its counts.
 
     Attributes:
-        value: The fraction.
-        low: The lower bound.
-        high: The upper bound.
-        n_counted: The number of images that count towards it.
-        n: The number of all those images.
+        value: The rate, `n_counted / n`.
+        low: The lower bound of the interval.
+        high: The upper bound of the interval.
+        n_counted: The numerator, such as the number of correctly classified images.
+        n: The denominator, which is the number of images evaluated.
     """
 
     value: float
@@ -31,7 +31,7 @@ class Rate(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class LabelledImages:
-    """The images that have a label, with the model's answers.
+    """The labelled images of a dataset, with the model's predictions.
 
     Attributes:
         rows: Their rows, with at least `shard`, `key`, `label` and `prediction`.
@@ -73,20 +73,25 @@ class LabelledImages:
         """Whether each image is misclassified."""
         return self.label_n != self.prediction_n
 
-    def estimate_rate(self, flag_n: np.ndarray, selected: np.ndarray | slice = slice(None)) -> Rate:
-        """Return the fraction of true flags among at least one selected image."""
+    def estimate_rate(
+        self, flag_n: np.ndarray, selected: np.ndarray | slice = slice(None)
+    ) -> RateEstimate:
+        """Return the mean of a boolean per image, such as `is_wrong_n`, with a confidence interval.
+
+        The interval allows for near-duplicates. `selected` is a non-empty mask, slice or index.
+        """
         flags = flag_n[selected].tolist()
         groups = self.original_n[selected].tolist()
         estimate = estimate_grouped_proportion(flags, groups, self.confidence)
-        return Rate(*estimate, sum(flags), len(flags))
+        return RateEstimate(*estimate, sum(flags), len(flags))
 
 
 class Confusion(NamedTuple):
-    """The images of one class that the model gives one other class.
+    """An off-diagonal cell of the confusion matrix, with the images in it.
 
     Attributes:
-        label: Their class.
-        prediction: The class that they get.
+        label: The true class.
+        prediction: The predicted class.
         images: Their shards and keys.
     """
 
@@ -95,7 +100,7 @@ class Confusion(NamedTuple):
     images: list[ImageName]
 
 
-def measure_class_accuracies(images: LabelledImages) -> dict[int, Rate]:
+def measure_class_accuracies(images: LabelledImages) -> dict[int, RateEstimate]:
     """Return the accuracy of each label, the lowest first."""
     is_right_n = ~images.is_wrong_n
     order_n = np.argsort(images.label_n, kind="stable")

@@ -21,7 +21,7 @@ from ..findings.rows import FAMILYWISE_ALPHA, ID_DIGITS
 from ..findings.sampling import draw_sort_key
 from ..statistics.duplicates import ImageName
 from ..statistics.paired import apply_holm_correction
-from .accuracy import LabelledImages, Rate
+from .accuracy import LabelledImages, RateEstimate
 from .splits import Split
 
 MAX_CHOICE_P = 0.05
@@ -37,7 +37,7 @@ MIN_RATE_DIFFERENCE = 0.05
 
 @dataclass(frozen=True, kw_only=True)
 class FailureGroup:
-    """Images on which the model fails clearly more often than on the rest of their classes.
+    """A data slice with a significantly higher error rate than other images of the same classes.
 
     Attributes:
         id: A name such as `group-3fa2`.
@@ -58,8 +58,8 @@ class FailureGroup:
     attribute: str
     label: int | None
     description: str
-    error_rate: Rate
-    rest_error_rate: Rate
+    error_rate: RateEstimate
+    rest_error_rate: RateEstimate
     p_value: float
     images: Sequence[ImageName] = field(repr=False)
     mistakes: Sequence[ImageName] = field(repr=False)
@@ -73,12 +73,12 @@ class _Candidate(NamedTuple):
     p_value: float
 
 
-class _Sample:
-    """Some of the images, on which splits are tested.
+class _StratifiedTest:
+    """Fisher's exact test of a split's error rate, stratified by class, on a subset of images.
 
     Args:
         images: All labelled images.
-        is_included_n: Whether each image belongs to the sample.
+        is_included_n: Whether each image belongs to the subset.
     """
 
     def __init__(self, images: LabelledImages, is_included_n: np.ndarray):
@@ -88,9 +88,11 @@ class _Sample:
         self._is_wrong_m = images.is_wrong_n[is_included_n]
         self._size_K, self._wrong_K = self._count(np.ones(len(self._class_m), bool))
 
-    def exclude(self, candidate: _Candidate) -> "_Sample":
-        """Return the sample without the images of a candidate."""
-        return _Sample(self._images, self._is_included_n & ~_mark(self._images, candidate))
+    def exclude(self, candidate: _Candidate) -> "_StratifiedTest":
+        """Return the same test without the images of a candidate."""
+        return _StratifiedTest(
+            self._images, self._is_included_n & ~_compute_member_mask(self._images, candidate)
+        )
 
     def compute_p_value(self, split: Split, label: int | None) -> float:
         """Return the chance of as many mistakes in the split, if they fall at random in a class."""
@@ -134,13 +136,16 @@ def find_failure_groups(
     if not images.is_wrong_n.any():
         return []
     is_distinct_n = images.original_n == np.arange(len(images.names))
-    is_first_half_n = _divide_images(images, is_distinct_n)
-    everything = _Sample(images, is_distinct_n)
-    halves = [_Sample(images, is_distinct_n & side) for side in (is_first_half_n, ~is_first_half_n)]
+    is_first_half_n = _draw_stratified_half(images, is_distinct_n)
+    whole_test = _StratifiedTest(images, is_distinct_n)
+    halves = [
+        _StratifiedTest(images, is_distinct_n & side)
+        for side in (is_first_half_n, ~is_first_half_n)
+    ]
     shortlists: list[list[_Candidate]] = [[], []]
     for split in splits:
         for half, shortlist in zip(halves, shortlists, strict=True):
-            shortlist[:] = _keep_best([*shortlist, *half.screen(split)])
+            shortlist[:] = _keep_most_significant([*shortlist, *half.screen(split)])
 
     confirmed: list[_Candidate] = []
     for choosing, testing, shortlist in zip(halves, halves[::-1], shortlists, strict=True):
@@ -149,17 +154,19 @@ def find_failure_groups(
         corrected = len(halves) * apply_holm_correction(p_values) if chosen else []
         for candidate, p_value in zip(chosen, corrected, strict=True):
             if p_value <= FAMILYWISE_ALPHA:
-                confirmed += _name_classes(candidate._replace(p_value=float(p_value)), everything)
+                confirmed += _narrow_to_affected_classes(
+                    candidate._replace(p_value=float(p_value)), whole_test
+                )
 
-    confirmed.sort(key=lambda entry: everything.compute_p_value(entry.split, entry.label))
+    confirmed.sort(key=lambda entry: whole_test.compute_p_value(entry.split, entry.label))
     groups = (_build_group(images, candidate, name_class) for candidate in confirmed)
     clear = {id(entry): group for entry, group in zip(confirmed, groups, strict=True) if group}
-    kept = _drop_redundant([entry for entry in confirmed if id(entry) in clear], everything)
+    kept = _drop_redundant([entry for entry in confirmed if id(entry) in clear], whole_test)
     return sorted((clear[id(entry)] for entry in kept), key=lambda group: -len(group.mistakes))
 
 
-def _divide_images(images: LabelledImages, is_distinct_n: np.ndarray) -> np.ndarray:
-    """Mark a random half of the right and of the wrong images of each class."""
+def _draw_stratified_half(images: LabelledImages, is_distinct_n: np.ndarray) -> np.ndarray:
+    """Select a random half of the distinct images, stratified by class and correctness."""
     dataset = images.rows["dataset"][0].as_py()
     rank_n = np.array([draw_sort_key(dataset, *name) for name in images.names], np.uint64)
     order_n = np.lexsort((rank_n, images.label_n, images.is_wrong_n))
@@ -168,22 +175,24 @@ def _divide_images(images: LabelledImages, is_distinct_n: np.ndarray) -> np.ndar
     return is_first_half_n
 
 
-def _keep_best(candidates: Sequence[_Candidate]) -> list[_Candidate]:
+def _keep_most_significant(candidates: Sequence[_Candidate]) -> list[_Candidate]:
     """Return the candidates with the lowest p-values. Among equals, the earliest comes first."""
     return heapq.nsmallest(MAX_SHORTLISTED, candidates, key=lambda candidate: candidate.p_value)
 
 
-def _drop_redundant(candidates: Sequence[_Candidate], sample: _Sample) -> list[_Candidate]:
+def _drop_redundant(candidates: Sequence[_Candidate], test: _StratifiedTest) -> list[_Candidate]:
     """Keep each candidate that still has too many mistakes outside the candidates kept before."""
     kept = []
     for candidate in candidates:
-        if sample.compute_p_value(candidate.split, candidate.label) <= MAX_CHOICE_P:
+        if test.compute_p_value(candidate.split, candidate.label) <= MAX_CHOICE_P:
             kept.append(candidate)
-            sample = sample.exclude(candidate)
+            test = test.exclude(candidate)
     return kept
 
 
-def _name_classes(candidate: _Candidate, everything: _Sample) -> list[_Candidate]:
+def _narrow_to_affected_classes(
+    candidate: _Candidate, whole_test: _StratifiedTest
+) -> list[_Candidate]:
     """Divide a confirmed context or concept into the classes that it affects, if any stand out.
 
     It means something else in each class. The confirmation shows that it affects at least one
@@ -192,16 +201,16 @@ def _name_classes(candidate: _Candidate, everything: _Sample) -> list[_Candidate
     """
     if candidate.label is not None or candidate.split.own_class is None:
         return [candidate]
-    n_tests = max(1, len(everything.labels) - 1)
+    n_tests = max(1, len(whole_test.labels) - 1)
     parts = [
         part._replace(p_value=max(candidate.p_value, n_tests * part.p_value))
-        for part in everything.screen(candidate.split)
+        for part in whole_test.screen(candidate.split)
         if part.label is not None and n_tests * part.p_value <= FAMILYWISE_ALPHA
     ]
     return parts or [candidate]
 
 
-def _mark(images: LabelledImages, candidate: _Candidate) -> np.ndarray:
+def _compute_member_mask(images: LabelledImages, candidate: _Candidate) -> np.ndarray:
     """Return whether each image belongs to a candidate."""
     is_member_n = candidate.split.is_member_n
     return (
@@ -216,7 +225,7 @@ def _build_group(
 ) -> FailureGroup | None:
     """Measure a confirmed candidate on all images. Return None unless its rate is clearly high."""
     split, label, p_value = candidate
-    is_member_n, is_wrong_n = _mark(images, candidate), images.is_wrong_n
+    is_member_n, is_wrong_n = _compute_member_mask(images, candidate), images.is_wrong_n
     is_rest_n = ~is_member_n & np.isin(images.label_n, images.label_n[is_member_n])
     rate, rest = (images.estimate_rate(is_wrong_n, side_n) for side_n in (is_member_n, is_rest_n))
     if rate.value < max(MIN_RATE_RATIO * rest.value, rest.value + MIN_RATE_DIFFERENCE):

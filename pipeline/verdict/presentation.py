@@ -58,7 +58,7 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
 
 
 def _share_a_model(search_rows: pa.Table, audit_rows: pa.Table) -> bool:
-    """Return False if a search is about none of the weights that the audit's rows are about."""
+    """Return False if the shortcut search and the audit were computed with different weights."""
     searched = pc.unique(search_rows["weights"]).to_pylist()
     return set(searched) <= set(pc.unique(audit_rows["weights"]).to_pylist())
 
@@ -97,8 +97,13 @@ def build_tracker_numbers(verdict: Verdict) -> dict[str, float]:
     return {f"verdict/{name}": value for name, value in numbers.items()}
 
 
-def render_verdict(verdict: Verdict, *, has_images: bool = True, has_links: bool = False) -> Markup:
-    """Return the HTML of a verdict. `has_links` says whether the page has a gallery to link to."""
+def render_verdict_html(
+    verdict: Verdict, *, has_images: bool = True, has_links: bool = False
+) -> Markup:
+    """Render the accuracy, failure groups, shortcuts and advice for the report or a notebook.
+
+    With `has_links`, each example image links to its entry in the report's gallery.
+    """
     answers = {
         question: [
             statement._asdict()
@@ -124,7 +129,7 @@ def _build_section(
 ) -> Section:
     """Return the first section of the report. With `gallery=0`, it has no pictures."""
     return Section(
-        html=render_verdict(verdict, has_images=bool(gallery_size), has_links=has_gallery),
+        html=render_verdict_html(verdict, has_images=bool(gallery_size), has_links=has_gallery),
         models=[verdict.model],
         datasets=[verdict.dataset],
         n_images=verdict.n_images,

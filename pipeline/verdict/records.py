@@ -6,7 +6,7 @@ from typing import Any
 from ..report.tables import Table, format_interval
 from ..storage import Storage
 from ..system.credentials import redact_secrets
-from .accuracy import Rate
+from .accuracy import RateEstimate
 from .failure_groups import FailureGroup
 from .results import Verdict
 from .sentences import describe_finding, describe_group, format_verdict, state_headline
@@ -124,7 +124,7 @@ def _list_class_records(verdict: Verdict) -> list[dict[str, Any]]:
     ]
 
 
-def _to_columns(name: str, rate: Rate | None) -> dict[str, Any]:
+def _to_columns(name: str, rate: RateEstimate | None) -> dict[str, Any]:
     """Name the numbers of a rate. They are None if there is no rate."""
     names = [name + suffix for suffix in ("", "_low", "_high", "_count", "_n")]
     return dict(zip(names, rate, strict=True)) if rate else dict.fromkeys(names)

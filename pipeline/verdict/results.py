@@ -9,9 +9,15 @@ from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from ..statistics.duplicates import Duplicates
 from ..studies import AggregationOptions
-from .accuracy import Confusion, LabelledImages, Rate, list_confusions, measure_class_accuracies
+from .accuracy import (
+    Confusion,
+    LabelledImages,
+    RateEstimate,
+    list_confusions,
+    measure_class_accuracies,
+)
 from .failure_groups import FailureGroup, find_failure_groups
-from .splits import iter_splits, read_columns
+from .splits import iter_splits, read_metadata_columns
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -39,8 +45,8 @@ class Verdict:
     dataset: str
     n_images: int
     confidence: float
-    overall: Rate | None
-    class_accuracies: Mapping[int, Rate] = field(repr=False)
+    overall: RateEstimate | None
+    class_accuracies: Mapping[int, RateEstimate] = field(repr=False)
     confusions: Sequence[Confusion] = field(repr=False)
     failure_groups: Sequence[FailureGroup] = field(repr=False)
     columns: Sequence[str] | None = field(repr=False)
@@ -93,7 +99,7 @@ def build_verdict(
         class_accuracies=measure_class_accuracies(images),
         confusions=list_confusions(images),
         failure_groups=groups,
-        columns=list(read_columns(images)) if is_described else None,
+        columns=list(read_metadata_columns(images)) if is_described else None,
         stored=stored,
         duplicates=stored.duplicates,
         plugins=options.plugins,

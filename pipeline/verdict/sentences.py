@@ -16,7 +16,7 @@ from ..findings.wording import describe_impact, format_name, format_percent, quo
 from ..statistics.duplicates import ImageName
 from ..system.counts import format_count
 from ..system.credentials import redact_secrets
-from .accuracy import Rate
+from .accuracy import RateEstimate
 from .failure_groups import FailureGroup
 from .results import Verdict
 
@@ -29,7 +29,7 @@ TEXT_WIDTH = 100
 
 
 class Statement(NamedTuple):
-    """A few sentences, and what illustrates them.
+    """One paragraph of a verdict, with its example images.
 
     Attributes:
         text: The sentences.
@@ -62,7 +62,7 @@ def state_headline(verdict: Verdict) -> str:
 
 
 def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
-    """Return the statements that answer each of the owner's four questions."""
+    """Return the statements on how good a model is, where it fails, why, and what to do."""
     return {
         "How good is it?": _state_accuracy(verdict),
         "Where does it fail?": _state_failure_groups(verdict),
@@ -177,7 +177,7 @@ def _state_failure_groups(verdict: Verdict) -> list[Statement]:
         for group in verdict.failure_groups
     ]
     if statements:
-        return _limit(statements, "failure_groups.csv")
+        return _truncate_statements(statements, "failure_groups.csv")
     attributes = "brightness, blur and size"
     if any(finding.kind in ("context", "concept") for finding in verdict.findings):
         attributes = f"the contexts that the model relies on, {attributes}"
@@ -205,8 +205,8 @@ def _state_findings(verdict: Verdict) -> list[Statement]:
     ]
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     return [
-        *(_limit(statements, "findings.csv") or [Statement(stored.verdict)]),
-        *_limit(list(map(Statement, untested)), "report/verdict.json"),
+        *(_truncate_statements(statements, "findings.csv") or [Statement(stored.verdict)]),
+        *_truncate_statements(list(map(Statement, untested)), "report/verdict.json"),
     ]
 
 
@@ -265,7 +265,7 @@ def _advise_on_boxes(verdict: Verdict) -> list[Statement]:
     return advice
 
 
-def _limit(statements: list[Statement], file_name: str) -> list[Statement]:
+def _truncate_statements(statements: list[Statement], file_name: str) -> list[Statement]:
     """Shorten a long list, and say which file has the rest."""
     if n_more := len(statements[MAX_LISTED_ENTRIES:]):
         return [*statements[:MAX_LISTED_ENTRIES], Statement(f"{file_name} lists {n_more} more.")]
@@ -277,6 +277,6 @@ def _quote_class(verdict: Verdict, index: int) -> str:
     return quote_class_name(verdict.stored.format_class(index))
 
 
-def _format_rate(rate: Rate) -> str:
+def _format_rate(rate: RateEstimate) -> str:
     """Return a rate with its interval, as in "42% [29, 56]"."""
     return format_percent(Interval(rate.value, rate.low, rate.high))

@@ -7,13 +7,13 @@ unsure" would be confirmed every time, and would tell its owner nothing.
 import json
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
-from ..data.number_parsing import is_missing_value
+from ..data.number_parsing import detect_decimal_mark, is_missing_value, parse_number
 from ..findings.concepts.verdicts import Concept
 from ..findings.results import StoredFindings
 from ..findings.wording import format_name, quote_class_name
@@ -40,7 +40,7 @@ QUALITIES = {
 
 @dataclass(frozen=True, kw_only=True)
 class Split:
-    """Some images, picked by one attribute.
+    """A candidate failure group: the images that meet a condition on one attribute.
 
     Attributes:
         kind: `column`, `context`, `concept`, `brightness`, `sharpness` or `size`.
@@ -64,12 +64,12 @@ class Split:
 
 def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
     """Yield the splits by columns, then by contexts and concepts, and then by image quality."""
-    for name, values in read_columns(images).items():
+    for name, values in read_metadata_columns(images).items():
         yield from split_by_column(name, values)
     yield from _split_by_concepts(images, stored)
     for column, (name, low_words, high_words) in QUALITIES.items():
         value_n = np.array(images.rows[column].to_pylist(), float)
-        for bound, is_member_n, score_n in _cut_tails(name, value_n):
+        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):
             words = low_words if "at most" in bound else high_words
             yield Split(
                 kind=name,
@@ -80,8 +80,8 @@ def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Spli
             )
 
 
-def read_columns(images: LabelledImages) -> dict[str, list[Any]]:
-    """Return each of the user's columns, with None for the images that have no value in it."""
+def read_metadata_columns(images: LabelledImages) -> dict[str, list[Any]]:
+    """Return the dataset's metadata, such as `camera`, as one list per column. None is missing."""
     columns = defaultdict[str, list[Any]](lambda: [None] * len(images.names))
     for index, text in enumerate(images.rows["attributes"].to_pylist()):
         for name, value in json.loads(text or "{}").items():
@@ -104,10 +104,9 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
                 condition=condition,
                 is_member_n=code_n == codes[text],
             )
-    numbers = {text: _parse_number(text) for text in counts}
-    if len(counts) > MAX_DISCRETE_NUMBERS and None not in numbers.values():
+    if len(counts) > MAX_DISCRETE_NUMBERS and (numbers := _parse_numbers(counts)):
         value_n = np.array([numbers.get(text, math.nan) for text in texts], float)
-        for bound, is_member_n, score_n in _cut_tails(name, value_n):
+        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):
             yield Split(
                 kind="column",
                 attribute=name,
@@ -117,16 +116,23 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
             )
 
 
-def _parse_number(text: str) -> float | None:
-    """Return the number in a cell, NaN for a missing value, or None for other text."""
+def _parse_numbers(texts: Iterable[str]) -> dict[str, float]:
+    """Return the number that each cell holds, or an empty dictionary if the column is not numeric.
+
+    Placeholders such as `n/a` are left out, but -1 is an ordinary number here.
+    """
+    cells = [text for text in texts if text.startswith("-1") or not is_missing_value(text)]
     try:
-        return float(text.replace(",", "."))
+        mark = detect_decimal_mark(cells, points=True)
+        return {text: parse_number(text, mark) for text in cells}
     except ValueError:
-        return math.nan if is_missing_value(text) else None
+        return {}
 
 
-def _cut_tails(name: str, value_n: np.ndarray) -> Iterator[tuple[str, np.ndarray, np.ndarray]]:
-    """Yield the bound in words, the members and the scores of each tail. NaN is in no tail."""
+def _iter_quantile_tails(
+    name: str, value_n: np.ndarray
+) -> Iterator[tuple[str, np.ndarray, np.ndarray]]:
+    """Yield the condition, the member mask and the scores of each tail. NaN is in no tail."""
     known_n = value_n[np.isfinite(value_n)]
     for sign, words in ((-1, "at most"), (1, "at least")) if len(known_n) else ():
         shares = 1 - np.array(TAIL_SHARES)

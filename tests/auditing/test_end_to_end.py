@@ -52,7 +52,7 @@ def test_the_verdict_precedes_the_evidence(finished):
     headline = "3 of 16 patches are enough for the model's decision, with a probability of 0.95."
     assert said.index("Verdict on") < said.index("Searching 16") < said.index(f"\n{headline}\n")
     # The three grey images are copies, which widens the interval from [74, 97].
-    assert "For 27 of 30 images (90% [7" in said and "(90% [74, 97])" not in said
+    assert "For 27 of 30 images (90% [72, 97])" in said
     assert "near-duplicates" in said and "Hiding a median of 3 of 16" in said
     assert "The total includes 3 images whose class even a blank image gets" in said
     assert "For 3 images, the model predicts the same class for a blank image" in said
@@ -83,9 +83,7 @@ def test_the_tracker_gets_the_numbers_and_the_pictures(finished):
 
 def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(finished, given, tmp_path):
     arguments = [*given, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
-    said = Started(
-        "audit", *arguments, patched={"jobs.audit._print_progress_report": kill_process}
-    ).wait()
+    said = Started("audit", *arguments, patched={"jobs.audit.write_report": kill_process}).wait()
     assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, said
     assert "images are already done" in job("audit", *arguments).stdout
     assert read_rows(tmp_path) == read_rows(finished[0])

@@ -114,15 +114,13 @@ def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes,
     assert [finding["id"] for finding in verdict["findings"]] == ["context-0"]
     assert "The objects that the detector has located" in Path("run/report/index.html").read_text()
     records = parse_csv(Path("run/located_boxes.csv").read_text())
-    n_located = 0
     for key, (left, top, right, bottom) in scenes.items():
         covered_HW = np.zeros((SIDE, SIDE), bool)
         for box in records:
             if box["path"] == key.replace("motorcycle", "quorble"):
                 rows = slice(int(box["top"]), int(box["bottom"]))
                 covered_HW[rows, int(box["left"]) : int(box["right"])] = True
-        n_located += covered_HW[top:bottom, left:right].mean() > 0.6 > covered_HW.mean()
-    assert n_located >= 0.7 * len(scenes)
+        assert covered_HW[top:bottom, left:right].mean() > 0.6 > covered_HW.mean(), key
 
     audit("dataset.boxes=run/located_boxes.csv", out="again")
     located, given = (load_findings(out).find("context-0").effects for out in ("run", "again"))

@@ -12,7 +12,7 @@ from pipeline.findings.results import StoredFindings
 from pipeline.statistics.certainty import estimate_proportion
 from pipeline.statistics.duplicates import Duplicates
 from pipeline.verdict.accuracy import LabelledImages, list_confusions, measure_class_accuracies
-from pipeline.verdict.failure_groups import _Sample, find_failure_groups
+from pipeline.verdict.failure_groups import _StratifiedTest, find_failure_groups
 from pipeline.verdict.splits import iter_splits, split_by_column
 
 N = 600
@@ -139,7 +139,7 @@ def test_the_p_value_of_one_class_is_that_of_fishers_exact_test():
         [np.sum((LABELS == 1) & (is_member == member) & (is_wrong == wrong)) for wrong in (1, 0)]
         for member in (1, 0)
     ]
-    p_value = _Sample(images, np.ones(N, bool)).compute_p_value(split, 1)
+    p_value = _StratifiedTest(images, np.ones(N, bool)).compute_p_value(split, 1)
     assert p_value == pytest.approx(fisher_exact(table, "greater").pvalue)
 
 
@@ -155,3 +155,11 @@ def test_accuracies_and_confusions_count_every_image_once():
     assert [(entry.label, entry.prediction) for entry in confusions] == [(0, 1), (1, 0)]
     keys = [key for _, key in chain.from_iterable(entry.images for entry in confusions)]
     assert keys == ["0", "2", "4", "1"]
+
+
+@pytest.mark.parametrize("pattern", ["{}200.25", "{},200.25", "{}.200,25", "{}200,25"])
+def test_a_numeric_column_is_read_with_its_decimal_mark_and_thousands_separator(pattern):
+    cells = [pattern.format(thousands) for thousands in range(1, 101)]
+    split = next(split_by_column("price", [*cells, "-1", "n/a"]))
+    assert split.condition == "with price at most 50,200"
+    assert np.flatnonzero(split.is_member_n).tolist() == [*range(50), 100]

@@ -45,7 +45,7 @@ MIN_NAME_LOG_ODDS = -8.0
 
 @dataclass(frozen=True, kw_only=True)
 class ProfileWork(ConceptWork):
-    """The work that computes the columns `name`, `mistakes` and `direction`.
+    """Names each concept, tests it on real mistakes and finds its direction in feature space.
 
     Each group also has the keys `examined`, with the `objective` of the rows that the model relies
     on, `mistakes`, with images that wrongly get the class, and `phrase`, with the class's name. If

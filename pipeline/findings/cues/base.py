@@ -19,6 +19,8 @@ class Cue(ABC):
             can imitate a simpler kind, so that the simpler kind is reported if both are as strong.
         occurs_in_objects: Whether ordinary objects also have something of this kind. The cue must
             then have a larger effect than the same kind of cue has for most other classes.
+        may_define_class: Whether this kind of cue can be the true difference between two classes.
+            It must then flip far more predictions than chance would, however few the classes are.
         min_distinctness: The number of standard deviations by which the cue must be more present
             in the group than in the test images.
         min_images: The number of images that a group needs for this kind of cue to be fitted.
@@ -28,6 +30,7 @@ class Cue(ABC):
     control_description: ClassVar[str] = "the same kind of cue, but taken from unrelated images"
     ranking_weight: ClassVar[float] = 1.0
     occurs_in_objects: ClassVar[bool] = False
+    may_define_class: ClassVar[bool] = False
     min_distinctness: ClassVar[float] = 0.5
     min_images: ClassVar[int] = 2
 

@@ -78,6 +78,7 @@ class ObjectColour(Cue):
     description = "the colour of objects"
     ranking_weight = 0.75
     occurs_in_objects = True
+    may_define_class = True
     group_colour_C: Tensor
     usual_colour_C: Tensor
 

@@ -38,8 +38,13 @@ GREY = (124, 116, 104)
 
 
 @dataclass(frozen=True)
-class Photograph:
-    """An image as the model sees it, and whole as the detector sees it."""
+class DetectionImage:
+    """One image, prepared for both the classifier and the object detector.
+
+    Attributes:
+        view: The classifier's input, which its preprocessing may have cropped.
+        whole: The uncropped image, resized to the detector's input size.
+    """
 
     view: View
     whole: Image.Image
@@ -53,7 +58,7 @@ class Photograph:
 
 @dataclass(frozen=True, kw_only=True)
 class DetectionWork(StepWork):
-    """The work that locates the object of each image.
+    """Runs the object detector to find the bounding boxes of the labelled object in each image.
 
     Attributes:
         detector: The name of the detector.
@@ -65,12 +70,12 @@ class DetectionWork(StepWork):
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
-    ) -> Photograph:
+    ) -> DetectionImage:
         """Decode the image once for both networks."""
-        return read_photograph(self, ref)
+        return read_detection_image(self, ref)
 
     def compute_columns(
-        self, image: Photograph, facets: Sequence[str]
+        self, image: DetectionImage, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
         """Return `boxes`, `object_share` and a tile, or `object_error` if the boxes are in doubt.
 
@@ -107,7 +112,7 @@ class DetectionWork(StepWork):
         return [{"object_error": "The detector keeps finding further objects."} | probe.cost]
 
     def _mark_boxes(
-        self, image: Photograph, boxes_N4: np.ndarray
+        self, image: DetectionImage, boxes_N4: np.ndarray
     ) -> tuple[list[list[int]], Tensor]:
         """Return boxes in pixels, as a table of annotations gives them, and their mask (H, W)."""
         sample = image.sample
@@ -118,7 +123,7 @@ class DetectionWork(StepWork):
         return corners, rasterise_boxes(corners, "xyxy", sample, self.model.preprocessing)
 
     def _search_again(
-        self, image: Photograph, boxes_N4: np.ndarray, min_score: float
+        self, image: DetectionImage, boxes_N4: np.ndarray, min_score: float
     ) -> EngineCoroutine[np.ndarray]:
         """Return the boxes that the detector finds outside some boxes, once these are hidden."""
         assert image.sample.label is not None
@@ -129,12 +134,12 @@ class DetectionWork(StepWork):
         phrase = self.phrases[image.sample.label]
         found_N5 = yield from detect_objects(self.detector, edited, phrase)
         found_N4 = found_N5[found_N5[:, 0] >= min_score, 1:].clip(0, 1)
-        is_new_N = [_is_new(box, np.asarray(hidden)) for box in found_N4]
+        is_new_N = [_is_new_box(box, np.asarray(hidden)) for box in found_N4]
         return found_N4[np.array(is_new_N, bool)]
 
 
-def read_photograph(work: StepWork, ref: SampleRef) -> Photograph:
-    """Read an image, or raise ValueError if it cannot be decoded."""
+def read_detection_image(work: StepWork, ref: SampleRef) -> DetectionImage:
+    """Decode an image for the classifier and the detector, or raise ValueError if that fails."""
     sample = work.read_sample(ref)
     decoded = read_sample_image(sample, work.model.preprocessing["input_size"][0])
     view = View(work.model.transform(decoded), work.model.preprocessing, sample)
@@ -142,7 +147,7 @@ def read_photograph(work: StepWork, ref: SampleRef) -> Photograph:
         colours_HWC = decoded[..., :3] if decoded.shape[2] > 2 else decoded[..., [0, 0, 0]]
         decoded = Image.fromarray((255 * colours_HWC).round().clip(0, 255).astype(np.uint8))
     size = (DETECTOR_SIDE, DETECTOR_SIDE)
-    return Photograph(view, decoded.resize(size, Image.Resampling.BICUBIC))
+    return DetectionImage(view, decoded.resize(size, Image.Resampling.BICUBIC))
 
 
 def widen_boxes(boxes_N4: np.ndarray) -> np.ndarray:
@@ -159,7 +164,7 @@ def drop_enclosed_boxes(boxes_N4: np.ndarray) -> np.ndarray:
     return boxes_N4[lies_in_NN.sum(1) == 1]
 
 
-def _is_new(box_4: np.ndarray, hidden_HW: np.ndarray) -> bool:
+def _is_new_box(box_4: np.ndarray, hidden_HW: np.ndarray) -> bool:
     """Return whether a box is more than the detector's response to the hidden region itself."""
     left, top, right, bottom = (box_4 * DETECTOR_SIDE).round().astype(int)
     inside_hw = hidden_HW[top:bottom, left:right]

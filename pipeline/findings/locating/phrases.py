@@ -19,7 +19,7 @@ from ...studies.work import KnownRows, RequestedRows, Row
 from ..image_text import match_texts
 from ..rows import METHOD
 from ..work import GroupWork
-from .detection import read_photograph
+from .detection import read_detection_image
 
 N_CHECKED_IMAGES = 8
 
@@ -35,9 +35,8 @@ MEANINGLESS_WORDS = ("blicket", "dax", "fep", "plonk", "toma", "vexil", "wug", "
 MIN_MATCH = -4.5
 """A text describes a class if its median log-odds over the images reach this value."""
 
-MIN_LEAD = 3.5
-"""The log-odds by which a phrase must beat the median meaningless word. It must beat each of them
-too, but by no margin, because one may fit by chance: "wug" suggests a bird."""
+MIN_LEAD = 2.0
+"""The log-odds by which a phrase must beat every meaningless word."""
 
 UNSUITABLE_IMAGES = {
     "an x-ray.": "X-rays",
@@ -71,7 +70,7 @@ def describe_vague_phrase(phrase: str) -> str:
 
 
 class PhraseCheck(NamedTuple):
-    """The first sample of a class, under which its row is stored, with its phrase and images."""
+    """A class's phrase and the images to compare it with. The result is stored under `sample`."""
 
     sample: Sample
     phrase: str
@@ -80,7 +79,7 @@ class PhraseCheck(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class PhraseWork(GroupWork):
-    """The work that checks the `phrase` of each group on a few of its images."""
+    """Asks an image-text model whether the phrase of each class describes a few of its images."""
 
     forwards_per_row: ClassVar[int] = N_CHECKED_IMAGES
 
@@ -97,7 +96,7 @@ class PhraseWork(GroupWork):
         """Read the images of the class that `ref` represents."""
         group = self.groups[ref.shard, ref.key]
         refs = (self.refs[shard, key] for shard, key, *_ in group["tried"])
-        images = [read_photograph(self, member).whole for member in refs]
+        images = [read_detection_image(self, member).whole for member in refs]
         return PhraseCheck(self.read_sample(ref), group["phrase"], images)
 
     def compute_columns(
@@ -116,6 +115,6 @@ class PhraseWork(GroupWork):
             problem = (
                 f"The images look like {kind} (model-labelled), which the detector cannot read."
             )
-        elif match < max(MIN_MATCH, meaningless.max(), np.median(meaningless) + MIN_LEAD):
+        elif match < max(MIN_MATCH, meaningless.max() + MIN_LEAD):
             problem = describe_vague_phrase(phrase)
         return [{"object_error": problem, "evaluations": 0}]

@@ -68,7 +68,7 @@ class ObjectSearch:
         if self._has_two_classes():
             self._check_phrases(samples)
         if self._has_two_classes():
-            self._locate_classes(samples)
+            self._detect_and_reject_unreliable_classes(samples)
         if not self._has_two_classes():
             self.located["objects"] = {}
 
@@ -88,7 +88,7 @@ class ObjectSearch:
         classes = self.located["classes"].items()
         return {int(label): entry["phrase"] for label, entry in classes if not entry["problem"]}
 
-    def _reject(self, label: int, problem: str) -> None:
+    def _reject_class(self, label: int, problem: str) -> None:
         """Record why a class gets no boxes."""
         self.located["classes"][str(label)]["problem"] = problem
 
@@ -96,7 +96,7 @@ class ObjectSearch:
         """Return whether a test is still possible. A class that is left alone is rejected too."""
         if len(self._phrases) == 1:
             problem = "The control needs the objects of another class, and none could be located."
-            self._reject(next(iter(self._phrases)), problem)
+            self._reject_class(next(iter(self._phrases)), problem)
         return bool(self._phrases)
 
     def _find_general_problem(self, has_labels: bool, image_side: float) -> str | None:
@@ -132,9 +132,9 @@ class ObjectSearch:
             phrase = phrases.get(label, "")
             self.located["classes"][str(label)] = {"phrase": phrase, "problem": None}
             if len(sample) < MIN_CONTEXT_IMAGES:
-                self._reject(label, f"A class needs {MIN_CONTEXT_IMAGES} different images.")
+                self._reject_class(label, f"A class needs {MIN_CONTEXT_IMAGES} different images.")
             elif not names_an_object(phrase):
-                self._reject(label, "The name of the class does not say what the object is.")
+                self._reject_class(label, "The name of the class does not say what the object is.")
 
     def _check_phrases(self, samples: Mapping[int, Sequence[ImageRecord]]) -> None:
         """Reject the classes whose phrase does not describe their images."""
@@ -153,17 +153,19 @@ class ObjectSearch:
         problems = {row["prediction"]: row["object_error"] for row in rows}
         for label in self._phrases:
             if problem := problems.get(label, "The check of the class's name has failed."):
-                self._reject(label, problem)
+                self._reject_class(label, problem)
 
-    def _locate_classes(self, samples: Mapping[int, Sequence[ImageRecord]]) -> None:
-        """Run the detector, and keep the boxes of the classes in which it mostly succeeds."""
+    def _detect_and_reject_unreliable_classes(
+        self, samples: Mapping[int, Sequence[ImageRecord]]
+    ) -> None:
+        """Store the boxes of each class whose detection rate reaches `MIN_FOUND_SHARE`."""
         phrases = self._phrases
         found = self._detect("objects", [image for label in phrases for image in samples[label]])
         n_found = Counter(entry["label"] for entry in found.values())
         for label, phrase in phrases.items():
             if n_found[label] < MIN_FOUND_SHARE * len(samples[label]):
                 counts = f"{n_found[label]} of {len(samples[label])} images"
-                self._reject(label, f"The detector finds “{phrase}” in only {counts}.")
+                self._reject_class(label, f"The detector finds “{phrase}” in only {counts}.")
         trusted = self._phrases
         self.located["objects"] = {
             image: entry for image, entry in found.items() if entry["label"] in trusted

@@ -18,12 +18,14 @@ HASH_FILE = "findings/located_boxes.sha256"
 def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequence[str]) -> None:
     """Write one line for each box, unless the user has changed the existing table."""
     records = [
-        dict(zip(COLUMNS, [_get_key(image), _name(entry, class_names), *box], strict=True))
+        dict(
+            zip(COLUMNS, [_get_key(image), _get_class_name(entry, class_names), *box], strict=True)
+        )
         for image, entry in sorted({**located["objects"], **located["mistakes"]}.items())
         for box in entry["boxes"]
     ]
     existing = _read(run, BOXES_FILE)
-    if existing is not None and _hash(existing) != _read(run, HASH_FILE):
+    if existing is not None and _hash_content(existing) != _read(run, HASH_FILE):
         table = run.location(BOXES_FILE)
         print(
             f"warning: Your changes to {table} are kept, but not used. Add dataset.boxes={table}."
@@ -31,7 +33,7 @@ def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequen
     elif records:
         content = format_csv(COLUMNS, records).encode()
         run.write(run.path(BOXES_FILE), content)
-        run.write(run.path(HASH_FILE), _hash(content))
+        run.write(run.path(HASH_FILE), _hash_content(content))
     elif existing is not None:
         run.remove(run.path(BOXES_FILE))
 
@@ -41,7 +43,7 @@ def _get_key(image_id: str) -> str:
     return image_id.partition("\t")[2]
 
 
-def _name(entry: Mapping[str, Any], class_names: Sequence[str]) -> str:
+def _get_class_name(entry: Mapping[str, Any], class_names: Sequence[str]) -> str:
     """Return the name of an object's class, or else its index."""
     label = int(entry["label"])
     return class_names[label] if label < len(class_names) else str(label)
@@ -55,6 +57,6 @@ def _read(run: Storage, name: str) -> bytes | None:
     return None
 
 
-def _hash(content: bytes) -> bytes:
+def _hash_content(content: bytes) -> bytes:
     """Return the hexadecimal hash of a file's content."""
     return hashlib.sha256(content).hexdigest().encode()
