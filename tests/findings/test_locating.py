@@ -111,7 +111,8 @@ def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes,
 
     verdict = audit("findings.phrases.quorble=motorcycle")
     assert verdict["contexts_not_tested"] == []
-    assert [finding["id"] for finding in verdict["findings"]] == ["context-0"]
+    # Each of the two grounds alone gives its class.
+    assert {finding["id"] for finding in verdict["findings"]} == {"context-0", "context-1"}
     assert "The objects that the detector has located" in Path("run/report/index.html").read_text()
     records = parse_csv(Path("run/located_boxes.csv").read_text())
     for key, (left, top, right, bottom) in scenes.items():
