@@ -122,7 +122,8 @@ def test_an_audit_finds_the_same_evidence(tmp_path, device):
         task = work.compute_rows(work.prepare_image(ref, [], {}), work.expected_rows, {})
         ((row,),) = Engine(work.model).run([task], in_flight=1)
     assert row["status"] == "ok", row["error"]
-    assert gpus.operations and (row["evidence"], row["removal"]) == ([5, 6], [5, 6, 9])
+    # Four red patches give log-odds of 4.95. Two give 0.95, so it takes three to keep half.
+    assert gpus.operations and (row["evidence"], row["removal"]) == ([5, 6, 9], [5, 6, 9])
 
 
 @pytest.mark.parametrize("device", ["cuda:1", "mps"])

@@ -12,7 +12,11 @@ from pipeline.api import load_findings
 from pipeline.errors import UsageError
 from pipeline.findings.image_text import load_network
 from pipeline.findings.locating.detection import drop_enclosed_boxes
-from pipeline.findings.locating.phrases import convert_to_phrase, names_an_object
+from pipeline.findings.locating.phrases import (
+    convert_to_phrase,
+    find_phrase_problem,
+    names_an_object,
+)
 from pipeline.findings.locating.table import save_box_table
 from pipeline.findings.options import DEFAULT_DETECTOR, DEFAULT_IMAGE_TEXT_MODEL
 from pipeline.storage import Storage
@@ -43,6 +47,20 @@ def test_a_class_name_becomes_its_words(name, phrase):
 @pytest.mark.parametrize("name", ["0", "NORMAL", "class_1", "group_a", "n0144", "not_cat"])
 def test_a_name_without_an_object_is_rejected_without_a_model(name):
     assert not names_an_object(convert_to_phrase(name))
+
+
+@pytest.mark.parametrize(
+    ("match", "meaningless", "is_accepted"),
+    [
+        pytest.param(-2, [-3] + [-8] * 7, True, id="one meaningless word fits by chance"),
+        pytest.param(-5, [-10] * 8, True, id="a general word"),
+        pytest.param(-4, [-7] * 8, False, id="every word fits somewhat"),
+        pytest.param(-8, [-14] * 8, False, id="no word fits"),
+    ],
+)
+def test_a_phrase_must_fit_far_better_than_meaningless_words(match, meaningless, is_accepted):
+    logits_IT = np.tile([match, *meaningless, *[-12] * 8], (8, 1))
+    assert (find_phrase_problem("bird", logits_IT) is None) == is_accepted
 
 
 def test_enclosed_repeated_and_empty_boxes_are_dropped():

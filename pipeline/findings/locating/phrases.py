@@ -32,11 +32,17 @@ ABSTRACT_WORDS = frozenset(
 
 MEANINGLESS_WORDS = ("blicket", "dax", "fep", "plonk", "toma", "vexil", "wug", "zorp")
 
-MIN_MATCH = -4.5
-"""A text describes a class if its median log-odds over the images reach this value."""
+MIN_MATCH = -6.0
+"""The mean log-odds that a phrase needs. A general word, such as "dog" for a spaniel, gets -5."""
 
-MIN_LEAD = 2.0
-"""The log-odds by which a phrase must beat every meaningless word."""
+MIN_LEAD = 4.5
+"""The log-odds by which a phrase must beat the mean of the meaningless words.
+
+The best of these words would be a noisy measure, because any one may fit a class by chance.
+"""
+
+MIN_UNSUITABLE_MATCH = -4.5
+"""A class is of a kind in `UNSUITABLE_IMAGES` if that kind's median log-odds reach this value."""
 
 UNSUITABLE_IMAGES = {
     "an x-ray.": "X-rays",
@@ -64,9 +70,19 @@ def names_an_object(phrase: str) -> bool:
     return not is_negated and any(len(word) > 1 and word not in ABSTRACT_WORDS for word in words)
 
 
-def describe_vague_phrase(phrase: str) -> str:
-    """Return the reason why a class is not tested if its phrase does not fit its images."""
-    return f"An image-text model does not see “{phrase}” in the images."
+def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
+    """Return why the detector cannot be asked for a phrase, or None if it can.
+
+    The columns of the log-odds are the phrase, `MEANINGLESS_WORDS` and `UNSUITABLE_IMAGES`.
+    """
+    match_I1, meaningless_IT, unsuitable_IT = np.hsplit(logits_IT, [1, 1 + len(MEANINGLESS_WORDS)])
+    unsuitable_T = np.median(unsuitable_IT, 0)
+    if unsuitable_T.max() >= MIN_UNSUITABLE_MATCH:
+        kind = list(UNSUITABLE_IMAGES.values())[unsuitable_T.argmax()]
+        return f"The images look like {kind} (model-labelled), which the detector cannot read."
+    if match_I1.mean() < max(MIN_MATCH, meaningless_IT.mean() + MIN_LEAD):
+        return f"An image-text model does not see “{phrase}” in the images."
+    return None
 
 
 class PhraseCheck(NamedTuple):
@@ -108,13 +124,4 @@ class PhraseWork(GroupWork):
         logits_IT = yield from match_texts(
             self.image_text_model, images, [*texts, *UNSUITABLE_IMAGES]
         )
-        (match,), meaningless, unsuitable = np.split(np.median(logits_IT, 0), [1, len(texts)])
-        problem = None
-        if unsuitable.max() >= MIN_MATCH:
-            kind = list(UNSUITABLE_IMAGES.values())[unsuitable.argmax()]
-            problem = (
-                f"The images look like {kind} (model-labelled), which the detector cannot read."
-            )
-        elif match < max(MIN_MATCH, meaningless.max() + MIN_LEAD):
-            problem = describe_vague_phrase(phrase)
-        return [{"object_error": problem, "evaluations": 0}]
+        return [{"object_error": find_phrase_problem(phrase, logits_IT), "evaluations": 0}]
