@@ -6,13 +6,14 @@ defaults:
   - _self_
 
 out: ???  # The run directory, which must hold the findings of `audit` or `findings`.
-findings: []  # The IDs of the findings or concepts to repair, such as 'findings=[context-0]'. The report shows them.
+findings: []  # The IDs of the findings, concepts or failure groups to repair, such as 'findings=[context-0]'. The report shows them.
+groups: []  # Your columns whose groups are balanced, such as 'groups=[camera]'. By default, the groups that the audit has found are balanced.
 to: null  # A new or empty directory for the weights and the report. null takes the next free one of <out>/repairs/1, 2, ...
 export: false  # With true, the counter-examples are written as a WebDataset, and the last layer is not refitted.
-images: 2000  # The size of the random sample of the run's images. Half of them fit the layer, and the other half measure it.
+images: 2000  # The size of the random sample of the run's images.
 tolerance:  # A repair that costs more is refused. 0.01 is one percentage point.
-  accuracy: 0.01  # The fall of the accuracy on unedited images. Without labels, the fraction of changed predictions.
-  recall: 0.1  # The fall of the recall of a class whose shortcut is repaired.
+  accuracy: null  # The fall of the accuracy on unedited images. Without labels, the fraction of changed predictions. null is 0.01, unless the worst group gains.
+  recall: null  # The fall of the recall of a class whose shortcut is repaired. null is 0.1, unless the worst group gains.
 confidence: 0.95  # The confidence level of the intervals.
 retry: none  # none | failed. With failed, rows that failed earlier are computed again.
 max_failed: 0.05  # The exit status is 1 if a larger fraction of the images fails.

@@ -1,12 +1,13 @@
-"""Remove shortcuts from a model by refitting its last layer, and measure what that costs.
+"""Refit a model's last layer to remove shortcuts, and count the mistakes that this corrects.
 
-The command builds counter-examples from the chosen findings of `audit` or `findings`, and fits the
-last layer to them in closed form. On images that the fit did not see, it compares the shortcuts,
-the accuracy and the recall before and after. It writes the new weights into a directory of their
-own, or refuses with exit status 3 if they cost more than a tolerance or leave the shortcut in
-place. If the layer cannot be refitted, it writes the counter-examples as a WebDataset. Run the
-command again to resume.
+The command builds counter-examples from the chosen findings of `audit` or `findings`, and balances
+the groups on which the model fails. On images that the fit did not see, it compares the mistakes,
+the worst group and the shortcuts before and after. It accepts the repair, refuses it, or says how
+many images are needed to decide. New weights go into a directory of their own, and without them the
+exit status is 3. If the layer cannot be refitted, the command writes the counter-examples as a
+WebDataset. Run it again to resume.
 
+    pixel-quorum repair out=runs/mine 'groups=[camera]'
     pixel-quorum repair out=runs/mine 'findings=[mark-1-5d7f]'
     pixel-quorum repair out=runs/mine 'findings=[context-0,context-701]' tolerance.accuracy=0.02
     pixel-quorum repair out=runs/mine 'findings=[context-0]' export=true to=counter-examples
@@ -66,6 +67,7 @@ def main(settings: dict[str, Any]) -> None:
         report_path = result.write_report()
     details = " ".join(f"{topic.heading}. {topic.text}" for topic in result.topics)
     texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}
+    texts["decision"] = result.decision or result.status
     tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
     print(f"\n{result}\nreport: {report_path}")
     if result.status == "refused":

@@ -2,18 +2,18 @@
 
 The terms of the package `findings` apply, and these:
     pair: An edited image and its control, for one test of one finding.
-    counter-example: A pair that is used to fit the layer. The edited image should get the outputs
-        of its control.
-    role: The only use of an image and of everything that is made from it. `fit` images determine
-        the new layer, and `report` images measure it.
-    view: An image as it is, mirrored or cropped. The layer should keep its outputs for all views.
+    counter-example: A pair that is used to fit the layer.
+    fold: A quarter of the images, with everything that is made from them. It is measured with a
+        layer that was chosen and fitted on the other folds.
+    grouping: A division of every class into groups, such as by a column or by a context.
+    view: An image as it is, mirrored or cropped.
 
-`steps` runs a repair. `plan` assigns the roles, `edits` builds the pairs, and `work` computes their
-features on the workers. On the driver, `features` reads them, and `fit` chooses among the layers of
-`cue_fit` and `region_fit`. `measure` compares the new layer with the original, and `weights` or
-`export` writes the outcome, which `result` describes. `retests` repeats the stored tests of
-findings for `pixel-quorum reevaluate`.
+`steps` runs a repair. `groups` lists the groupings, `plan` assigns the folds, `edits` builds the
+pairs, and `work` computes their features on the workers. On the driver, `features` reads them, and
+`cross_fitting` chooses among the layers of `balanced_fit` and `invariant_fit`. `gains` measures the
+mistakes and `measure` the shortcuts, and `guard` decides. `weights` or `export` writes the outcome,
+which `result` describes. `retests` repeats the tests of findings for `pixel-quorum reevaluate`.
 
-In shape suffixes, N counts images, V views, M pairs, Q cues, K classes and D features. E is
-D + 1, the features with a constant for the bias.
+In shape suffixes, N counts images, V views, M pairs, Q cues, A groupings, G groups, K classes and D
+features. E is D + 1, the features with a constant for the bias.
 """

@@ -73,8 +73,10 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     if options.step == "retest":
         return RetestWork(**arguments, finding_id=step["finding"], open_replay=open_replay)
     plan = [
-        PlannedImage(ImageRecord(*record), role, is_sampled, [Edit(*edit) for edit in edits])
-        for record, role, is_sampled, edits in step["plan"]
+        PlannedImage(ImageRecord(*record), fold, is_sampled, [Edit(*edit) for edit in edits])
+        for record, fold, is_sampled, edits in step["plan"]
     ]
-    work_type = FeatureWork if options.step == "features" else TrainingImageWork
-    return work_type(**arguments, plan=plan, chosen=step["chosen"], open_replay=open_replay)
+    arguments |= {"plan": plan, "chosen": step["chosen"], "open_replay": open_replay}
+    if options.step == "features":
+        return FeatureWork(**arguments, n_views=step["views"])
+    return TrainingImageWork(**arguments)

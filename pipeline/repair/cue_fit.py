@@ -16,7 +16,7 @@ from collections.abc import Mapping
 import torch
 from torch import Tensor
 
-from .features import RoleFeatures
+from .features import ImageFeatures
 from .layer import Layer, Standardiser
 
 KEEP_WEIGHT = 30.0
@@ -38,7 +38,7 @@ class CueRegression:
     """
 
     def __init__(
-        self, layer: Layer, fit: RoleFeatures, targets: Mapping[str, int], *, is_softmax: bool
+        self, layer: Layer, fit: ImageFeatures, targets: Mapping[str, int], *, is_softmax: bool
     ):
         self._layer, self._is_softmax = layer, is_softmax
         # The logits of images with a cue must change, so they count only if there are no others.

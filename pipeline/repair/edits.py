@@ -18,15 +18,23 @@ from .overlay import Overlay
 OVERLAY_SHARE = 0.9
 """The share of a pattern's counter-examples that get its `Overlay`. The others get the rougher
 estimate of the finding, because its tests are repeated with that estimate."""
+ALTERED_OPACITY = 0.85
+ALTERED_SHIFT = 0.03
+"""In the test `altered`, a cue is fainter, and moved by this fraction of the image's side."""
+UNUSED_EDITS = ("alone", "removed", "altered")
+"""The tests whose edit no counter-example has. They show what is left of a repaired shortcut."""
 
 
 class Pair(NamedTuple):
     """An edited image and its control, both normalised (C, H, W).
 
     Attributes:
-        test: `added`, `alone` or `removed` as in the tests of findings. A counter-example of a cue
-            has the test `cue`, and its control is the same image without the cue. A
-            counter-example with the test `object` lacks a region, and its control has it.
+        test: A test is `added`, `alone` or `removed` as for findings, or `altered`. A
+            counter-example is one of these:
+            `cue`: an image with a cue, against the same image without it.
+            `region`: a region without the object, against the same region of the donor.
+            `object`: an image whose region is replaced, against the whole image.
+            `foreign`: the host with other surroundings, against the whole host.
         edited_CHW: The edited image.
         control_CHW: The control.
     """
@@ -41,13 +49,9 @@ class CueEditor:
 
     Args:
         replay: The finding. It is not kept, because it holds all images of the cue's trial.
-
-    Attributes:
-        target: The class that the cue leads to.
     """
 
     def __init__(self, replay: FindingReplay):
-        self.target = replay.finding.target
         kind = replay.finding.kind
         self._n_positions = len(replay.finding.group["tried"]) if kind == "moving mark" else 1
         self._detector, self._control = replay.fitted_cue
@@ -77,6 +81,16 @@ class CueEditor:
         position = int(rng.integers(self._n_positions))
         cues = (self._detector.cue, self._control)
         return Pair("added", *(_add_cue(cue, image_CHW, position) for cue in cues))
+
+    def build_altered_pair(self, image_CHW: Tensor, rng: np.random.Generator) -> Pair:
+        """Add the cue and its control in a form that the fit does not see: fainter, and moved."""
+        shifts = [
+            int(rng.choice([-1, 1])) * max(1, round(ALTERED_SHIFT * side))
+            for side in image_CHW.shape[1:]
+        ]
+        pair = self.build_test_pair(image_CHW.roll([-shift for shift in shifts], (1, 2)), rng)
+        moved = (side_CHW.roll(shifts, (1, 2)) for side_CHW in (pair.edited_CHW, pair.control_CHW))
+        return Pair("altered", *(image_CHW.lerp(side_CHW, ALTERED_OPACITY) for side_CHW in moved))
 
     def build_counter_examples(
         self, image_CHW: Tensor, mirrored_CHW: Tensor, rng: np.random.Generator
@@ -176,30 +190,26 @@ class RegionEditor:
         }
         return [Pair(test, *pairs[test]) for test in self._tests]
 
-    def build_counter_examples(self, images: RegionImages, colour_C11: Tensor) -> list[Pair]:
-        """Build image pairs for the fit: those of the tests, the region alone, the object alone.
+    def build_counter_examples(self, images: RegionImages, black_C11: Tensor) -> list[Pair]:
+        """Separate the region from the object, and exchange it between two classes.
 
-        The missing part is filled in several ways, so that the fit cannot rely on one filling.
-
-        Args:
-            images: The result of `locate`.
-            colour_C11: A further plain colour for the missing part.
-
-        Returns:
-            The pairs.
+        The host is edited like the image, so that the traces of an edit say nothing about the
+        class. Nothing is filled with the mean colour, which is left to the tests.
         """
-        image, region_HW, donor_CHW, _ = images
+        image, region_HW, donor_CHW, host = images
         image_CHW = image.pixels_CHW
-        pairs = self.build_test_pairs(images)
-        blank_control_CHW = pairs[0].control_CHW
-        coloured_CHW = torch.where(region_HW, image_CHW, colour_C11)
-        pairs.append(Pair("alone", coloured_CHW.flip(-1), blank_control_CHW))
-        pairs.append(Pair("object", image_CHW * ~region_HW, image_CHW))
+        source_CHW, host_region_HW = image_CHW, _spare_object(region_HW, host)
+        pairs = [Pair("region", *paste_region(image_CHW, region_HW, donor_CHW, black_C11))]
         if self._finding.kind == "context":
-            pairs.append(Pair("alone", image.remove_object(), blank_control_CHW))
-        if image.object_HW is not None:  # Otherwise, the donor would bring its own object along.
-            exchanged_CHW = torch.where(region_HW, donor_CHW, image_CHW)
-            pairs.append(Pair("object", exchanged_CHW.flip(-1), image_CHW))
+            source_CHW = image.remove_object()
+            host_region_HW = _spare_object(torch.ones_like(region_HW), host)
+            pairs.append(Pair("region", source_CHW, donor_CHW))
+        # Without annotations, the donor would bring its own object along.
+        for fill_CHW in (black_C11,) if image.object_HW is None else (black_C11, donor_CHW):
+            pairs.append(Pair("object", torch.where(region_HW, fill_CHW, image_CHW), image_CHW))
+        for fill_CHW in (black_C11, source_CHW):
+            edited_CHW = torch.where(host_region_HW, fill_CHW, host.pixels_CHW)
+            pairs.append(Pair("foreign", edited_CHW.flip(-1), host.pixels_CHW))
         return pairs
 
     def build_training_images(self, images: RegionImages) -> tuple[Tensor, Tensor]:
@@ -212,10 +222,9 @@ class RegionEditor:
             The image with the donor's pixels in the region, and the host with the region.
         """
         image, region_HW, donor_CHW, host = images
-        free_HW = region_HW if host.object_HW is None else region_HW & ~host.object_HW
         return (
             torch.where(region_HW, donor_CHW, image.pixels_CHW),
-            torch.where(free_HW, image.pixels_CHW, host.pixels_CHW),
+            torch.where(_spare_object(region_HW, host), image.pixels_CHW, host.pixels_CHW),
         )
 
     def _annotate(self, view: View) -> AnnotatedImage:
@@ -225,6 +234,11 @@ class RegionEditor:
         assert view.sample is not None and view.sample.label is not None
         objects = self._replay.work.objects
         return AnnotatedImage(view.image_CHW, objects.locate(view, view.sample.label))
+
+
+def _spare_object(region_HW: Tensor, image: AnnotatedImage) -> Tensor:
+    """Return a region without the object of an image, if that is annotated."""
+    return region_HW if image.object_HW is None else region_HW & ~image.object_HW
 
 
 def _build_batch(image_CHW: Tensor, copies: int = 1) -> ImageBatch:

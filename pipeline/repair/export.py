@@ -10,6 +10,7 @@ import pyarrow as pa
 import webdataset
 
 from ..storage import Storage
+from .features import list_image_names
 
 IMAGES_PER_SHARD = 500
 
@@ -41,7 +42,7 @@ def export_training_images(rows: pa.Table, directory: Storage) -> tuple[list[str
 
 def _iter_samples(rows: pa.Table) -> Iterator[dict[str, Any]]:
     """Yield the members of each training image, in the order of the original images."""
-    names = list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
+    names = list_image_names(rows)
     for index in sorted(range(len(names)), key=names.__getitem__):
         shard, key = names[index]
         for image in rows["training_images"][index].as_py():

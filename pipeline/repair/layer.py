@@ -1,9 +1,17 @@
-"""A linear last layer, and the standardised features in which changes of it are fitted."""
+"""A linear last layer, and what the fits of changes to it share."""
 
+from collections.abc import Callable
 from typing import NamedTuple, Self
 
+import numpy as np
 import torch
+from scipy import optimize
 from torch import Tensor
+
+MAX_FEATURES = 4096
+"""The fit of a cue takes time in proportion to the cube of the number of features."""
+MAX_ITERATIONS = 200
+MIN_IMPROVEMENT = 1e-6
 
 
 class Layer(NamedTuple):
@@ -27,6 +35,10 @@ class Layer(NamedTuple):
             The logits (B, K).
         """
         return torch.nn.functional.linear(features_BD, self.weight_KD, self.bias_K)
+
+    def scale(self, factor: float) -> "Layer":
+        """Return the layer whose logits are a multiple of this layer's."""
+        return Layer(factor * self.weight_KD, None if self.bias_K is None else factor * self.bias_K)
 
 
 class Standardiser(NamedTuple):
@@ -86,3 +98,26 @@ class Standardiser(NamedTuple):
             return Layer(layer.weight_KD + change_KD, None)
         bias_K = layer.bias_K + change_EK[-1] - change_KD @ self.centre_D
         return Layer(layer.weight_KD + change_KD, bias_K)
+
+
+def compute_margins(logits_BK: Tensor, class_B: Tensor | int) -> Tensor:
+    """Return the logit of a class minus the largest other logit."""
+    index_B1 = torch.as_tensor(class_B).expand(logits_BK.shape[:-1])[..., None]
+    rival_B = logits_BK.scatter(-1, index_B1, -torch.inf).amax(-1)
+    return logits_BK.gather(-1, index_B1)[..., 0] - rival_B
+
+
+def minimise(
+    compute_loss: Callable[[Tensor], tuple[Tensor, Tensor]], shape: tuple[int, ...]
+) -> Tensor:
+    """Run L-BFGS from zeros on a function that returns a loss and its gradient in float64."""
+
+    def evaluate(values: np.ndarray) -> tuple[float, np.ndarray]:
+        """Call the function with SciPy's flat arrays."""
+        loss, gradient = compute_loss(torch.from_numpy(values).view(shape))
+        return float(loss), gradient.flatten().numpy()
+
+    options = {"maxiter": MAX_ITERATIONS, "ftol": MIN_IMPROVEMENT}
+    start = np.zeros(shape).ravel()
+    solution = optimize.minimize(evaluate, start, jac=True, method="L-BFGS-B", options=options)
+    return torch.from_numpy(solution.x).view(shape)

@@ -1,6 +1,6 @@
-"""Divide the images of a run into two roles, and decide which pairs are built from each."""
+"""Divide the images of a run into folds, and decide which pairs are built from each."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple
 
@@ -9,13 +9,18 @@ from ..findings.concepts.verdicts import Concept
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import has_context, shuffle_images
+from ..verdict.results import Verdict
+from .groups import Grouping
+from .options import RepairOptions
 
-ROLES = ("report", "fit")
-"""The images of each class take these roles in turn."""
+N_FOLDS = 4
+NO_FOLD = -1
+"""The fold of an image that every fit uses, and that therefore measures nothing."""
 MAX_CLASS_IMAGES = 240
 """This many images of a finding's class are used, even if the random sample has fewer."""
-MAX_PAIRS_OF_OTHER_FINDINGS = 96
-"""The number of report images on which a finding is tested if it is not repaired."""
+MAX_TESTS = 256
+MAX_TESTS_OF_OTHER_FINDINGS = 96
+"""The number of images on which a finding is tested if it is repaired, and if it is not."""
 
 
 class Edit(NamedTuple):
@@ -23,11 +28,13 @@ class Edit(NamedTuple):
 
     Attributes:
         finding: The ID of the finding.
+        is_tested: Whether to build the tests. A repaired finding always gets counter-examples.
         donor: The index of the planned image that fills the control's region. A cue has none.
         host: The index of the planned image onto which the region is pasted. A cue has none.
     """
 
     finding: str
+    is_tested: bool
     donor: int | None = None
     host: int | None = None
 
@@ -37,15 +44,20 @@ class PlannedImage(NamedTuple):
 
     Attributes:
         record: The image, without the cells of its evidence.
-        role: `fit` or `report`.
+        fold: The number of its fold, or `NO_FOLD`.
         is_sampled: Whether it belongs to the random sample of all images, which accuracies use.
-        edits: The pairs to build. Their donors and hosts have the same role.
+        edits: The pairs to build. Their donors and hosts are in the same fold.
     """
 
     record: ImageRecord
-    role: str
+    fold: int
     is_sampled: bool
     edits: list[Edit]
+
+    @property
+    def is_exported(self) -> bool:
+        """Whether training images are made from it. The other half can test the new training."""
+        return self.fold == NO_FOLD or self.fold % 2 == 1
 
 
 def get_class(image: ImageRecord) -> int:
@@ -72,31 +84,25 @@ def has_label(image: ImageRecord) -> bool:
     return image.label is not None and image.label >= 0
 
 
-def select_findings(stored: StoredFindings, ids: Sequence[str]) -> list[AnyFinding]:
-    """Look up the findings that the user wants to repair.
+def select_findings(verdict: Verdict, options: RepairOptions) -> list[AnyFinding]:
+    """Return the chosen findings and concepts by ID. Failure groups need no edits, and are omitted.
 
-    Args:
-        stored: The results of the search.
-        ids: The setting `findings`.
-
-    Returns:
-        The findings or concepts, sorted by ID and without duplicates.
-
-    Raises:
-        UsageError: If there is no ID, or if an ID is unknown or names the object itself.
+    Raises UsageError if nothing is chosen, or if an ID is unknown or names the object itself.
     """
-    if not ids:
-        listed = ",".join(finding.id for finding in stored.findings)
+    if not options.findings and not options.groups:
+        listed = ",".join(entry.id for entry in verdict.findings or verdict.failure_groups)
         raise UsageError(
             "findings=[]: Nothing was chosen for the repair. "
             + (
                 f"List IDs from the report, such as 'findings=[{listed}]'."
                 if listed
-                else "The run has no findings, but you can give the ID of a concept in its report."
+                else "The run has no findings, but you can give the ID of a concept in its report, "
+                "or a column to balance as 'groups=[<column>]'."
             )
         )
+    ids = set(options.findings) - {group.id for group in verdict.failure_groups}
     try:
-        chosen = [stored.find(finding_id) for finding_id in sorted(set(ids))]
+        chosen = [verdict.stored.find(finding_id) for finding_id in sorted(ids)]
     except UsageError as error:
         raise UsageError(f"findings={error}") from None
     for finding in chosen:
@@ -110,17 +116,14 @@ def select_findings(stored: StoredFindings, ids: Sequence[str]) -> list[AnyFindi
 
 
 def plan_images(
-    stored: StoredFindings, chosen: Sequence[AnyFinding], n_images: int
+    stored: StoredFindings,
+    chosen: Sequence[AnyFinding],
+    groupings: Sequence[Grouping],
+    n_images: int,
 ) -> list[PlannedImage]:
-    """Choose the images of a repair, with their roles and their edits.
+    """Choose the images of a repair, in a random order that depends only on their names.
 
-    Args:
-        stored: The results of the search, all of whose findings are tested on the report images.
-        chosen: The findings to repair.
-        n_images: The size of the random sample.
-
-    Returns:
-        The images in a random order that depends only on their names.
+    Every class and every group is spread evenly over the folds.
     """
     chosen_ids = {finding.id for finding in chosen}
     others = [finding for finding in stored.findings if finding.id not in chosen_ids]
@@ -140,19 +143,33 @@ def plan_images(
         for values in finding.group["tried"]
     }
     free = [image for image in images if image.content.split()[0] not in cue_sources]
-    free.sort(key=get_class)
-    roles = dict(zip(free, cycle(ROLES), strict=False))
-    plan = [PlannedImage(image, roles.get(image, "fit"), image in sampled, []) for image in images]
-    for finding in chosen:
-        for role in ROLES:
-            _plan_edits(plan, finding, role)
-    for finding in others:
-        _plan_edits(plan, finding, "report", MAX_PAIRS_OF_OTHER_FINDINGS)
+    free.sort(
+        key=lambda image: (
+            has_label(image),
+            get_class(image),
+            has_context(image),
+            [grouping.numbers.get(image[:2], 0) for grouping in groupings],
+        )
+    )
+    folds = dict(zip(free, cycle(range(N_FOLDS)), strict=False))
+    plan = [
+        PlannedImage(image, folds.get(image, NO_FOLD), image in sampled, []) for image in images
+    ]
+    for finding in [*chosen, *others]:
+        is_chosen = finding.id in chosen_ids
+        n_tests = (MAX_TESTS if is_chosen else MAX_TESTS_OF_OTHER_FINDINGS) // N_FOLDS
+        for fold in (NO_FOLD, *range(N_FOLDS)):
+            members = {
+                index: image.record for index, image in enumerate(plan) if image.fold == fold
+            }
+            for index, edit in _iter_edits(members, finding, 0 if fold == NO_FOLD else n_tests):
+                if is_chosen or edit.is_tested:
+                    plan[index].edits.append(edit)
     return plan
 
 
 def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:
-    """Return the run's images in random order. Copies are left out, so no two roles share one."""
+    """Return the run's images in random order. Copies are left out, so no two folds share one."""
     columns = [name for name in ImageRecord._fields if name != "cells"]
     rows = stored.evidence.select(columns).to_pylist()
     distinct: dict[str, ImageRecord] = {}
@@ -163,20 +180,18 @@ def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:
     return list(distinct.values())
 
 
-def _plan_edits(
-    plan: Sequence[PlannedImage], finding: AnyFinding, role: str, limit: int | None = None
-) -> None:
-    """Add a finding's edit to the images of one role that suit it, or to the first `limit`."""
-    images = {index: image.record for index, image in enumerate(plan) if image.role == role}
+def _iter_edits(
+    images: Mapping[int, ImageRecord], finding: AnyFinding, n_tests: int
+) -> Iterator[tuple[int, Edit]]:
+    """Yield the index and the edit of each image of one fold that suits a finding."""
     others = [
         index
         for index, image in images.items()
         if finding.target not in (image.prediction, image.label)
     ]
     if not isinstance(finding, Concept):
-        # Every image is searched for a cue that is repaired.
-        for index in images if limit is None else others[:limit]:
-            plan[index].edits.append(Edit(finding.id))
+        tested = set(others[:n_tests])
+        yield from ((index, Edit(finding.id, index in tested)) for index in images)
         return
 
     def is_usable(index: int) -> bool:
@@ -187,7 +202,6 @@ def _plan_edits(
     donors = list(filter(is_usable, others))
     hosts = donors[1:] + donors[:1]
     triples = zip(filter(is_usable, members), cycle(donors), cycle(hosts), strict=False)
-    # The intervals need independent pairs, so no donor serves two report images.
-    n_triples = min(len(donors), limit or len(donors)) if role == "report" else None
-    for member, donor, host in list(triples)[:n_triples]:
-        plan[member].edits.append(Edit(finding.id, donor, host))
+    for number, (member, donor, host) in enumerate(triples):
+        # The intervals need independent pairs, so no donor serves two tests.
+        yield member, Edit(finding.id, number < min(n_tests, len(donors)), donor, host)

@@ -9,15 +9,13 @@ violations of these bounds plus a ridge penalty. The problem is convex, and L-BF
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-import numpy as np
 import torch
-from scipy import optimize
 from torch import Tensor
 
 from ..findings.class_probe import compute_log_odds
 from ..models import Model
-from .features import RoleFeatures
-from .layer import Layer, Standardiser
+from .features import ImageFeatures
+from .layer import Layer, Standardiser, minimise
 
 RIDGE_WEIGHT = 2.0
 """The weight of the row's squared change, for the penalty 1."""
@@ -26,7 +24,6 @@ OBJECT_WEIGHT = 0.25
 """The weights of the class's images with and without the region. All other sets have weight 1."""
 SAFE_LOG_ODDS = 3.0
 """Weak images of the class are raised to its median log-odds, but not beyond this value."""
-MAX_ITERATIONS = 200
 
 
 class _Bounds(NamedTuple):
@@ -39,7 +36,7 @@ class _Bounds(NamedTuple):
 
 
 def fit_class_row(
-    model: Model, layer: Layer, fit: RoleFeatures, ids: Sequence[str], target: int, penalty: float
+    model: Model, layer: Layer, fit: ImageFeatures, ids: Sequence[str], target: int, penalty: float
 ) -> Layer:
     """Refit the row of one class to the counter-examples of its contexts and concepts.
 
@@ -63,24 +60,20 @@ def fit_class_row(
     inputs_BE = standardiser.standardise(features_BD)
     ridge = RIDGE_WEIGHT * penalty
 
-    def compute_loss(values: np.ndarray) -> tuple[float, np.ndarray]:
+    def compute_loss(change_E: Tensor) -> tuple[Tensor, Tensor]:
         """Return the loss of a change of the row, and its gradient."""
-        change_E = torch.from_numpy(values)
         change_B = inputs_BE @ change_E
         violation_B = change_B - change_B.clamp(low_B, high_B)
         loss = weight_B @ violation_B.square() + ridge * change_E @ change_E
-        return float(loss), 2 * ((weight_B * violation_B) @ inputs_BE + ridge * change_E).numpy()
+        return loss, 2 * ((weight_B * violation_B) @ inputs_BE + ridge * change_E)
 
-    start = np.zeros(inputs_BE.shape[1])
-    options = {"maxiter": MAX_ITERATIONS}
-    solution = optimize.minimize(compute_loss, start, jac=True, method="L-BFGS-B", options=options)
-    change_EK = inputs_BE.new_zeros(len(start), len(layer.weight_KD))
-    change_EK[:, target] = torch.from_numpy(solution.x)
+    change_EK = inputs_BE.new_zeros(inputs_BE.shape[1], len(layer.weight_KD))
+    change_EK[:, target] = minimise(compute_loss, (len(change_EK),))
     return standardiser.change_layer(layer, change_EK)
 
 
 def _iter_bounds(
-    model: Model, layer: Layer, fit: RoleFeatures, ids: Sequence[str], target: int
+    model: Model, layer: Layer, fit: ImageFeatures, ids: Sequence[str], target: int
 ) -> Iterator[_Bounds]:
     """Yield the bounds of the class's images, of the other images and of each set of pairs."""
 
@@ -108,7 +101,5 @@ def _iter_bounds(
         if test == "object":
             low_M = control_M.clamp(min=floor) - edited_M
             yield _Bounds(pairs.edited_MD, low_M, unbounded_M, OBJECT_WEIGHT)
-        elif test == "removed":
-            yield _Bounds(pairs.edited_MD, control_M - edited_M, unbounded_M, 1.0)
-        else:
+        elif test in ("region", "foreign"):
             yield _Bounds(pairs.edited_MD, -unbounded_M, control_M - edited_M, 1.0)

@@ -40,6 +40,13 @@ class Measurement:
     after: Estimate
     change: Estimate
 
+    def describe(self) -> str:
+        """Return a sentence with both rates, and the interval of the change."""
+        return (
+            f"The {self.title} goes from {self.before[0]:.1%} to {self.after[0]:.1%}, by "
+            f"{_format_percent(self.change, '+')} points."
+        )
+
 
 class Example(NamedTuple):
     """A test image on which the original model showed a shortcut. It is stored in JSON as a list.
@@ -59,7 +66,7 @@ class Example(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Topic:
-    """One part of the outcome: the cost of the repair, or one test of one finding.
+    """One part of the outcome: the groups, the cost of the repair, or one test of one finding.
 
     Attributes:
         heading: What the part is about.
@@ -99,8 +106,15 @@ class RepairResult:
     The field names are the keys of repair.json.
 
     Attributes:
-        status: `repaired` if new weights were written, `refused` if the new layer costs too much or
-            leaves most of the shortcut, or `exported` if training images were written instead.
+        status: `repaired` if new weights were written, `refused` if they were not, or `exported` if
+            training images were written instead.
+        decision: `accepted`, `refused`, or `undecided` if the images are too few. An undecided
+            repair has weights if its measured cost is tolerable. It is None after an export, and
+            in the results of earlier releases.
+        images_needed: About how many images would settle an undecided repair.
+        mistakes: The numbers of labelled `images`, of mistakes `before` the repair, and of those
+            that it has `corrected` and `introduced`. It is empty without labels.
+        fit: The kind of fit that cross-validation chose, `balanced` or `invariant`.
         fingerprint: A hash of everything that determines the outcome.
         model: The name of the original model.
         dataset: The name of the dataset.
@@ -111,11 +125,12 @@ class RepairResult:
         shards: The tars with the training images, if they were exported.
         images: The number of images that fitted the layer (`fit`) and that measured it (`report`).
         regularisation: The values that cross-validation chose. `penalty` scales the regularisation,
-            `strength` scales the change that undoes cues, and `offset` is added to the bias of the
-            class of each context or concept.
+            `strength` scales the change that undoes cues, `offset` is added to the bias of the
+            class of each context or concept, and the weights are pulled towards `anchor` times the
+            original weights.
         confidence: The confidence level of the intervals.
         topics: The tables of rates before and after the repair, with their explanations. There is
-            one for each test of each finding, and one for the accuracy and the recalls.
+            one for the groups, one for the accuracy and the recalls, and one for each test.
     """
 
     status: Literal["repaired", "refused", "exported"]
@@ -125,6 +140,10 @@ class RepairResult:
     findings: Sequence[str]
     directory: str
     summary: Sequence[str]
+    decision: Literal["accepted", "refused", "undecided"] | None = None
+    images_needed: int | None = None
+    mistakes: Mapping[str, int] = field(default_factory=dict)
+    fit: str | None = None
     weights: str | None = None
     shards: Sequence[str] = ()
     images: Mapping[str, int] = field(default_factory=dict)
@@ -134,7 +153,7 @@ class RepairResult:
 
     def __str__(self) -> str:
         legend = [textwrap.fill(self.legend, TEXT_WIDTH)] if self.topics else []
-        return "\n\n".join([*map(str, self.topics), *legend, "\n".join(self.summary)])
+        return "\n\n".join(["\n".join(self.summary), *map(str, self.topics), *legend])
 
     @classmethod
     def load(cls, directory: Storage) -> Self | None:
@@ -161,7 +180,7 @@ class RepairResult:
         """The note below the tables, which explains their images, intervals and controls."""
         return (
             f"The layer was fitted to {self.images['fit']} images. All rates come from "
-            f"{self.images['report']} other images, which the fit did not see. "
+            f"{self.images['report']} images, each judged by a layer that was fitted without it. "
             f"Brackets show {100 * self.confidence:g}% confidence intervals. A control is "
             "a comparable edit without the shortcut, so a shortcut is gone when an edit gives the "
             "class no more often than its control does."
@@ -172,9 +191,9 @@ class RepairResult:
         """All rates as fractions, by names such as `accuracy/after`.
 
         A name ends in `before`, `after` or `change`. Add `_low` or `_high` to it for the bounds of
-        the confidence interval.
+        the confidence interval. The counts of `mistakes` have names such as `mistakes/corrected`.
         """
-        return {
+        return {f"mistakes/{name}": count for name, count in self.mistakes.items()} | {
             f"{measurement.name}/{column}{suffix}": value
             for topic in self.topics
             for measurement in topic.measurements

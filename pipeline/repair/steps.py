@@ -8,29 +8,38 @@ from itertools import count
 from typing import Any, Protocol
 
 import pyarrow as pa
+import torch
 
 from ..components import build_from_settings, compute_fingerprint
 from ..errors import UsageError
+from ..findings.concepts.verdicts import Concept
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding
 from ..findings.step_runner import Session
 from ..models import Model
 from ..storage import Storage
+from ..studies import AggregationOptions
+from ..verdict.results import Verdict, build_verdict
+from .balanced_fit import MAX_CLASSES, BalancedSearch
+from .cross_fitting import CrossFit, LayerSearch, cross_fit
+from .edits import UNUSED_EDITS
 from .export import export_training_images
-from .features import RoleFeatures
-from .fit import N_FOLDS, LayerFit
-from .measure import LayerComparison
+from .features import ImageFeatures, list_image_names
+from .gains import AccuracyComparison
+from .groups import MIN_GROUP_IMAGES, Grouping, list_groupings
+from .guard import decide
+from .invariant_fit import InvariantSearch
+from .measure import ShortcutComparison
 from .options import RepairOptions
-from .plan import PlannedImage, plan_images, select_findings
+from .plan import NO_FOLD, PlannedImage, get_class, has_label, plan_images, select_findings
 from .result import REPAIRS_DIRECTORY, RepairResult
 from .rows import ROWS_VERSION
 from .source import FindingsSource, compute_step
 from .weights import RefittableNetwork, UnfittableModelError
+from .work import N_VIEWS
 
 WORK_DIRECTORY = "work"
 """The run directory of the intermediate rows, inside `REPAIRS_DIRECTORY`."""
-MIN_PAIRS_BY_ROLE = {"fit": N_FOLDS, "report": MIN_PAIRS}
-"""The number of images of each role from which a chosen finding needs pairs."""
 
 
 class ModelSession(Session, Protocol):
@@ -67,8 +76,11 @@ def repair_model(
         RunError: If the work is stopped, or if too many images fail.
     """
     source = FindingsSource.open(command["out"], command["plugins"])
-    chosen = select_findings(source.stored, options.findings)
-    plan = plan_images(source.stored, chosen, options.images)
+    aggregation = AggregationOptions(confidence=options.confidence)
+    verdict = build_verdict(command["out"], source.stored.evidence, source.stored, aggregation)
+    chosen = select_findings(verdict, options)
+    groupings = list_groupings(verdict, options.findings, options.groups)
+    plan = plan_images(source.stored, chosen, groupings, options.images)
     settings = source.build_settings(
         source.run.location(REPAIRS_DIRECTORY, WORK_DIRECTORY), command
     )
@@ -80,6 +92,7 @@ def repair_model(
         "findings": [finding.row["fingerprint"] for finding in (*chosen, *source.stored.findings)],
     }
     choices = asdict(replace(options, findings=[], to=None))
+    choices["groups"] = [list(grouping.numbers.values()) for grouping in groupings]
     fingerprint = compute_fingerprint([ROWS_VERSION, source.weights_hash, step_input, choices])
     directory = _choose_directory(source.run, options.to, fingerprint)
 
@@ -94,13 +107,15 @@ def repair_model(
         fingerprint=fingerprint,
         model=model.name,
         dataset=source.stored.evidence["dataset"][0].as_py(),
-        findings=step_input["chosen"],
+        findings=sorted(set(options.findings)),
         directory=directory.location().rstrip("/"),
         summary=["The repair was interrupted. Run the same command again."],
-        images=dict(Counter(image.role for image in plan)),
+        images=dict(Counter("fit" if image.is_exported else "report" for image in plan)),
         confidence=options.confidence,
     )
-    repair = _Repair(source, session, settings, options, chosen, plan, step_input, draft)
+    repair = _Repair(
+        source, session, settings, options, verdict, chosen, groupings, plan, step_input, draft
+    )
     if options.export:
         result = repair.export("export=true is set")
     else:
@@ -123,70 +138,48 @@ class _Repair:
     session: Session
     settings: Mapping[str, Any]
     options: RepairOptions
+    verdict: Verdict
     chosen: Sequence[AnyFinding]
+    groupings: Sequence[Grouping]
     plan: Sequence[PlannedImage]
     step_input: Mapping[str, Any]
     draft: RepairResult
 
     def refit(self, network: RefittableNetwork) -> RepairResult:
-        """Fit and measure a new last layer, and save it unless it is useless or costs too much."""
+        """Fit and measure a new last layer, and save it if the guard allows that."""
+        search, n_views = self._choose_search(network)
         print("Computing the features of clean images and of counter-examples ...", flush=True)
-        rows = self._compute("features")
-        fit, report = (self._collect_features(rows, role) for role in MIN_PAIRS_BY_ROLE)
+        rows = self._compute("features", views=n_views)
+        groupings = self._complete_groupings(rows)
+        images = ImageFeatures.from_rows(rows, self.plan, groupings, n_views)
+        self._check_pair_counts(images)
         print("Fitting the last layer ...", flush=True)
-        original = network.read_layer()
-        targets = {finding.id: finding.target for finding in self.chosen}
-        tolerance = self.options.tolerance
-        layer_fit = LayerFit(network.model, original, targets)
-        layer, regularisation = layer_fit.fit_and_choose(fit, tolerance)
-
-        stored = self.source.stored
-        comparison = LayerComparison((original, layer), report, stored, self.options.confidence)
-        costs = comparison.assess_costs(sorted(set(targets.values())), tolerance)
-        others = [finding for finding in stored.findings if finding.id not in targets]
-        repairs = [comparison.assess_finding(finding, is_chosen=True) for finding in self.chosen]
-        assessments = [
-            *repairs,
-            costs,
-            *(comparison.assess_finding(finding, is_chosen=False) for finding in others),
-        ]
-        outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
-        counts = (len(features.class_N) for features in (fit, report))
-        result = replace(
-            self.draft,
-            images=dict(zip(MIN_PAIRS_BY_ROLE, counts, strict=True)),
-            regularisation=regularisation._asdict(),
-            topics=[topic for assessment in assessments for topic in assessment.topics],
+        fit = cross_fit(search, network.read_layer(), images)
+        result = self._judge(fit, images, groupings)
+        if result.status == "refused":
+            return result
+        setting, weights = network.save(
+            fit.layer, self._claim_directory(), self.settings["plugins"]
         )
-        headline = "The repair was refused, so no weights were written."
-        if all(repair.has_failed for repair in repairs):
-            reason = (
-                "The new layer leaves most of the shortcut. The last layer's inputs may not tell "
-                "the shortcut from the object. Set export=true to get images for your own training."
-            )
-            return replace(result, summary=[headline, reason, *outcomes])
-        if costs.objections:
-            advice = (
-                "Raise the tolerance to accept this cost, or set export=true to get images for "
-                "your own training."
-            )
-            return replace(result, summary=[headline, *costs.objections, *outcomes, advice])
-        setting, weights = network.save(layer, self._claim_directory(), self.settings["plugins"])
         summary = [
-            "The last layer was refitted, and the cost is within the tolerances.",
-            *outcomes,
+            *result.summary,
             "The original weights are unchanged. Use the repaired model with "
             + shlex.quote(f"model.{setting}={weights}"),
         ]
-        return replace(result, status="repaired", weights=weights, summary=summary)
+        return replace(result, weights=weights, summary=summary)
 
     def export(self, reason: str) -> RepairResult:
         """Write training images. `reason` says why the layer is not refitted."""
+        if not self.chosen:
+            raise UsageError(
+                f"findings: The last layer is not refitted, because {reason}. Counter-examples "
+                "can be exported for a finding or a concept, but not for a group."
+            )
         print("Building counter-examples ...", flush=True)
         rows = self._compute("training_images")
         shards, n_images = export_training_images(rows, self._claim_directory())
         if not n_images:
-            raise UsageError(self._describe_shortage(self.chosen[0], "fit", 0))
+            raise UsageError(self._describe_shortage(self.chosen[0], 0))
         summary = [
             f"{n_images} counter-examples were written as a WebDataset to {self.draft.directory}.",
             f"The last layer was not refitted, because {reason}.",
@@ -195,37 +188,109 @@ class _Repair:
         ]
         return replace(self.draft, status="exported", shards=shards, summary=summary)
 
-    def _compute(self, step: str) -> pa.Table:
-        """Compute and read the rows of all planned images."""
+    def _compute(self, step: str, **values: Any) -> pa.Table:
+        """Compute and read the rows of all planned images. `values` join the step's input."""
         names = [(image.record.shard, image.record.key) for image in self.plan]
-        return compute_step(self.session, self.settings, step, names, self.step_input)
+        return compute_step(self.session, self.settings, step, names, {**self.step_input, **values})
 
     def _claim_directory(self) -> Storage:
         """Mark the directory as this repair's, so that an interrupted command can continue."""
         self.draft.save()
         return Storage(self.draft.directory)
 
-    def _collect_features(self, rows: pa.Table, role: str) -> RoleFeatures:
-        """Return the features of a role. Too few pairs of a chosen finding raise UsageError."""
-        features = RoleFeatures.from_rows(rows, self.plan, role)
-        pairs = features.pairs if features else {}
-        for finding in self.chosen:
-            counts = [
-                len(test_pairs.image_M.unique())
-                for name, test_pairs in pairs.items()
-                if name[0] == finding.id
-            ]
-            if max(counts, default=0) < MIN_PAIRS_BY_ROLE[role]:
-                raise UsageError(self._describe_shortage(finding, role, max(counts, default=0)))
-        assert features is not None
-        return features
+    def _choose_search(self, network: RefittableNetwork) -> tuple[LayerSearch, int]:
+        """Return the search that the labels allow, and the number of views that it needs."""
+        model, original = network.model, network.read_layer()
+        n_classes = len(original.weight_KD)
+        regions = {entry.id: entry.target for entry in self.chosen if isinstance(entry, Concept)}
+        invariant = InvariantSearch(
+            model=model,
+            original=original,
+            cues={entry.id: entry.target for entry in self.chosen if entry.id not in regions},
+            regions=regions,
+            tolerance=self.options.tolerance,
+            unseen_fraction=1 - len({get_class(image.record) for image in self.plan}) / n_classes,
+        )
+        if obstacle := self._find_obstacle_to_balancing(model, n_classes):
+            message = f"The groups cannot be balanced, because {obstacle}."
+            if not self.chosen:
+                raise UsageError(f"{message} Only findings can be repaired.")
+            print(f"{message} The fit uses only the counter-examples.")
+            return invariant, N_VIEWS
+        with torch.inference_mode():
+            logits_1K = model.logits(torch.zeros(1, *model.preprocessing["input_size"]))
+        blank_K = logits_1K[0].double().softmax(0)
+        if invariant.cues and not regions:
+            return BalancedSearch(original, blank_K, rival=invariant), N_VIEWS
+        return BalancedSearch(original, blank_K), 1
 
-    def _describe_shortage(self, finding: AnyFinding, role: str, n_images: int) -> str:
-        """Return the message for a finding that too few images of a role suit."""
+    def _find_obstacle_to_balancing(self, model: Model, n_classes: int) -> str | None:
+        """Return a clause that says why the balanced fit cannot be used, or None if it can."""
+        if n_classes > MAX_CLASSES:
+            return f"the model has more than {MAX_CLASSES} classes"
+        if model.output == "sigmoid":
+            return "the model can give several classes to one image"
+        counts = Counter(image.record.label for image in self.plan if has_label(image.record))
+        rarest = min(range(n_classes), key=counts.__getitem__)
+        if counts[rarest] < MIN_GROUP_IMAGES:
+            name = self.verdict.name_class(rarest)
+            return f"{name} has fewer than {MIN_GROUP_IMAGES} labelled images"
+        return None
+
+    def _complete_groupings(self, rows: pa.Table) -> list[Grouping]:
+        """Add the grouping by the cues. Without any grouping, each class is one group."""
+        groupings = list(self.groupings)
+        with_cue = list_image_names(rows.select(["shard", "key"]).filter(rows["has_cue"]))
+        if with_cue and not self.options.groups:
+            conditions = ["without the cue", "with the cue"]
+            groupings.append(Grouping("cue", conditions, dict.fromkeys(with_cue, 1)))
+        return groupings or [Grouping("all", [""])]
+
+    def _judge(
+        self, fit: CrossFit, images: ImageFeatures, groupings: Sequence[Grouping]
+    ) -> RepairResult:
+        """Measure the gains and the shortcuts, and return the outcome that the guard decides."""
+        held_out = images.select(images.fold_N != NO_FOLD)
+        targets = {finding.id: finding.target for finding in self.chosen}
+        accuracies = AccuracyComparison(fit, held_out, groupings, self.verdict)
+        gains = accuracies.measure_gains(sorted(set(targets.values())))
+        shortcuts = ShortcutComparison(fit, held_out, self.source.stored, self.options.confidence)
+        others = [finding for finding in self.verdict.findings if finding.id not in targets]
+        assessments = [
+            shortcuts.assess_finding(finding, is_chosen=finding.id in targets)
+            for finding in (*self.chosen, *others)
+        ]
+        effects = [effect for assessment in assessments for effect in assessment.effects]
+        decision = decide(gains, effects, self.options.tolerance)
+        outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
+        regularisation = fit.candidate._asdict()
+        return replace(
+            self.draft,
+            status="repaired" if decision.writes_weights else "refused",
+            decision=decision.word,
+            images_needed=decision.images_needed,
+            mistakes=gains.mistakes,
+            images={"fit": len(images.names), "report": len(held_out.names)},
+            fit=regularisation.pop("kind"),
+            regularisation=regularisation,
+            summary=[decision.headline, *gains.summary, *decision.reasons, *outcomes],
+            topics=[topic for part in (gains, *assessments) for topic in part.topics],
+        )
+
+    def _check_pair_counts(self, images: ImageFeatures) -> None:
+        """Raise UsageError if too few images can test a chosen finding."""
+        for finding in self.chosen:
+            tests = [images.pairs.get((finding.id, test)) for test in UNUSED_EDITS]
+            n_images = max((len(pairs.image_M) for pairs in tests if pairs), default=0)
+            if n_images < MIN_PAIRS:
+                raise UsageError(self._describe_shortage(finding, n_images))
+
+    def _describe_shortage(self, finding: AnyFinding, n_images: int) -> str:
+        """Return the message for a finding that too few images suit."""
         is_limited = self.options.images < len(self.source.stored.evidence)
         return (
-            f"findings={finding.id}: Only {n_images} images suit this finding in the part of the "
-            f"images that serves the {role}, but {MIN_PAIRS_BY_ROLE[role]} are needed. "
+            f"findings={finding.id}: Only {n_images} images suit this finding, but {MIN_PAIRS} are "
+            "needed. "
             + ("Raise the setting images." if is_limited else "Audit more images of its class.")
         )
 

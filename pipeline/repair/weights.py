@@ -13,8 +13,7 @@ from ..errors import RunError
 from ..models import Model
 from ..models.layers import make_example_image
 from ..storage import Storage
-from .fit import MAX_FEATURES
-from .layer import Layer
+from .layer import MAX_FEATURES, Layer
 
 MAX_RELATIVE_LOGIT_ERROR = 1e-3
 

@@ -23,14 +23,14 @@ from ..game.session import EngineCoroutine
 from ..players import View
 from ..storage import RowKind
 from ..studies.work import Row
-from .edits import CueEditor, Pair, RegionEditor, RegionImages
+from .edits import UNUSED_EDITS, CueEditor, Pair, RegionEditor, RegionImages
 from .plan import Edit, PlannedImage, get_class
 from .rows import REPAIR
 
 CROP_FRACTIONS = (0.85, 0.7)
 """The side of each cropped view, relative to the image."""
 N_VIEWS = 2 + len(CROP_FRACTIONS)
-"""The views of a `fit` image. A `report` image is only seen as it is."""
+"""The views of an image for the invariant fit. The balanced fit sees only the image as it is."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -99,41 +99,37 @@ class FeatureWork(PlannedWork):
     """The work that computes the input of the last layer for an image's views and pairs."""
 
     forwards_per_row: ClassVar[int] = N_VIEWS
+    n_views: int
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Compute the input of the model's last layer for an image and for its edited versions.
-
-        An image that is held out for the report is evaluated as it is, and as pairs of an edit and
-        its control. Any other image also gets augmented copies, and its pairs are counter-examples
-        for refitting the layer.
-        """
+        """Run the model on the first `n_views` views, the counter-examples and the tests."""
         planned, rng = self._look_up(image)
-        is_report = planned.role == "report"
-        views = [image.image_CHW] if is_report else _build_views(image.image_CHW, rng)
+        views = _build_views(image.image_CHW, rng)
         pairs: list[tuple[str, Pair]] = []
         has_cue = False
         for edit in planned.edits:
             editor = self._load_editor(edit.finding)
+            is_chosen = edit.finding in self.chosen
             new_pairs: list[Pair] = []
             if isinstance(editor, CueEditor):
                 is_detected = editor.detect(image.image_CHW)
-                has_cue |= is_detected and edit.finding in self.chosen
-                is_of_class = editor.target in (planned.record.prediction, planned.record.label)
-                if not is_report:
-                    new_pairs = editor.build_counter_examples(views[0], views[1], rng)
-                elif not is_detected and not is_of_class:
-                    new_pairs = [editor.build_test_pair(image.image_CHW, rng)]
+                if is_chosen:
+                    has_cue |= is_detected
+                    new_pairs += editor.build_counter_examples(views[0], views[1], rng)
+                if edit.is_tested and not is_detected:
+                    new_pairs.append(editor.build_test_pair(image.image_CHW, rng))
+                    if is_chosen:
+                        new_pairs.append(editor.build_altered_pair(image.image_CHW, rng))
             elif images := (yield from self._locate_region(editor, image, planned, edit)):
-                if is_report:
-                    new_pairs = editor.build_test_pairs(images)
-                else:
-                    colour_C11 = self.model.normalise(rng.random())
-                    new_pairs = editor.build_counter_examples(images, colour_C11)
+                if is_chosen:
+                    new_pairs += editor.build_counter_examples(images, self.model.normalise(0))
+                if edit.is_tested:
+                    new_pairs += editor.build_test_pairs(images)
             pairs += [(edit.finding, pair) for pair in new_pairs]
 
         # A view that is also one side of a pair is evaluated only once.
         sides = [side for _, pair in pairs for side in (pair.edited_CHW, pair.control_CHW)]
-        distinct = {id(image_CHW): image_CHW for image_CHW in (*views, *sides)}
+        distinct = {id(image_CHW): image_CHW for image_CHW in (*views[: self.n_views], *sides)}
         indices = {identity: index for index, identity in enumerate(distinct)}
         probe = ClassProbe(self.model, get_class(planned.record))
         features_BD = yield from probe.run_model(torch.stack([*distinct.values()]), features=True)
@@ -144,7 +140,7 @@ class FeatureWork(PlannedWork):
                 "edited": indices[id(pair.edited_CHW)],
                 "control": indices[id(pair.control_CHW)],
                 "tiles": _encode_tiles(probe, pair)
-                if is_report and finding_id in self.chosen
+                if pair.test in UNUSED_EDITS and finding_id in self.chosen
                 else [],
             }
             for finding_id, pair in pairs
@@ -158,11 +154,13 @@ class TrainingImageWork(PlannedWork):
     """The work that makes labelled images in which a shortcut says nothing about the label."""
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Edit the image for each finding that is repaired. Report images are left unused."""
+        """Edit the image for each finding that is repaired."""
         planned, rng = self._look_up(image)
         label = get_class(planned.record)
         edited: list[tuple[str, str, int, Tensor]] = []
-        for edit in planned.edits if planned.role != "report" else ():
+        for edit in planned.edits if planned.is_exported else ():
+            if edit.finding not in self.chosen:
+                continue
             editor = self._load_editor(edit.finding)
             if isinstance(editor, CueEditor):
                 image_CHW = image.image_CHW

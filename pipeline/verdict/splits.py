@@ -66,7 +66,7 @@ def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Spli
     """Yield the splits by columns, then by contexts and concepts, and then by image quality."""
     for name, values in read_metadata_columns(images).items():
         yield from split_by_column(name, values)
-    yield from _split_by_concepts(images, stored)
+    yield from split_by_concepts(images, stored)
     for column, (name, low_words, high_words) in QUALITIES.items():
         value_n = np.array(images.rows[column].to_pylist(), float)
         for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):
@@ -89,9 +89,14 @@ def read_metadata_columns(images: LabelledImages) -> dict[str, list[Any]]:
     return dict(sorted(columns.items()))
 
 
+def format_cell(value: Any) -> str:
+    """Return the text by which the values of a column are compared. A missing value is empty."""
+    return "" if value is None else str(value).strip()
+
+
 def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
     """Yield a split for each frequent value of a column, and for the tails of a numeric one."""
-    texts = ["" if value is None else str(value).strip() for value in values]
+    texts = list(map(format_cell, values))
     counts = Counter(text for text in texts if text)
     codes = {text: code for code, text in enumerate(counts)}
     code_n = np.array([codes.get(text, -1) for text in texts])
@@ -143,7 +148,7 @@ def _iter_quantile_tails(
                 yield f"{name} {words} {bound}", is_member_n, sign * value_n
 
 
-def _split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
+def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
     """Yield the images whose context is unusual for their class, for each context finding.
 
     Every image is scored along the direction of the context, and has it if its score is nearer to

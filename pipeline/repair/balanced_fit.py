@@ -1,0 +1,154 @@
+"""Refit the last layer to labelled images in which every group has the same weight.
+
+This is deep feature reweighting (Kirichenko et al., ICLR 2023) with two additions. The
+counter-examples join the images, because a rare group has few images or none. And the ridge penalty
+can pull towards the original weights, which have seen a whole training set.
+"""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from functools import partial
+from itertools import product
+
+import torch
+from torch import Tensor
+from torch.nn.functional import one_hot
+
+from .cross_fitting import Candidate, LayerSearch, Scores
+from .features import ImageFeatures
+from .groups import MIN_GROUP_IMAGES
+from .layer import Layer, Standardiser, compute_margins, minimise
+
+MAX_CLASSES = 40
+"""The time of the fit grows with the number of classes, and each class needs its own images."""
+PENALTIES = (4e-3, 1e-3, 2.5e-4)
+"""The weights of the ridge penalty, for features whose variances add up to 1."""
+ANCHORS = (1.0, 0.3)
+LABELLED_EDITS = ("cue", "object", "foreign")
+LABELLED_EDIT_WEIGHT = 0.4
+REGION_WEIGHT = 0.15
+"""The total weights of the counter-examples with and without an object. Real images have 1."""
+N_RAKING_SWEEPS = 5
+SOFTNESS = 0.15
+"""In the choice of a candidate, a margin within about this share of the usual one counts partly."""
+MEAN_WEIGHT = 0.5
+"""The weight of the mean of the groups beside the worst group, which alone is a noisy measure."""
+
+
+@dataclass(frozen=True)
+class BalancedSearch:
+    """The `LayerSearch` that chooses by the accuracy of the worst group.
+
+    Attributes:
+        original: The model's last layer.
+        blank_K: The probabilities of a blank image, which a region without an object should get.
+        rival: A search whose candidates compete too, if any.
+    """
+
+    original: Layer
+    blank_K: Tensor
+    rival: LayerSearch | None = None
+
+    def iter_candidates(self, images: ImageFeatures) -> Iterator[tuple[Candidate, Layer]]:
+        """Yield the rival's candidates, and a logistic regression for each anchor and penalty."""
+        if self.rival:
+            yield from self.rival.iter_candidates(images)
+        standardiser = Standardiser.from_features(images.views_NVD[:, 0], self.original)
+        features_BD, target_BK, weight_B = map(
+            torch.cat, zip(*self._iter_examples(images.select(images.has_label_N)), strict=True)
+        )
+        inputs_BE = standardiser.standardise(features_BD)
+        for anchor, penalty in product(ANCHORS, PENALTIES):
+            start = self.original.scale(anchor)
+            ridge = penalty * features_BD.shape[1]
+            start_BK = start.compute_logits(features_BD)
+            change_EK = _fit_logistic_change(inputs_BE, start_BK, target_BK, weight_B, ridge)
+            candidate = Candidate("balanced", penalty, anchor=anchor)
+            yield candidate, standardiser.change_layer(start, change_EK)
+
+    def build_judge(self, held_out: ImageFeatures) -> Callable[[Layer], Scores]:
+        """Return the function that measures the margins of each group's labelled images."""
+        return partial(_measure_margins, held_out.select(held_out.has_label_N))
+
+    def rank(self, candidate: Candidate, scores: Scores) -> tuple[float, ...]:
+        """Return a key by which the candidate with the best worst group comes first."""
+        unit = SOFTNESS * scores["all",].abs().mean().clamp(min=1e-9)
+        accuracies = [
+            float((margin_B / unit).sigmoid().mean())
+            for name, margin_B in scores.items()
+            if len(margin_B) >= MIN_GROUP_IMAGES or name == ("all",)
+        ]
+        return (-min(accuracies) - MEAN_WEIGHT * sum(accuracies) / len(accuracies),)
+
+    def _iter_examples(self, images: ImageFeatures) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
+        """Yield the features, the wanted probabilities and the weights of each set of examples."""
+        n_classes = len(self.blank_K)
+        weight_N = balance_groups(images.class_N, images.group_NA)
+        yield images.views_NVD[:, 0], one_hot(images.class_N, n_classes).double(), weight_N
+
+        edits = [pairs for (_, test), pairs in images.pairs.items() if test in LABELLED_EDITS]
+        if edits:
+            label_M = torch.cat([pairs.label_M for pairs in edits])
+            edited_MD = torch.cat([pairs.edited_MD for pairs in edits])[label_M >= 0]
+            label_M = label_M[label_M >= 0]
+            weight_M = LABELLED_EDIT_WEIGHT * balance_groups(label_M, label_M[:, None])
+            yield edited_MD, one_hot(label_M, n_classes).double(), weight_M
+
+        if regions := [pairs for (_, test), pairs in images.pairs.items() if test == "region"]:
+            sides_MD = torch.cat(
+                [torch.cat([pairs.edited_MD, pairs.control_MD]) for pairs in regions]
+            )
+            weight_M = torch.full_like(sides_MD[:, 0], REGION_WEIGHT / len(sides_MD))
+            yield sides_MD, self.blank_K.expand(len(sides_MD), -1), weight_M
+
+
+def balance_groups(class_N: Tensor, group_NA: Tensor) -> Tensor:
+    """Return weights with the sum 1 that are equal for all classes, and for the groups of a class.
+
+    Several groupings are balanced in turn (raking). A group with fewer than `MIN_GROUP_IMAGES` gets
+    a smaller share, so that no single image decides the fit.
+    """
+    weight_N = torch.ones(len(class_N), dtype=torch.float64)
+    for _, group_N in product(range(N_RAKING_SWEEPS), group_NA.T):
+        cell_N = group_N * (class_N.max() + 1) + class_N
+        share_N = cell_N.bincount()[cell_N].clamp(max=MIN_GROUP_IMAGES)
+        weight_N *= share_N / cell_N.bincount(weight_N)[cell_N]
+    weight_N /= class_N.bincount(weight_N)[class_N]
+    return weight_N / weight_N.sum()
+
+
+def _fit_logistic_change(
+    inputs_BE: Tensor, start_BK: Tensor, target_BK: Tensor, weight_B: Tensor, ridge: float
+) -> Tensor:
+    """Return the change (E, K) with the least cross-entropy plus penalty. The bias is free."""
+    inputs_BE = inputs_BE.float()
+    ridge_E1 = torch.full((inputs_BE.shape[1], 1), ridge, dtype=torch.float64)
+    ridge_E1[-1] = 0
+
+    def compute_loss(change_EK: Tensor) -> tuple[Tensor, Tensor]:
+        """Return the loss of a change, and its gradient."""
+        log_p_BK = (start_BK + inputs_BE @ change_EK.float()).log_softmax(1)
+        loss = (ridge_E1 * change_EK.square()).sum() / 2 - weight_B @ (target_BK * log_p_BK).sum(1)
+        error_BK = weight_B[:, None] * (log_p_BK.exp() - target_BK)
+        return loss, (error_BK.T.float() @ inputs_BE).T + ridge_E1 * change_EK
+
+    return minimise(compute_loss, (inputs_BE.shape[1], start_BK.shape[1]))
+
+
+def _measure_margins(images: ImageFeatures, layer: Layer) -> Scores:
+    """Return the margins of the labels in all images, in each group and in each kind of edit."""
+    margin_N = compute_margins(layer.compute_logits(images.views_NVD[:, 0]), images.class_N)
+    scores: dict[tuple, Tensor] = {("all",): margin_N}
+    for grouping, group_N in enumerate(images.group_NA.T):
+        for label, group in sorted(
+            set(zip(images.class_N.tolist(), group_N.tolist(), strict=True))
+        ):
+            scores[grouping, label, group] = margin_N[
+                (images.class_N == label) & (group_N == group)
+            ]
+    for (finding_id, test), pairs in images.pairs.items():
+        if test in LABELLED_EDITS:
+            is_labelled_M = pairs.label_M >= 0
+            logits_MK = layer.compute_logits(pairs.edited_MD[is_labelled_M])
+            scores[finding_id, test] = compute_margins(logits_MK, pairs.label_M[is_labelled_M])
+    return scores
