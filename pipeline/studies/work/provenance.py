@@ -36,6 +36,7 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
         "wanted": [list(method_and_facet) for method_and_facet in work.expected_rows],
         "more_is_better": work.metric_directions,
         "class_names": describe_class_names(work),
+        "n_classes": None if settings.get("answer") else work.model.n_classes,
         "weights_hash": work.model.weights_hash,
         "preprocessing": _to_json_types(work.model.preprocessing),
         "versions": versions,
