@@ -78,7 +78,7 @@ def compute_findings(
     previous = RunDir(settings["out"], EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
     previous_marks = previous.get("marks", {})
     options = _inherit_options(options or FindingsOptions(), previous.get("options", {}))
-    runner = StepRunner(_build_step_settings(settings, options), session)
+    runner = StepRunner(build_step_settings(settings, options), session)
     manifest = runner.manifest
     manifest["options"] = _select_changed_options(options)
 
@@ -348,7 +348,7 @@ def _inherit_options(options: FindingsOptions, previous: Mapping[str, Any]) -> F
     return read_options(FindingsOptions, values)
 
 
-def _build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
+def build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
     """Return the settings that all steps share, or raise UsageError if they cannot work."""
     if settings.get("answer") or settings["model"].get("output") == "scalar":
         raise UsageError(

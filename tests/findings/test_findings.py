@@ -398,9 +398,9 @@ def test_images_of_findings_are_for_other_tools(mark, census, tmp_path, monkeypa
 def test_findings_are_about_predictions():
     """Whatever a run has explained."""
     settings = {"out": "run", "model": {}, "engine": {}, "target": "label"}
-    assert steps._build_step_settings(settings, FindingsOptions())["target"] == "prediction"
+    assert steps.build_step_settings(settings, FindingsOptions())["target"] == "prediction"
     with pytest.raises(UsageError, match="no classes"):
-        steps._build_step_settings(settings | {"answer": {"_target_": "b.Box"}}, FindingsOptions())
+        steps.build_step_settings(settings | {"answer": {"_target_": "b.Box"}}, FindingsOptions())
 
 
 def test_findings_are_about_the_images_asked_for_last(tmp_path):
