@@ -11,13 +11,15 @@ baselines: baselines  # The directory of promoted names, as a path or an fsspec 
 promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
 where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
 model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
-  weights: null  # The new checkpoint.
+  weights: null  # The new checkpoint: a file, or a folder that timm or transformers has saved.
   label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
 shards: null  # The new location of the baseline's images. null means that they have not moved.
 tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
+  accuracy: 0.02  # The fall of the accuracy on all labelled images. 0.02 is two percentage points.
+  group_accuracy: 0.1  # The fall of the accuracy of each class and of each failure group of the baseline.
   auc: 0.02  # The fall of the insertion AUC or the rise of the deletion AUC, or the change of another metric.
   orders: 0.2  # 1 minus Spearman's correlation of the orders.
-  flips: 0.05  # The fraction of images whose prediction changed.
+  flips: 0.05  # The fraction of images whose prediction changed. Corrected mistakes count only with tolerance.accuracy=null.
   moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.
   shortcuts: 0.03  # For each finding of the baseline, the rise of the fraction of its edited images that get its class, beyond their controls.
 boxes:

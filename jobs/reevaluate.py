@@ -7,13 +7,15 @@
 The last command is meant to run every night. It computes the missing rows in `out` with the
 baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
 status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
-The findings of a baseline are tested again, and a shortcut that returns or grows is a regression.
-The baseline may therefore also be the directory of an audit. See docs/comparing.md.
+The accuracy is tested overall, for each class and for each failure group. The findings of a
+baseline are tested again, and a shortcut that returns or grows is a regression. The baseline may
+also be the directory of an audit. See docs/comparing.md.
 """
 
 import dataclasses
 import sys
 from collections.abc import Mapping
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field, is_dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -32,7 +34,6 @@ if TYPE_CHECKING:
     from pixel_quorum.reevaluation.baselines import Baseline
     from pixel_quorum.reevaluation.nightly import NightlyOptions
     from pixel_quorum.reevaluation.result import NightlyResult
-    from pixel_quorum.reevaluation.shortcuts import ShortcutCheck
     from pixel_quorum.repair.retests import Checkpoint, Reference
 
 EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
@@ -51,6 +52,8 @@ class ToleranceConfig:
     flips: float | None = setting(0.05, inside(0, 1))
     moved: float | None = setting(0.05, above(0))
     shortcuts: float | None = setting(0.03, above(0))
+    accuracy: float | None = setting(0.02, inside(0, 1))
+    group_accuracy: float | None = setting(0.1, inside(0, 1))
 
 
 @dataclass
@@ -103,7 +106,8 @@ def main(settings: dict[str, Any]) -> None:
         settings: The resolved fields of `ReevaluateConfig`.
 
     Raises:
-        UsageError: If the baseline cannot be loaded or reproduced.
+        UsageError: If the baseline cannot be loaded or reproduced, or if the checkpoint has other
+            classes.
         SystemExit: After a comparison. The status is 3 for a regression, 4 for an inconclusive
             result with `strict`, and 0 otherwise.
     """
@@ -113,18 +117,24 @@ def main(settings: dict[str, Any]) -> None:
         return
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.reevaluation.baselines import load_baseline
+    from pixel_quorum.reevaluation.nightly import withdraw_previous_verdict
+    from pixel_quorum.run.errors import translate_write_errors
 
     from pixel_quorum import tracking
 
-    tracking.check_tracker_available(settings)
-    baseline = load_baseline(
-        config.baselines, config.baseline, CURVES, config.where, config.plugins
-    )
-    compare = _compare_curves if baseline.fingerprints else _compare_findings
-    result, is_new = compare(settings, baseline)
+    with ExitStack() as stack:
+        with translate_write_errors(config.out):
+            stack.enter_context(withdraw_previous_verdict(_build_nightly_options(config)))
+        tracking.check_tracker_available(settings)
+        baseline = load_baseline(
+            config.baselines, config.baseline, CURVES, config.where, config.plugins
+        )
+        compare = _compare_curves if baseline.fingerprints else _compare_findings
+        result, is_new = compare(settings, baseline)
     if is_new:
-        tracking.log_verdict(settings, result.to_dict(), result.format_summary())
-    print("\n".join([result.build_table().to_text(), *result.notes, *result.format_summary()]))
+        lines = [*result.format_summary(), *result.changes]
+        tracking.log_verdict(settings, result.to_dict(), lines)
+    print(result.to_text())
     print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
     if config.strict and result.verdict == "inconclusive":
         sys.exit(STRICT_INCONCLUSIVE_EXIT_STATUS)
@@ -136,19 +146,32 @@ def _compare_curves(settings: dict[str, Any], baseline: "Baseline") -> "tuple[Ni
     from pixel_quorum.evaluation.report.image_figure import build_panels
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.evaluation.stored_orders import resolve_stored_orders
-    from pixel_quorum.reevaluation.nightly import compare_with_baseline
+    from pixel_quorum.reevaluation.checkpoint_model import match_baseline
+    from pixel_quorum.reevaluation.nightly import NightInputs, compare_with_baseline
+    from pixel_quorum.reevaluation.predictions import Predictions
     from pixel_quorum.repair.retests import Reference
+    from pixel_quorum.storage import RunDir
 
     config = read_options(ReevaluateConfig, settings)
-    evaluation_settings = build_evaluation_settings(settings, baseline)
-    reference = None
-    if config.tolerance.shortcuts is not None:
+    evaluation = build_evaluation_settings(settings, baseline)
+    before = Predictions.read(RunDir(baseline.run, CURVES), baseline.fingerprints.values())
+    evaluation["model"], notes = match_baseline(evaluation, before, config.model)
+    tests_shortcuts = config.tolerance.shortcuts is not None
+    try:
         reference = Reference.load(baseline.run, baseline.weights, config.plugins)
-    outcome = complete_study("curves", resolve_stored_orders(evaluation_settings))
-    shortcuts = None
-    if reference and reference.list_findings():
-        model = evaluation_settings["model"]
-        _, shortcuts = _retest_findings(settings, reference, model, with_predictions=False)
+    except UsageError:
+        if tests_shortcuts:
+            raise
+        reference = None
+        notes.append("The baseline's findings cannot be read, so failure groups may be missing.")
+    outcome = complete_study("curves", resolve_stored_orders(evaluation))
+    retest = None
+    if tests_shortcuts and reference and reference.list_findings():
+        retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
+    dataset = evaluation["dataset"]
+    night = NightInputs(
+        before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
+    )
     return compare_with_baseline(
         _build_nightly_options(config),
         baseline,
@@ -156,7 +179,7 @@ def _compare_curves(settings: dict[str, Any], baseline: "Baseline") -> "tuple[Ni
         CURVES,
         build_panels,
         outcome.scope,
-        shortcuts,
+        night,
     )
 
 
@@ -164,7 +187,10 @@ def _compare_findings(
     settings: dict[str, Any], baseline: "Baseline"
 ) -> "tuple[NightlyResult, bool]":
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
-    from pixel_quorum.reevaluation.nightly import compare_with_findings_baseline
+    from pixel_quorum.data.moving import relocate_dataset
+    from pixel_quorum.reevaluation.checkpoint_model import match_baseline, override_model
+    from pixel_quorum.reevaluation.nightly import NightInputs, compare_with_findings_baseline
+    from pixel_quorum.reevaluation.predictions import Predictions
     from pixel_quorum.repair.retests import Reference
 
     config = read_options(ReevaluateConfig, settings)
@@ -174,40 +200,39 @@ def _compare_findings(
             f"baseline={baseline.name}: {baseline.run} no longer has the findings of "
             f"{baseline.model}. Restore that directory, or promote another run."
         )
-    model = _override_model(reference.checkpoint.settings, config.model)
-    checkpoint, shortcuts = _retest_findings(settings, reference, model, with_predictions=True)
-    options = _build_nightly_options(config)
-    return compare_with_findings_baseline(options, baseline, reference, checkpoint, shortcuts)
+    before = Predictions.from_reference(reference)
+    stored_settings = reference.sources[-1].settings
+    dataset = relocate_dataset(stored_settings["dataset"], config.shards)
+    model = override_model(reference.checkpoint.settings, config.model)
+    model, notes = match_baseline(
+        {**stored_settings, "dataset": dataset, "model": model}, before, config.model
+    )
+    retest = _retest(settings, reference, model, with_predictions=True)
+    night = NightInputs(
+        before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
+    )
+    return compare_with_findings_baseline(_build_nightly_options(config), baseline, night)
 
 
-def _retest_findings(
+def _retest(
     settings: dict[str, Any],
     reference: "Reference",
     model_settings: Mapping[str, Any],
     *,
     with_predictions: bool,
-) -> "tuple[Checkpoint, ShortcutCheck]":
-    """Let the workers repeat the tests of the baseline's findings, and compare their outcomes."""
-    from pixel_quorum.reevaluation.shortcuts import ShortcutCheck, check_shortcuts
+) -> "Checkpoint | None":
+    """Let the workers repeat the tests of the baseline's findings on the checkpoint."""
     from pixel_quorum.repair.retests import retest_checkpoint
     from pixel_quorum.run.session import RunSession
     from pixel_quorum.run.stopping import listen_for_stop
 
-    config = read_options(ReevaluateConfig, settings)
     with (
         listen_for_stop(settings) as stop,
         RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
     ):
-        checkpoint = retest_checkpoint(
+        return retest_checkpoint(
             reference, session, settings, model_settings, with_predictions=with_predictions
         )
-    assert checkpoint is not None
-    tolerance = config.tolerance.shortcuts
-    if tolerance is None:
-        return checkpoint, ShortcutCheck()
-    return checkpoint, check_shortcuts(
-        config.out, reference, checkpoint, tolerance, config.confidence
-    )
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
@@ -226,6 +251,8 @@ def promote_baseline(settings: dict[str, Any]) -> None:
 
     config = read_options(ReevaluateConfig, settings)
     run = open_rows(config.out, CURVES)
+    if not (config.where and run.list_parts()):
+        nightly.check_latest_night_was_tested(config.out)
     baseline = None
     if not run.list_parts():
         baseline = baselines.build_findings_baseline(config.out, config.baseline, config.plugins)
@@ -261,6 +288,7 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     from pixel_quorum.data.moving import relocate_dataset
     from pixel_quorum.evaluation.rows import CURVES
     from pixel_quorum.reevaluation import baselines
+    from pixel_quorum.reevaluation.checkpoint_model import override_model
     from pixel_quorum.storage import Storage
 
     config = read_options(ReevaluateConfig, settings)
@@ -268,7 +296,7 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     evaluation = {entry.name: _get_default(entry) for entry in dataclasses.fields(EvaluateConfig)}
     evaluation |= baselines.load_baseline_settings(baseline, CURVES, config.plugins)
     evaluation |= {name: settings[name] for name in EXECUTION_SETTINGS}
-    evaluation["model"] = _override_model(evaluation["model"], config.model)
+    evaluation["model"] = override_model(evaluation["model"], config.model)
 
     run = Storage(config.out)
     run.write(run.path(IMAGE_LIST_FILE), baselines.format_image_list(baseline, CURVES).encode())
@@ -277,17 +305,6 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     evaluation["dataset"] = dataset
     limits.check_limits(evaluation, schema=EvaluateConfig)
     return evaluation
-
-
-def _override_model(model: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a copy of the baseline's model settings with the overrides that are not None.
-
-    New `weights` without a new `label` reset the label to None.
-    """
-    changes = {name: value for name, value in overrides.items() if value is not None}
-    if "weights" in changes and "label" in model:
-        changes.setdefault("label", None)  # The baseline's label would misname the new weights.
-    return dict(model) | changes
 
 
 def _get_default(schema_field: Any) -> Any:
@@ -308,12 +325,10 @@ def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
         seed=config.seed,
         power=config.power,
     )
-    tolerance = asdict(config.tolerance)
-    del tolerance["shortcuts"]  # It is applied by `check_shortcuts`.
     return NightlyOptions(
         out=config.out,
         history=config.history,
-        tolerance=tolerance,
+        tolerance=asdict(config.tolerance),
         rule=rule,
         strict=config.strict,
         top=config.top,

@@ -3,8 +3,11 @@
 The verdict is "pass", "regression" or "inconclusive".
 
 - `baselines` stores and loads the named runs that checkpoints are compared with.
-- `quantities` collects the paired differences to test, and `box_overlap` adds one of them.
-- `verdicts` tests the differences against their tolerances.
+- `checkpoint_model` gives the checkpoint the baseline's preprocessing, and checks its classes.
+- `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.
+- `shortcuts` compares the repeated tests of findings.
+- `quantities` collects the differences between explanations, and `box_overlap` adds one of them.
+- `verdicts` tests the differences against their tolerances, with `paired_proportions` for accuracy.
 - `result` formats the outcome, and `history` records it across re-evaluations.
 - `nightly` runs these steps and writes the report.
 """

@@ -162,7 +162,7 @@ def build_baseline(
 
 
 def build_findings_baseline(run: str, name: str, plugins: Sequence[str]) -> Baseline | None:
-    """Describe the latest checkpoint of a directory that has findings but no curves.
+    """Describe the latest checkpoint of a directory that has no curves.
 
     Args:
         run: The directory of an audit, or of the re-evaluations against such a baseline.
@@ -170,7 +170,7 @@ def build_findings_baseline(run: str, name: str, plugins: Sequence[str]) -> Base
         plugins: Other packages whose classes the stored settings may name.
 
     Returns:
-        The baseline, or None if the directory has no search for shortcuts and no retests.
+        The baseline, or None if the directory has no audit, no search and no retests.
     """
     reference = Reference.load(run, None, plugins)
     if reference is None:

@@ -19,6 +19,7 @@ from ..components import compute_fingerprint
 from ..errors import UsageError
 from ..report import GroupName, figures
 from ..storage import Storage
+from .accuracy import CLASS_ACCURACY, GROUP_ACCURACY
 
 HistoryRecord = Mapping[str, Any]
 REQUIRED_KEYS = ("address", "first", "quantities")
@@ -111,7 +112,7 @@ def plot_trend(records: Sequence[HistoryRecord]) -> Markup:
     points = [
         {**quantity, "time": datetime.fromisoformat(record["first"])}
         for record in records
-        for quantity in record["quantities"]
+        for quantity in _select_plotted_quantities(record)
     ]
     kinds = list(dict.fromkeys(point["kind"] for point in points))
     subjects = list(dict.fromkeys(point["subject"] for point in points))
@@ -132,6 +133,17 @@ def plot_trend(records: Sequence[HistoryRecord]) -> Markup:
     return figures.render_svg(figure, "trend", description)
 
 
+def _select_plotted_quantities(record: HistoryRecord) -> list[Mapping[str, Any]]:
+    """Return the quantities of a night, with only the largest loss of any class or group."""
+    plotted, subsets = [], []
+    for quantity in record["quantities"]:
+        if quantity["kind"] not in (CLASS_ACCURACY, GROUP_ACCURACY):
+            plotted.append(quantity)
+        elif quantity["mean"] is not None:
+            subsets.append({**quantity, "kind": "class or group", "subject": ""})
+    return plotted + sorted(subsets, key=lambda quantity: quantity["mean"])[-1:]
+
+
 def _subject_to_group_name(subject: str) -> GroupName:
     """Split "<method>, <objective>", so that methods differ by colour and objectives by dashes."""
     method, _, objective = subject.partition(", ")
@@ -147,8 +159,8 @@ def _plot_series(
         return
     times = matplotlib.dates.date2num([point["time"] for point in points])
     means = np.array([point["mean"] for point in points])
-    lows = np.array([point["low"] for point in points])
-    highs = np.array([point["high"] for point in points])
+    lows = np.array([point["low"] for point in points], float)
+    highs = np.array([point["high"] for point in points], float)
     errors = np.clip([means - lows, highs - means], 0, None)
     marker_style = dict(style) | {"markevery": 1, "marker": style["marker"] or "."}
     panel.errorbar(times, means, errors, lw=1.4, capsize=2, label=label, **marker_style)

@@ -1,24 +1,29 @@
 """Compare a checkpoint's rows with a baseline, and write the verdict, history and report."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
+from markupsafe import Markup
 
 from ..comparison.agreement import Agreement, save_comparison, summarize_agreement
 from ..comparison.drift import compute_drift, find_most_drifted_images
 from ..comparison.matching import match_rows
 from ..comparison.page import build_comparison_section
 from ..errors import UsageError
-from ..repair.retests import Checkpoint, Reference
+from ..repair.retests import Checkpoint, Reference, read_predictions
 from ..report import Section, page
 from ..report.gallery import DrawItems
+from ..report.image_reader import RunImageReader
 from ..report.templates import render_template
 from ..storage import RowKind, RowScope, RunDir, Storage
+from ..system.credentials import redact_secrets
+from .accuracy import PredictionCheck, PredictionTests
 from .baselines import Baseline, build_baseline
 from .box_overlap import add_box_overlap
 from .history import (
@@ -27,10 +32,12 @@ from .history import (
     build_history_record,
     plot_trend,
 )
+from .image_groups import find_duplicates, load_image_groups, save_image_groups
+from .predictions import COLUMNS, Predictions, pair_predictions
 from .quantities import collect_quantities
-from .result import NightlyResult
-from .shortcuts import ShortcutCheck, build_flip_quantity
-from .verdicts import DecisionRule, decide_quantities
+from .result import NightlyResult, save_untested_verdict
+from .shortcuts import check_shortcuts
+from .verdicts import DecisionRule, Quantity, decide_quantities
 
 MAX_LISTED_IMAGES = 10
 """The number of most changed images that the verdict names."""
@@ -45,7 +52,7 @@ class NightlyOptions:
     Attributes:
         out: The run directory of the checkpoint, which also receives the results.
         history: The directory of history records.
-        tolerance: The tolerances for "auc", "orders", "flips" and "moved". None skips a kind.
+        tolerance: The settings below `tolerance`. None skips a kind.
         rule: The confidence level and the power of the tests.
         strict: Whether an inconclusive verdict counts as a failure.
         top: The fraction of the players that the overlap of two orders considers.
@@ -67,6 +74,25 @@ class NightlyOptions:
     plugins: Sequence[str]
 
 
+@dataclass(frozen=True, kw_only=True)
+class NightInputs:
+    """What the tests of the predictions and of the shortcuts need, with any kind of baseline.
+
+    Attributes:
+        before: The baseline's predictions.
+        dataset: The settings below `dataset`, with the present location of the images.
+        reference: The baseline's findings, if it was searched or audited.
+        retest: The checkpoint's outcomes, if the tests of the findings were repeated.
+        notes: Messages about how the checkpoint and the baseline were loaded.
+    """
+
+    before: Predictions
+    dataset: Mapping[str, Any]
+    reference: Reference | None
+    retest: Checkpoint | None
+    notes: Sequence[str]
+
+
 def compare_with_baseline(
     options: NightlyOptions,
     baseline: Baseline,
@@ -74,7 +100,7 @@ def compare_with_baseline(
     kind: RowKind,
     draw: DrawItems,
     scope: RowScope | None = None,
-    shortcuts: ShortcutCheck | None = None,
+    night: NightInputs | None = None,
 ) -> tuple[NightlyResult, bool]:
     """Test a checkpoint's rows against a baseline, and write all result files and the report.
 
@@ -86,7 +112,8 @@ def compare_with_baseline(
         draw: The function that draws orders, as `build_comparison_section` takes it.
         scope: The rows that the checkpoint's evaluation has requested. None uses all stored rows
             with these fingerprints.
-        shortcuts: The repeated tests of the baseline's findings, if it has any.
+        night: The baseline's predictions and findings. None compares only the explanations and
+            counts the changed predictions.
 
     Returns:
         The result, and whether the history did not contain this re-evaluation before.
@@ -110,20 +137,32 @@ def compare_with_baseline(
         )
     images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
     most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
-    shortcuts = shortcuts or ShortcutCheck()
-    quantities = [*collect_quantities(drift, options.tolerance), *shortcuts.quantities]
+    checkpoint = build_baseline(run, checkpoint_filter, "checkpoint")
+    tolerance, check = options.tolerance, PredictionCheck([], [], [])
+    if night and night.before.are_classes:
+        tolerance = {**tolerance, "flips": None}  # The check of the classifier counts them.
+        check = _check_classifier(
+            options,
+            (baseline, checkpoint),
+            night,
+            Predictions.read(run, fingerprints.values()).rows,
+            lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
+        )
+    quantities = [*collect_quantities(drift, tolerance), *check.quantities]
+    notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
     result = NightlyResult(
         baseline=baseline,
-        checkpoint=build_baseline(run, checkpoint_filter, "checkpoint"),
+        checkpoint=checkpoint,
         verdicts=decide_quantities(quantities, options.rule),
         images=len(images),
         strict=options.strict,
         changed=["/".join(image) for image, _ in most_changed],
-        notes=[*pairs.format_notes(RUN_NAMES), *box_notes, *shortcuts.notes],
+        notes=[*notes, *check.notes],
+        changes=check.changes,
     )
 
     inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
-    history, is_new = _record_result(options, result, inputs, shortcuts)
+    history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     save_comparison(run, drift, agreements)
     result.save(run)
@@ -132,67 +171,150 @@ def compare_with_baseline(
 
 
 def compare_with_findings_baseline(
-    options: NightlyOptions,
-    baseline: Baseline,
-    reference: Reference,
-    checkpoint: Checkpoint,
-    shortcuts: ShortcutCheck,
+    options: NightlyOptions, baseline: Baseline, night: NightInputs
 ) -> tuple[NightlyResult, bool]:
-    """Do the same as `compare_with_baseline`, for a baseline that has findings but no curves.
-
-    Args:
-        options: The settings of the comparison.
-        baseline: The baseline.
-        reference: Its findings and predictions.
-        checkpoint: The checkpoint, which was retested with predictions.
-        shortcuts: The repeated tests of the findings.
-
-    Returns:
-        The result, and whether the history did not contain this re-evaluation before.
-
-    Raises:
-        UsageError: If the history directory contains a JSON file that is not a record.
-    """
-    tolerance = options.tolerance["flips"]
-    flips = build_flip_quantity(options.out, reference, checkpoint, tolerance or 0.0)
-    quantities = [*shortcuts.quantities, *([] if tolerance is None else [flips])]
-    n_images = len(flips.values_n)
+    """Do the same as `compare_with_baseline`, for a baseline without curves, such as an audit."""
+    retest = night.retest
+    assert retest is not None
+    rows = read_predictions(options.out, retest)
+    n_images = int(pair_predictions(night.before.rows, rows).is_compared_n.sum())
+    if not n_images:
+        raise UsageError(
+            f"baseline={baseline.name}: The bytes or the labels of all its images have changed, so "
+            "nothing can be compared. Restore the images, or make a new baseline."
+        )
+    checkpoint = Baseline(
+        name="checkpoint",
+        run=options.out,
+        fingerprints={},
+        model=retest.model,
+        weights=retest.weights,
+        images=n_images,
+    )
+    check = _check_classifier(
+        options,
+        (baseline, checkpoint),
+        night,
+        rows,
+        lambda earlier: read_predictions(options.out, earlier),
+    )
     result = NightlyResult(
         baseline=baseline,
-        checkpoint=Baseline(
-            name="checkpoint",
-            run=options.out,
-            fingerprints={},
-            model=checkpoint.model,
-            weights=checkpoint.weights,
-            images=n_images,
-        ),
-        verdicts=decide_quantities(quantities, options.rule),
+        checkpoint=checkpoint,
+        verdicts=decide_quantities(check.quantities, options.rule),
         images=n_images,
         strict=options.strict,
-        notes=shortcuts.notes,
+        notes=[*night.notes, *check.notes],
+        changes=check.changes,
     )
-    inputs = {"sides": [checkpoint.predictions, baseline.weights], "images": n_images}
-    history, is_new = _record_result(options, result, inputs, shortcuts)
-    run = Storage(options.out)
-    result.save(run)
+    inputs = {"sides": [retest.predictions, baseline.weights], "images": n_images}
+    history, is_new = _record_result(options, result, inputs, check.quantities)
+    result.save(Storage(options.out))
     _write_page(options, result, [build_verdict_section(result, history)])
     return result, is_new
+
+
+def _check_classifier(
+    options: NightlyOptions,
+    sides: tuple[Baseline, Baseline],
+    night: NightInputs,
+    rows: pa.Table,
+    read_earlier: Callable[[Checkpoint], pa.Table],
+) -> PredictionCheck:
+    """Compare the shortcuts, the predictions and the accuracy of a baseline and a checkpoint.
+
+    `rows` has the checkpoint's predictions, and `read_earlier` reads those of an earlier night.
+    """
+    baseline, checkpoint = sides
+    tests = _build_prediction_tests(options, baseline, night)
+    save_image_groups(tests.groups, baseline, checkpoint)
+    check = tests.check(
+        pair_predictions(night.before.rows, rows),
+        has_same_weights=checkpoint.weights == baseline.weights,
+    )
+    tolerance = options.tolerance["shortcuts"]
+    if night.reference is None or night.retest is None or tolerance is None:
+        return check
+
+    def is_healthy(earlier: Checkpoint, target: int) -> bool:
+        """Return whether the checkpoint of an earlier night has kept the baseline's accuracy."""
+        pairs = pair_predictions(night.before.rows, read_earlier(earlier))
+        return tests.is_healthy(pairs, target, options.rule)
+
+    shortcuts = check_shortcuts(
+        options.out, night.reference, night.retest, tolerance, options.rule.confidence, is_healthy
+    )
+    return check._replace(
+        quantities=shortcuts.quantities + check.quantities, notes=shortcuts.notes + check.notes
+    )
+
+
+def _build_prediction_tests(
+    options: NightlyOptions, baseline: Baseline, night: NightInputs
+) -> PredictionTests:
+    """Collect the baseline's groups and class names. Near-duplicates are sought if necessary."""
+    config = night.before.provenance["config"]
+    provenance = {**night.before.provenance, "config": {**config, "dataset": night.dataset}}
+    reader = RunImageReader("baseline", {"baseline": provenance}, options.plugins)
+    groups = load_image_groups(baseline, night.reference.sources if night.reference else ())
+    if groups.duplicates is None:
+        is_wanted = config.get("findings", {}).get("duplicates", True)
+        out = Storage(options.out)
+        groups.duplicates = find_duplicates(out, night.before, reader) if is_wanted else []
+    return PredictionTests(
+        groups=groups, format_class=reader.format_class, tolerance=options.tolerance
+    )
+
+
+@contextmanager
+def withdraw_previous_verdict(options: NightlyOptions) -> Iterator[None]:
+    """Keep the previous night's verdict from standing for a night that fails or is killed."""
+    run = Storage(options.out)
+
+    def withdraw(reason: str) -> None:
+        """Replace the verdict and the report, if there are any."""
+        if not run.fs.exists(run.path("verdict.json")):
+            return
+        save_untested_verdict(run, reason)
+        html = Markup('<h2>Not tested</h2><p class="error">{}</p>').format(reason)
+        page.write_report(
+            run,
+            [Section(html=html, models=[], datasets=[])],
+            confidence=options.rule.confidence,
+            title="Re-evaluation",
+            name="reevaluation",
+        )
+
+    withdraw("The latest check has not finished.")
+    try:
+        yield
+    except Exception as error:
+        with suppress(OSError):  # The first error is the one to report.
+            withdraw(redact_secrets(str(error) or repr(error)))
+        raise
+
+
+def check_latest_night_was_tested(out: str) -> None:
+    """Raise UsageError if the latest night has no result, so that no other night is promoted."""
+    if reason := Storage(out).read_optional_json("verdict.json", dict).get("error"):
+        raise UsageError(
+            f"out={out}: The latest checkpoint was not tested. Check the checkpoint that you want "
+            f"to promote again, and then promote it. The cause was: {reason}"
+        )
 
 
 def _record_result(
     options: NightlyOptions,
     result: NightlyResult,
     inputs: Mapping[str, Any],
-    shortcuts: ShortcutCheck,
+    quantities: Sequence[Quantity],
 ) -> tuple[list[HistoryRecord], bool]:
-    """Add a result to the history, as `add_to_history` does. `inputs` identify its rows."""
+    """Add a result to the history, as `add_to_history` does.
+
+    `inputs` identify its rows, and `quantities` are those that depend on more than these rows.
+    """
     inputs = {**inputs, "tolerance": options.tolerance, "rule": vars(options.rule)}
-    if shortcuts.quantities:
-        inputs["shortcuts"] = [
-            [quantity.subject, quantity.tolerance, quantity.values_n.tolist()]
-            for quantity in shortcuts.quantities
-        ]
+    inputs["quantities"] = [[entry.subject, entry.values_n.tolist()] for entry in quantities]
     now = datetime.now(UTC).isoformat(timespec="seconds")
     return add_to_history(options.history, build_history_record(inputs, result.to_dict(), now))
 
@@ -269,7 +391,8 @@ def build_verdict_section(result: NightlyResult, history: Sequence[HistoryRecord
         Path(__file__).with_name("section.html"),
         verdict=result.verdict,
         summary=result.format_summary(),
-        notes=result.notes,
+        changes=result.changes,
+        notes=result.format_notes(),
         quantities=result.build_table(),
         n_records=len(history),
         trend=plot_trend(history),

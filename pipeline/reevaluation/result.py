@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 from ..report.tables import Table, format_number
 from ..storage import Storage
+from .accuracy import CLASS_ACCURACY
 from .baselines import Baseline
 from .verdicts import (
     INCONCLUSIVE,
@@ -23,6 +24,8 @@ TABLE_HEADERS = (
     *("quantity", "verdict", "worse by", "interval"),
     *("tolerance", "images", "images needed"),
 )
+MAX_LISTED_CLASSES = 10
+"""The text for people lists only this many classes. The JSON and JUnit files have all classes."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,6 +40,7 @@ class NightlyResult:
         strict: Whether an inconclusive verdict counts as a failure.
         changed: The images that changed most, as `<shard>/<key>`.
         notes: Messages about rows and images that were left out.
+        changes: Sentences on the accuracy before and now.
     """
 
     baseline: Baseline
@@ -46,6 +50,7 @@ class NightlyResult:
     strict: bool
     changed: Sequence[str] = ()
     notes: Sequence[str] = ()
+    changes: Sequence[str] = ()
 
     @property
     def verdict(self) -> Verdict:
@@ -58,10 +63,37 @@ class NightlyResult:
 
         It is None if no quantity is inconclusive, or if a quantity would need too many images.
         """
-        counts = [verdict.needed for verdict in self.verdicts if verdict.word == INCONCLUSIVE]
-        if not counts or None in counts:
-            return None
-        return max(filter(None, counts))
+        counts = []
+        for verdict in self.verdicts:
+            if verdict.word != INCONCLUSIVE:
+                continue
+            if verdict.needed is None:
+                return None
+            # An accuracy is measured on a part of the images, which grows in proportion.
+            scale = 1 if verdict.before is None else self.images / verdict.n
+            counts.append(math.ceil(verdict.needed * scale))
+        return max(counts, default=None)
+
+    def _select_listed_verdicts(self) -> list[QuantityVerdict]:
+        """Return all verdicts, except for the classes beyond the `MAX_LISTED_CLASSES` worst."""
+        classes = [verdict for verdict in self.verdicts if verdict.kind == CLASS_ACCURACY]
+        severity = (REGRESSION, INCONCLUSIVE, PASS)
+        classes.sort(key=lambda verdict: (severity.index(verdict.word), -verdict.mean))
+        others = [verdict for verdict in self.verdicts if verdict.kind != CLASS_ACCURACY]
+        return others + classes[:MAX_LISTED_CLASSES]
+
+    def format_notes(self) -> list[str]:
+        """Return the notes, and a sentence on the classes that the table leaves out."""
+        n_classes = sum(verdict.kind == CLASS_ACCURACY for verdict in self.verdicts)
+        if n_classes <= MAX_LISTED_CLASSES:
+            return list(self.notes)
+        listed = f"The {MAX_LISTED_CLASSES} worst of {n_classes} tested classes are listed."
+        return [f"{listed} verdict.json has all classes.", *self.notes]
+
+    def to_text(self) -> str:
+        """Return the output for the terminal, which ends with the accuracy and the verdict."""
+        table = self.build_table().to_text()
+        return "\n".join([table, *self.format_notes(), "", *self.changes, *self.format_summary()])
 
     def format_summary(self) -> list[str]:
         """Return a line with the overall verdict, followed by the reasons if it is not a pass."""
@@ -72,7 +104,7 @@ class NightlyResult:
         ]
         lines += [
             f"{verdict.title}: {verdict.word}, {verdict.why}"
-            for verdict in self.verdicts
+            for verdict in self._select_listed_verdicts()
             if verdict.word != PASS
         ]
         if self.verdict == INCONCLUSIVE:
@@ -86,9 +118,8 @@ class NightlyResult:
         n_needed = self.images_needed
         if n_needed is None:
             return (
-                "More images are unlikely to help, so review the tolerance of the inconclusive "
-                "quantities (tolerance.auc, tolerance.orders, tolerance.moved, tolerance.flips or "
-                "tolerance.shortcuts)."
+                "More images are unlikely to help. Restore any images that could not be compared, "
+                "or review the settings tolerance.<name> of the inconclusive quantities."
             )
         return (
             f"About {n_needed - self.images} more images are needed, so promote a baseline with "
@@ -97,7 +128,7 @@ class NightlyResult:
 
     def build_table(self) -> Table:
         """Return a table with the verdict and the statistics of each quantity."""
-        return Table(TABLE_HEADERS, list(map(_format_cells, self.verdicts)))
+        return Table(TABLE_HEADERS, list(map(_format_cells, self._select_listed_verdicts())))
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of `verdict.json`."""
@@ -110,13 +141,14 @@ class NightlyResult:
             "checkpoint": vars(self.checkpoint),
             "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
             "changed_most": list(self.changed),
+            "changes": list(self.changes),
             "notes": list(self.notes),
         }
 
     def to_markdown(self) -> str:
         """Return the verdict, the table and the notes as Markdown, for a CI job's summary."""
         headline, *reasons = self.format_summary()
-        bullets = [f"- {line}" for line in (*reasons, *self.notes)]
+        bullets = [f"- {line}" for line in (*self.changes, *reasons, *self.format_notes())]
         return "\n".join([f"# {headline}", "", self.build_table().to_markdown(), *bullets, ""])
 
     def to_junit(self) -> bytes:
@@ -150,6 +182,19 @@ class NightlyResult:
         run.write(run.path("verdict.json"), f"{json.dumps(self.to_dict(), indent=1)}\n".encode())
         run.write(run.path("verdict.xml"), self.to_junit())
         run.write(run.path("verdict.md"), self.to_markdown().encode())
+
+
+def save_untested_verdict(run: Storage, reason: str) -> None:
+    """Replace the three files of the verdict with files that say why there is no result."""
+    record = {"verdict": INCONCLUSIVE, "error": reason, "quantities": []}
+    suite = ElementTree.Element(
+        "testsuite", name="re-evaluation", tests="1", errors="1", failures="0", skipped="0"
+    )
+    case = ElementTree.SubElement(suite, "testcase", classname="checkpoint", name="checkpoint")
+    ElementTree.SubElement(case, "error", message=reason)
+    run.write(run.path("verdict.json"), f"{json.dumps(record, indent=1)}\n".encode())
+    run.write(run.path("verdict.xml"), ElementTree.tostring(suite, "utf-8", xml_declaration=True))
+    run.write(run.path("verdict.md"), f"# {INCONCLUSIVE}: not tested\n\n{reason}\n".encode())
 
 
 def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:

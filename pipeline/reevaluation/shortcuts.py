@@ -3,13 +3,13 @@
 The effect of a shortcut in one pair is 1 if only the edited image gets the class, -1 if only its
 control does, and otherwise 0. The quantity `shortcut` is the growth of this effect, pair by pair.
 It is measured from the baseline, or from an earlier checkpoint in which the shortcut was weaker.
+A broken checkpoint does not count, because a model that recognises nothing has no shortcut either.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
-import pyarrow as pa
 
 from ..repair.measure import CHANGE_RANGE, describe_control, describe_edit
 from ..repair.retests import (
@@ -19,7 +19,6 @@ from ..repair.retests import (
     get_original_outcomes,
     name_target,
     read_checkpoints,
-    read_predictions,
 )
 from ..statistics.certainty import compute_difference_interval
 from .verdicts import Quantity
@@ -42,7 +41,12 @@ class ShortcutCheck:
 
 
 def check_shortcuts(
-    out: str, reference: Reference, checkpoint: Checkpoint, tolerance: float, confidence: float
+    out: str,
+    reference: Reference,
+    checkpoint: Checkpoint,
+    tolerance: float,
+    confidence: float,
+    is_healthy: Callable[[Checkpoint, int], bool],
 ) -> ShortcutCheck:
     """Compare the outcomes of a checkpoint with those of the baseline.
 
@@ -52,6 +56,8 @@ def check_shortcuts(
         checkpoint: The new checkpoint.
         tolerance: The largest acceptable growth of an effect.
         confidence: The confidence level at which an earlier checkpoint counts as weaker.
+        is_healthy: Takes an earlier checkpoint and the class of a finding, and returns whether the
+            checkpoint has kept its accuracy.
 
     Returns:
         The quantities and the notes.
@@ -76,9 +82,11 @@ def check_shortcuts(
                 check.quantities.append(_build_quantity(finding.id, test, np.zeros(0), tolerance))
                 continue
             against = "the baseline"
-            if weakest := _find_weakest_checkpoint(earlier, key, test, before, confidence):
-                before = weakest.outcomes[key][test]
-                against = f"the earlier checkpoint {weakest.model} ({weakest.weights})"
+            for weaker in _list_weaker_checkpoints(earlier, key, test, before, confidence):
+                if is_healthy(weaker, finding.target):
+                    before = weaker.outcomes[key][test]
+                    against = f"the earlier checkpoint {weaker.model} ({weaker.weights})"
+                    break
             growth_n = _compute_effects(test, now) - _compute_effects(test, before)
             check.quantities.append(_build_quantity(finding.id, test, growth_n, tolerance))
             (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
@@ -91,53 +99,16 @@ def check_shortcuts(
     return check
 
 
-def build_flip_quantity(
-    out: str, reference: Reference, checkpoint: Checkpoint, tolerance: float
-) -> Quantity:
-    """Compare the predictions of a checkpoint with those of a baseline that has no curves.
-
-    Args:
-        out: The directory of the re-evaluations.
-        reference: The baseline.
-        checkpoint: The new checkpoint, which was retested with predictions.
-        tolerance: The largest acceptable fraction of changed predictions.
-
-    Returns:
-        The quantity `flips`, over the images that are the same for both.
-    """
-    before = _index_predictions(reference.read_predictions())
-    now = _index_predictions(read_predictions(out, checkpoint))
-    flips = [now[image] != before[image] for image in sorted(now.keys() & before.keys())]
-    return Quantity(
-        kind="flips",
-        subject="",
-        tolerance=tolerance,
-        values_n=np.array(flips, float),
-        is_binary=True,
-        has_same_rows=checkpoint.weights == reference.checkpoint.weights,
-    )
-
-
-def _index_predictions(rows: pa.Table) -> dict[tuple[str, ...], int]:
-    """Return the predictions by the shard, the key and the hash of their image."""
-    columns = (rows[name].to_pylist() for name in ("shard", "key", "content", "prediction"))
-    # Further words of `content` are about annotations, which do not change a prediction.
-    return {
-        (shard, key, content.split()[0]): prediction
-        for shard, key, content, prediction in zip(*columns, strict=True)
-    }
-
-
 def _compute_effects(test: str, pairs: Pairs) -> np.ndarray:
     """Return the effect in each pair, signed so that reliance on the shortcut is positive."""
     hit_n, control_hit_n = np.array(pairs, float).T
     return control_hit_n - hit_n if test == "removed" else hit_n - control_hit_n
 
 
-def _find_weakest_checkpoint(
+def _list_weaker_checkpoints(
     checkpoints: Sequence[Checkpoint], key: str, test: str, baseline: Pairs, confidence: float
-) -> Checkpoint | None:
-    """Return the checkpoint with the smallest effect, if any is significantly below `baseline`."""
+) -> list[Checkpoint]:
+    """Return the checkpoints whose effect is significantly below `baseline`, the smallest first."""
     weaker: list[tuple[float, Checkpoint]] = []
     for checkpoint in checkpoints:
         pairs = checkpoint.outcomes.get(key, {}).get(test, ())
@@ -148,7 +119,7 @@ def _find_weakest_checkpoint(
             )
             if high < 0:
                 weaker.append((growth_n.mean(), checkpoint))
-    return min(weaker, key=lambda entry: entry[0])[1] if weaker else None
+    return [checkpoint for _, checkpoint in sorted(weaker, key=lambda entry: entry[0])]
 
 
 def _build_quantity(finding_id: str, test: str, growth_n: np.ndarray, tolerance: float) -> Quantity:

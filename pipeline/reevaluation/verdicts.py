@@ -24,6 +24,11 @@ quantity has to pass.
 The tests of a finding have a fixed, small number of images, so an interval on one side of the
 tolerance may be out of reach. Such a quantity passes if its mean is within the tolerance. It is a
 regression if its mean is beyond the tolerance and its interval lies above 0.
+
+A loss of accuracy has Tango's interval (`paired_proportions`), which is rarely as narrow as the
+tolerance. It therefore passes if its mean is within the tolerance, and is a regression by the usual
+rule. Among many small classes, a few exceed the tolerance by chance every night, so a class or a
+failure group also passes if its interval contains 0.
 """
 
 import math
@@ -32,10 +37,11 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import numpy as np
-from scipy.special import ndtri
+from scipy.special import ndtr, ndtri
 from scipy.stats import binom, binomtest
 
 from ..statistics.certainty import (
+    EPSILON,
     UNBOUNDED,
     Range,
     Side,
@@ -45,7 +51,8 @@ from ..statistics.certainty import (
     estimate_proportion,
     locate_interval,
 )
-from ..system.counts import format_subject
+from ..system.counts import format_count, format_subject
+from .paired_proportions import compute_score, compute_score_interval
 
 MIN_IMAGES = 8
 """Fewer images give no verdict, because they do not show the spread of the differences."""
@@ -67,9 +74,10 @@ class Quantity:
     """Per-image differences between a checkpoint and its baseline, and their tolerance.
 
     Attributes:
-        kind: "auc", "orders", "flips", "moved", "shortcut", or the name of a metric that is not an
-            AUC.
-        subject: The method and objective, or an empty string for a quantity of the whole run.
+        kind: "auc", "orders", "flips", "moved", "shortcut", "accuracy", "class_accuracy",
+            "group_accuracy", or the name of a metric that is not an AUC.
+        subject: The method and objective, the finding, the class or the group. It is empty for a
+            quantity of the whole run.
         tolerance: The largest acceptable mean difference.
         values_n: The difference for each of n images. It is positive where the image got worse.
         two_sided: Whether a change in either direction counts as worse.
@@ -77,6 +85,10 @@ class Quantity:
         has_same_rows: Whether the rows of both runs have the same fingerprints.
         within: The smallest and the largest possible difference.
         has_fixed_size: Whether more images in the baseline would not give more differences.
+        was_right_n: For a loss of accuracy, whether the baseline classifies each image correctly.
+        is_subset: Whether the quantity is the loss of accuracy of one class or failure group.
+        n_missing: The number of further images of the baseline that could not be compared. The
+            quantity does not pass if a difference of 1 for these images would exceed the tolerance.
     """
 
     kind: str
@@ -88,6 +100,19 @@ class Quantity:
     has_same_rows: bool = False
     within: Range = UNBOUNDED
     has_fixed_size: bool = False
+    was_right_n: np.ndarray | None = field(default=None, repr=False)
+    is_subset: bool = False
+    n_missing: int = 0
+
+    @property
+    def is_accuracy(self) -> bool:
+        """Whether the mean is a loss of accuracy."""
+        return self.was_right_n is not None
+
+    @property
+    def min_images(self) -> int:
+        """The number of images below which there is no regression."""
+        return 2 if self.has_fixed_size or self.is_subset else MIN_IMAGES
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -108,6 +133,8 @@ class QuantityVerdict:
         needed: The total number of images that should give a verdict. It is None if the verdict
             is conclusive already, or if more than `MAX_IMAGES_NEEDED` would be needed.
         why: The reason for the verdict, as a phrase for people.
+        before: The baseline's accuracy, if the quantity is a loss of accuracy.
+        now: The checkpoint's accuracy on the same images.
     """
 
     kind: str
@@ -122,6 +149,8 @@ class QuantityVerdict:
     sd: float
     needed: int | None
     why: str
+    before: float | None = None
+    now: float | None = None
 
     @property
     def title(self) -> str:
@@ -165,7 +194,7 @@ def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> lis
         verdict = decide_quantity(quantity, rule)
         if verdict.word == REGRESSION and corrected > alpha:
             stricter_rule = replace(rule, confidence=1 - alpha * p_value / corrected)
-            verdict = decide_quantity(quantity, stricter_rule)
+            verdict = decide_quantity(quantity, stricter_rule, may_pass=False)
         verdicts.append(verdict)
     return verdicts
 
@@ -184,23 +213,27 @@ def compute_p_value(quantity: Quantity) -> float:
     """
     values_n = quantity.values_n
     tolerance = quantity.tolerance
-    min_images = 2 if quantity.has_fixed_size else MIN_IMAGES
-    mean = float(values_n.mean()) if len(values_n) >= min_images else 0.0
+    mean = float(values_n.mean()) if len(values_n) >= quantity.min_images else 0.0
     exceeds_tolerance = mean > tolerance or (quantity.two_sided and mean < -tolerance)
     if not exceeds_tolerance:
         return 1.0
     if quantity.is_binary:
         return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), tolerance)))
+    if quantity.is_accuracy:
+        return 2 * float(ndtr(-compute_score(values_n, tolerance)))
     limit = 0.0 if quantity.has_fixed_size else math.copysign(tolerance, mean)
     return estimate_mean(values_n).compute_p_value(limit)
 
 
-def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
+def decide_quantity(
+    quantity: Quantity, rule: DecisionRule, *, may_pass: bool = True
+) -> QuantityVerdict:
     """Test one quantity, without any correction for multiple tests.
 
     Args:
         quantity: The differences and their tolerance.
         rule: The confidence level and the power.
+        may_pass: Whether a subset passes if its interval contains 0. Widening must not cause that.
 
     Returns:
         The verdict with its statistics. Fewer than `MIN_IMAGES` images are inconclusive, unless
@@ -217,10 +250,14 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
         reason = "the checkpoint, the settings and the images are the same as in the baseline"
     elif quantity.has_fixed_size:
         verdict, reason = _decide_fixed_size(mean, low, quantity.tolerance)
-    elif n < MIN_IMAGES:
+    elif n < quantity.min_images:
         verdict = INCONCLUSIVE
         reason = f"{format_subject(n, 'images', 'are')} too few, at least {MIN_IMAGES} are needed"
         n_needed = MIN_IMAGES
+    elif quantity.is_accuracy and mean <= quantity.tolerance:
+        verdict, reason = PASS, "the accuracy has not fallen by more than the tolerance"
+    elif quantity.is_subset and low <= 0 and may_pass:
+        verdict, reason = PASS, "the loss may be chance"
     else:
         floor = -quantity.tolerance if quantity.two_sided else -math.inf
         side = locate_interval(low, high, quantity.tolerance, floor=floor)
@@ -231,6 +268,13 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
                 reason += "; too many images would be needed, because the mean equals the tolerance"
             else:
                 reason += f"; about {n_needed:,} images are needed for a verdict"
+    if verdict != REGRESSION and _depends_on_missing_images(quantity):
+        verdict, n_needed = INCONCLUSIVE, None
+        reason = f"{format_count(quantity.n_missing, 'images')} could not be compared"
+    before = now = None
+    if quantity.was_right_n is not None and n:
+        before = float(quantity.was_right_n.mean())
+        now = float((quantity.was_right_n - values_n).mean())
     return QuantityVerdict(
         kind=quantity.kind,
         subject=quantity.subject,
@@ -244,7 +288,16 @@ def decide_quantity(quantity: Quantity, rule: DecisionRule) -> QuantityVerdict:
         sd=sd,
         needed=n_needed,
         why=reason,
+        before=before,
+        now=now,
     )
+
+
+def _depends_on_missing_images(quantity: Quantity) -> bool:
+    """Return whether the images that were not compared could put the mean beyond the tolerance."""
+    n_missing, values_n = quantity.n_missing, quantity.values_n
+    allowed = quantity.tolerance * (len(values_n) + n_missing)
+    return n_missing > 0 and values_n.sum() + n_missing > allowed
 
 
 def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdict, str]:
@@ -285,6 +338,8 @@ def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:
         too few images for an interval.
     """
     values_n = quantity.values_n
+    if quantity.is_accuracy:
+        return compute_score_interval(values_n, rule.confidence)
     if quantity.is_binary and len(values_n) and not quantity.has_same_rows:
         n_changed = int(values_n.sum())
         exact = binomtest(n_changed, len(values_n)).proportion_ci(rule.confidence, "exact")
@@ -316,6 +371,10 @@ def estimate_images_needed(
         sd_at_tolerance = math.sqrt(tolerance * (1 - tolerance))
         sd_at_mean = math.sqrt(mean * (1 - mean))
         spread = z_confidence * sd_at_tolerance + z_power * sd_at_mean
+    elif quantity.is_accuracy and gap:
+        score = compute_score(quantity.values_n, tolerance)
+        sd_at_tolerance = gap * math.sqrt(len(quantity.values_n)) / max(abs(score), EPSILON)
+        spread = z_confidence * sd_at_tolerance + z_power * sd
     else:
         spread = (z_confidence + z_power) * sd
     if spread >= gap * math.sqrt(MAX_IMAGES_NEEDED):

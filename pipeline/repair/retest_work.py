@@ -11,6 +11,7 @@ from ..findings.replay import FindingReplay
 from ..findings.rows import METHOD
 from ..findings.work import StepWork
 from ..game.session import EngineCoroutine
+from ..models.outputs import NON_FINITE_LOGITS_MESSAGE
 from ..players import View
 from ..storage import RowKind
 from ..studies.work import Row
@@ -57,4 +58,6 @@ class PredictionWork(StepWork):
         """Record the top class."""
         probe = ClassProbe(self.model, 0)
         logits_1K = yield from probe.run_model(image.image_CHW[None])
+        if not logits_1K.isfinite().all():
+            raise ValueError(NON_FINITE_LOGITS_MESSAGE)
         return [{"prediction": int(logits_1K.argmax()), **probe.cost}]

@@ -12,15 +12,18 @@ from typing import Any, Self
 
 import pyarrow as pa
 
+from ..auditing.rows import AUDIT, ROW_NAME
 from ..components import check_targets
 from ..data.moving import relocate_dataset
 from ..errors import UsageError
 from ..findings.concepts.verdicts import Concept
-from ..findings.results import AnyFinding
+from ..findings.options import FindingsOptions
+from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
 from ..findings.step_runner import Session
+from ..findings.steps import build_step_settings
 from ..findings.wording import quote_class_name
-from ..storage import RunDir, Storage
+from ..storage import RunDir, Storage, open_rows
 from ..system.credentials import redact_secrets
 from .rows import REPAIR
 from .source import FindingsSource, compute_step
@@ -65,7 +68,8 @@ class Reference:
     Attributes:
         run: Its run directory.
         checkpoint: Its outcomes.
-        sources: The searches that it has inherited, and its own search.
+        sources: The searches that it has inherited, and its own search. An audit that ran without
+            a search counts as a search without findings.
     """
 
     run: str
@@ -77,12 +81,12 @@ class Reference:
         """Read the findings of a checkpoint and the outcomes of their tests from a directory.
 
         Args:
-            run: The directory of a search for shortcuts, or of re-evaluations.
+            run: The directory of an audit, of a search for shortcuts, or of re-evaluations.
             weights: The start of the hash of the weights, or None for the latest checkpoint.
             plugins: Other packages whose classes the stored settings may name.
 
         Returns:
-            The reference, or None if these weights were neither searched nor retested there.
+            The reference, or None if these weights were not audited, searched or retested there.
 
         Raises:
             UsageError: If an inherited search is no longer there, or names a forbidden class.
@@ -100,17 +104,21 @@ class Reference:
                     outcomes={**checkpoint.outcomes, **own.outcomes},
                 )
         if checkpoint is None:
-            return None
+            audit = _open_audit(run, weights, plugins)
+            return cls(run, _describe_search(audit), [audit]) if audit else None
         check_targets({"model": checkpoint.settings}, plugins)
+        sources = []
         for location in checkpoint.sources:
-            if not _has_search(location):
+            if _has_search(location):
+                sources.append(FindingsSource.open(location, plugins))
+            elif not checkpoint.outcomes and (audit := _open_audit(location, None, plugins)):
+                sources.append(audit)
+            else:
                 raise UsageError(
                     f"baseline={run}: Its findings are stored in {location}, which no longer has "
                     "them. Restore that directory, or set tolerance.shortcuts=null."
                 )
-        return cls(
-            run, checkpoint, [FindingsSource.open(entry, plugins) for entry in checkpoint.sources]
-        )
+        return cls(run, checkpoint, sources)
 
     def list_findings(self) -> list[tuple[FindingsSource, AnyFinding]]:
         """Return each finding with its search. Of two findings with one ID, the older is kept."""
@@ -150,7 +158,7 @@ def retest_checkpoint(
     Raises:
         RunError: If the work is stopped, or if the images of a finding can no longer be read.
     """
-    directory = Storage(Storage(command["out"]).location(RETESTS_DIRECTORY))
+    directory = open_retests(command["out"])
 
     def build_settings(source: FindingsSource) -> dict[str, Any]:
         """Return the settings of a step about one search, for the new checkpoint."""
@@ -160,6 +168,7 @@ def retest_checkpoint(
             "model": model_settings,
             "dataset": dataset,
             "moved_shards": command["shards"],
+            "retry": "failed",  # The baseline has read these images, so a failure may be transient.
         }
 
     outcomes: dict[str, Outcomes] = {}
@@ -169,7 +178,7 @@ def retest_checkpoint(
         key = get_finding_key(finding)
         shard, image_key, *_ = finding.group["tried"][0]
         step_input = {"finding": finding.id, "key": key}
-        settings = build_settings(source) | {"max_failed": 0.0, "retry": "failed"}
+        settings = build_settings(source) | {"max_failed": 0.0}
         rows = compute_step(session, settings, "retest", [(shard, image_key)], step_input)
         outcomes[key] = json.loads(rows["outcomes"][0].as_py())
     if with_predictions:
@@ -221,8 +230,12 @@ def read_predictions(run: str, checkpoint: Checkpoint) -> pa.Table:
     Returns:
         Rows with the columns `shard`, `key`, `content` and `prediction`.
     """
-    directory = RunDir(Storage(run).location(RETESTS_DIRECTORY), REPAIR)
-    return directory.read(fingerprint=checkpoint.predictions, status="ok")
+    return open_retests(run).read(fingerprint=checkpoint.predictions, status="ok")
+
+
+def open_retests(run: str) -> RunDir:
+    """Open the rows of the retests in a directory of re-evaluations."""
+    return RunDir(Storage(run).location(RETESTS_DIRECTORY), REPAIR)
 
 
 def get_finding_key(finding: AnyFinding) -> str:
@@ -273,6 +286,29 @@ def _has_search(run: str) -> bool:
     """Return whether a directory has a finished search whose findings can be trusted."""
     manifest = RunDir(run, EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
     return manifest.get("version", 0) >= MIN_TRUSTED_VERSION
+
+
+def _open_audit(out: str, weights: str | None, plugins: Sequence[str]) -> FindingsSource | None:
+    """Present the latest audit of some weights as a search without findings, if there is one."""
+    run = open_rows(out, AUDIT)
+    audits = [
+        provenance
+        for provenance in run.read_all_metadata()
+        if provenance["weights_hash"].startswith(weights or "")
+    ]
+    if not audits:
+        return None
+    provenance = audits[-1]
+    config = provenance["config"]
+    if config.get("findings", {}).get("enabled") and RunDir(out, EVIDENCE).list_parts():
+        return None  # Its search is unfinished or was replaced, so its findings would be missed.
+    rows = run.read(fingerprint=provenance["fingerprints"][ROW_NAME], status="ok")
+    if not len(rows):
+        return None
+    settings = build_step_settings(config, FindingsOptions()) | {"plugins": list(plugins)}
+    check_targets(settings, plugins)
+    stored = StoredFindings(verdict="Shortcuts were not looked for.", evidence=rows)
+    return FindingsSource(run, stored, settings, provenance["weights_hash"])
 
 
 def _describe_search(source: FindingsSource) -> Checkpoint:

@@ -32,5 +32,7 @@ def test_growth_is_measured_from_the_weakest_state_of_a_shortcut(monkeypatch, ea
     reference = SimpleNamespace(
         checkpoint=build_checkpoint(40, "baseline"), list_findings=lambda: [(SOURCE, FINDING)]
     )
-    check = shortcuts.check_shortcuts("", reference, build_checkpoint(now, "now"), 0.03, 0.95)
+    check = shortcuts.check_shortcuts(
+        "", reference, build_checkpoint(now, "now"), 0.03, 0.95, lambda *_: True
+    )
     assert check.quantities[0].values_n.sum() == growth

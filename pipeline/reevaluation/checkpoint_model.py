@@ -1,0 +1,139 @@
+"""Derive the settings that load a new checkpoint, and make sure that it fits its baseline."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pyarrow.compute as pc
+
+from ..data import build_dataset
+from ..data.class_matching import expand_class_spellings, load_imagenet_spellings, match_class_names
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..models import Model
+from ..studies.work import load_configured_model
+from ..studies.work.class_matching import match_classes
+from ..system.torch_files import find_adapter_directory
+from .predictions import Predictions
+
+OTHER_CLASSES_ADVICE = (
+    "Check the classes of its training. If the change is intended, audit this checkpoint and "
+    "promote that run as the new baseline."
+)
+
+
+def override_model(model: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the baseline's model settings with the overrides that are not None."""
+    changes = {name: value for name, value in overrides.items() if value is not None}
+    if changes.keys() & {"weights", "name"} and "label" in model:
+        changes.setdefault("label", None)  # The baseline's label would misname the new weights.
+    if "weights" in changes and "name" not in changes:
+        weights = str(changes.pop("weights"))
+        changes |= _locate_weights(model, weights)
+    if isinstance(changes.get("preprocessing"), Mapping):
+        changes["preprocessing"] = {**model.get("preprocessing", {}), **changes["preprocessing"]}
+    return dict(model) | changes
+
+
+def match_baseline(
+    settings: Mapping[str, Any], baseline: Predictions, overrides: Mapping[str, Any]
+) -> tuple[dict[str, Any], list[str]]:
+    """Load the model of `settings`, check its classes, and give it the baseline's preprocessing.
+
+    Returns:
+        The settings below `model`, and a note if the checkpoint has another preprocessing itself.
+
+    Raises:
+        UsageError: If the checkpoint cannot be loaded, or has other classes than the baseline.
+    """
+    model_settings = dict(settings["model"])
+    given = model_settings.get("preprocessing", {})
+    expected = baseline.provenance["preprocessing"]
+    if overrides.get("weights") and _lacks_image_processor(model_settings):
+        model_settings["preprocessing"] = {**expected, **given}
+    model = load_configured_model({**settings, "model": model_settings}, "cpu")
+    if baseline.are_classes:
+        _check_class_count(model, baseline)
+        if "class_names" in baseline.provenance:  # The first releases did not store them.
+            _check_class_names(model, baseline.provenance["class_names"], build_dataset(settings))
+
+    # Settings enter the fingerprints, so only the values that differ are set.
+    own = json.loads(json.dumps(model.preprocessing))
+    kept = {
+        key: value for key, value in expected.items() if key not in given and own.get(key) != value
+    }
+    if not kept:
+        return model_settings, []
+    values = ", ".join(f"{key}={value} instead of {own.get(key)}" for key, value in kept.items())
+    note = (
+        f"The checkpoint is tested with the baseline's preprocessing: {values}. If it was trained "
+        "with other values, give them as +model.preprocessing.<key>=<value>."
+    )
+    return model_settings | {"preprocessing": {**given, **kept}}, [note]
+
+
+def _locate_weights(model: Mapping[str, Any], weights: str) -> dict[str, str]:
+    """Return the settings for new weights. Loaders take a whole saved model as its `name`."""
+    loader, path = model["_target_"].rpartition(".")[2], Path(weights).expanduser()
+    if loader in ("OnnxFile", "SavedProgram"):
+        return {"name": weights}
+    if (path / "config.json").is_file() and not find_adapter_directory(str(path)):
+        if loader == "TimmModel":
+            return {"name": f"local-dir:{path}", "weights": "hub"}
+        if loader == "TransformersModel":
+            is_pickled = model.get("weights") == "pickled" and not any(path.glob("*.safetensors"))
+            return {"name": str(path), "weights": "pickled" if is_pickled else "hub"}
+    return {"weights": weights}
+
+
+def _lacks_image_processor(model: Mapping[str, Any]) -> bool:
+    """Return whether the model is a folder that transformers has saved without a processor."""
+    if not model["_target_"].endswith(".TransformersModel"):
+        return False
+    folder = Path(model["name"])
+    is_whole = model.get("weights") in ("hub", "pickled") and (folder / "config.json").is_file()
+    return is_whole and not any(folder.glob("*processor_config.json"))
+
+
+def _check_class_count(model: Model, baseline: Predictions) -> None:
+    """Raise UsageError unless the model has as many outputs as the baseline."""
+    names = _expand_names(baseline.provenance.get("class_names"))
+    expected = baseline.provenance.get("n_classes") or len(names)
+    # Earlier releases did not store the count, but their predictions give a lower bound.
+    minimum = 1 + (pc.max(baseline.rows["prediction"]).as_py() or 0)
+    if model.n_classes < minimum or expected not in (0, model.n_classes):
+        raise UsageError(
+            f"model.weights: The checkpoint has {model.n_classes} classes, but the baseline has "
+            f"{expected or f'at least {minimum}'}. {OTHER_CLASSES_ADVICE}"
+        )
+
+
+def _check_class_names(model: Model, stored_names: list[str] | str | None, data: Shards) -> None:
+    """Raise UsageError if an output of the model stands for another class than in the baseline."""
+    names, expected = list(model.class_names), _expand_names(stored_names)
+    if not all(name.isdecimal() for name in names):
+        expected = expected or data.names() or []
+        matches = match_class_names(expected, expand_class_spellings(names))
+        for index, (name, old_name) in enumerate(zip(names, expected, strict=False)):
+            if old_name.strip() and not old_name.isdecimal() and index not in matches[index]:
+                raise UsageError(
+                    f"model.weights: The checkpoint has other classes than the baseline. Its "
+                    f"output {index} is {name!r} instead of {old_name!r}. {OTHER_CLASSES_ADVICE}"
+                )
+    elif expected and not model.has_imagenet_classes:
+        old_match = match_classes(data, replace(model, class_names=expected))
+        if match_classes(data, model).model_indices != old_match.model_indices:
+            raise UsageError(
+                "model.weights: The checkpoint does not list the baseline's classes, so the labels "
+                "would stand for other outputs. Save it with the class names of the baseline, or "
+                "make a baseline with dataset.class_names=<file> or dataset.class_names=imagenet."
+            )
+
+
+def _expand_names(stored_names: list[str] | str | None) -> Sequence[str]:
+    """Return the class names that a provenance stores, as a list."""
+    if isinstance(stored_names, str):
+        return [spellings[0] for spellings in load_imagenet_spellings()]
+    return stored_names or []
