@@ -1,16 +1,25 @@
 """Split a classifier into a body and a linear head, so that module(x) = head(body(x)).
 
-The body is the network without its last linear layer, and shares all weights with it. A split is
-accepted only if it reproduces the network's logits.
+The body is the network up to its last linear layer, and shares all weights with it. The head is
+that layer, with any softmax, log-softmax or sigmoid after it. A split is accepted only if it
+reproduces the network's logits.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
 from typing import NamedTuple
 
 import torch
+from timm.models.vision_transformer import VisionTransformer
 from torch import Tensor, nn
 
 from ..errors import UsageError
-from .layers import replace_submodule
+from .layers import replace_submodule, watch_outputs
+from .logits_adapter import LogitsOf, OutputStep
+
+PROBE_SCALES = (1, -1, 20)
+"""The factors of the made-up outputs of the last layer, which reveal what is computed after it."""
 
 
 class BodyAndHead(NamedTuple):
@@ -23,6 +32,54 @@ class BodyAndHead(NamedTuple):
 
     body: nn.Module
     head: nn.Module
+
+
+class ActivatedHead(nn.Module):
+    """A linear layer, followed by the network's activation and the conversion back to logits."""
+
+    def __init__(self, linear: nn.Module, steps: Sequence[OutputStep]):
+        super().__init__()
+        self.linear = linear
+        self.steps = tuple(steps)
+
+    def forward(self, features_BD: Tensor) -> Tensor:
+        """Return the logits (B, K)."""
+        return self.convert(self.linear(features_BD))
+
+    def convert(self, output: Tensor) -> Tensor:
+        """Convert the output of the linear layer to the logits (B, K)."""
+        for step in self.steps:
+            output = step(output)
+        return output
+
+
+class HeadReachedError(Exception):
+    """Stops a forward pass at the head. Its argument is the head's input."""
+
+
+class _Stop(nn.Module):
+    """Takes the place of the head, and ends the forward pass."""
+
+    def forward(self, features_BD: Tensor) -> Tensor:
+        """Raise the exception that carries the features."""
+        raise HeadReachedError(features_BD)
+
+
+class _FeaturesOf(nn.Module):
+    """Runs a network only up to its head, because its `forward` computes more after the head."""
+
+    def __init__(self, network: nn.Module, head_path: str):
+        super().__init__()
+        self.network = replace_submodule(network, head_path, _Stop())
+        self.training = network.training
+
+    def forward(self, x_BCHW: Tensor) -> Tensor:
+        """Return the input of the head (B, D)."""
+        try:
+            self.network(x_BCHW)
+        except HeadReachedError as reached:
+            return reached.args[0]
+        raise ValueError("The network does not call its last linear layer for every image.")
 
 
 @torch.no_grad()
@@ -68,7 +125,7 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
         The body and the head, which share their weights with `module`. If the network does not end
         in a single linear layer, they are the network itself and an identity. This is the case with
         two heads (distilled DeiT), with a convolutional head, and with any computation after the
-        head.
+        head other than a softmax, a log-softmax or a sigmoid.
 
     Raises:
         UsageError: If the network does not return logits.
@@ -78,18 +135,72 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
     head_path = find_classifier_path(module)
     if head_path is None:
         return unsplit
-    head = module.get_submodule(head_path)
-    body = replace_submodule(module, head_path, nn.Identity())
-    try:
-        split_logits_BK = head(body(x_BCHW))
-    except Exception:  # The network processes its logits in a way that fails for features.
-        return unsplit
-    if split_logits_BK.shape != logits_BK.shape:
-        return unsplit
+    # A network that uses its head in an unusual way can raise any exception in these trials.
+    with suppress(Exception):
+        head = module.get_submodule(head_path)
+        body = replace_submodule(module, head_path, nn.Identity())
+        if _are_close(head(body(x_BCHW)), logits_BK):
+            return BodyAndHead(body, head)
+    with suppress(Exception):
+        return _split_at_last_call(module, x_BCHW, logits_BK) or unsplit
+    return unsplit
+
+
+def _split_at_last_call(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> BodyAndHead | None:
+    """Split at the linear layer that runs last, if only a known activation follows it."""
+    layers = {path: layer for path, layer in module.named_modules() if isinstance(layer, nn.Linear)}
+    called_paths: list[str] = []
+    with watch_outputs(layers, lambda path, *_: called_paths.append(path)):
+        module(x_BCHW)
+    path = called_paths[-1]
+    head = _identify_head(module, layers[path], x_BCHW)
+    if head is None:
+        return None
+    body = _build_body(module, path)
+    return BodyAndHead(body, head) if _are_close(head(body(x_BCHW)), logits_BK) else None
+
+
+def _identify_head(module: nn.Module, linear: nn.Linear, x_BCHW: Tensor) -> ActivatedHead | None:
+    """Return the head that treats the outputs of a layer as the network does, or None.
+
+    The outputs are made up, because different functions agree on an image that saturates them.
+    """
+    # The first step of the wrapper only takes the tensor out of the network's output.
+    conversion = module.steps[1:] if isinstance(module, LogitsOf) else ()
+    activations = [[], [partial(torch.log_softmax, dim=1)]]
+    if conversion:
+        activations += [[partial(torch.softmax, dim=1)], [torch.sigmoid]]
+    heads = [ActivatedHead(linear, [*activation, *conversion]) for activation in activations]
+    for scale in PROBE_SCALES:
+        probe_1K = scale * torch.linspace(-2, 3, linear.out_features)[None].to(linear.weight)
+        with linear.register_forward_hook(lambda *_, output=probe_1K: output.clone()):
+            logits_1K = module(x_BCHW[:1])
+        heads = [head for head in heads if _are_close(head.convert(probe_1K), logits_1K)]
+        if not heads:
+            return None
+    return heads[0]
+
+
+def _build_body(module: nn.Module, head_path: str) -> nn.Module:
+    """Return a module that computes the input of the layer at a path."""
+    if isinstance(module, LogitsOf):  # The body must call the network in the same way.
+        network = _FeaturesOf(module.network, head_path.removeprefix("network."))
+        body = replace_submodule(module, "network", network)
+        body.steps = ()
+        return body
+    if type(module) is VisionTransformer and head_path.startswith("head."):
+        # The probes of searches need this class itself, and it returns the output of its `head`.
+        head = _FeaturesOf(module.head, head_path.removeprefix("head."))
+        return replace_submodule(module, "head", head)
+    return _FeaturesOf(module, head_path)
+
+
+def _are_close(actual_BK: Tensor, logits_BK: Tensor) -> bool:
+    """Return whether a tensor equals the logits up to rounding."""
+    if actual_BK.shape != logits_BK.shape:
+        return False
     tolerance = max(1e-5, 2 * torch.finfo(logits_BK.dtype).eps) * float(logits_BK.abs().max())
-    if not torch.allclose(split_logits_BK, logits_BK, rtol=0, atol=tolerance):
-        return unsplit
-    return BodyAndHead(body, head)
+    return torch.allclose(actual_BK, logits_BK, rtol=0, atol=tolerance)
 
 
 def find_classifier_path(module: nn.Module) -> str | None:

@@ -290,7 +290,7 @@ def _is_close(actual: Tensor, expected: Tensor, tolerance: float = EXACT_TOLERAN
         return False
     if actual.is_floating_point():
         tolerance = max(tolerance, 16 * torch.finfo(actual.dtype).eps)
-    expected = expected.cpu().double()
+    expected = expected.detach().cpu().double()
     largest = float(expected.nan_to_num(0, 0, 0).abs().max())
     return torch.allclose(
         actual.cpu().double(), expected, rtol=0, atol=tolerance * largest, equal_nan=True

@@ -13,7 +13,7 @@ from torch import Tensor, fx, nn
 
 from ..compat.old_members import serve_old_members
 from ..errors import UsageError
-from .classifier_head import BodyAndHead, split_classifier
+from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
 from .feature_maps import FeatureMap, find_feature_map
 from .layers import get_module_dtype, make_example_image
 from .packed_convs import pack_convolutions
@@ -200,8 +200,14 @@ class Model:
 
     @property
     def head(self) -> nn.Module:
-        """The linear head, or an identity if `has_features` is False."""
+        """The map from features to logits, or an identity if `has_features` is False."""
         return self._parts.head
+
+    @property
+    def last_layer(self) -> nn.Linear | None:
+        """The linear layer of `head`, or None. It has one output if the network has one logit."""
+        layer = self.head.linear if isinstance(self.head, ActivatedHead) else self.head
+        return layer if isinstance(layer, nn.Linear) else None
 
     @cached_property
     def n_classes(self) -> int:

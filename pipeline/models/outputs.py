@@ -78,7 +78,7 @@ def find_steps_to_logits(
             "Make it return its logits."
         )
     outputs_IK = torch.stack([first_output.flatten(), run_image(1).flatten()]).cpu().double()
-    outputs_IK = outputs_IK[(outputs_IK < torch.inf).all(1)]  # This also drops rows with NaN.
+    outputs_IK = outputs_IK.detach()[(outputs_IK < torch.inf).all(1)]  # This drops NaN too.
     if not len(outputs_IK):
         raise UsageError(NON_FINITE_LOGITS_MESSAGE)
     if output is None and is_feature_output(first_output, network):
@@ -188,8 +188,8 @@ def is_feature_output(tensor: Tensor, network: nn.Module) -> bool:
         True if the output looks like features rather than class scores.
     """
     is_vector = tensor.numel() == max(tensor.shape)
-    has_unit_length = abs(float(tensor.float().norm()) - 1) < UNIT_TOLERANCE
-    differs_from_probabilities = abs(float(tensor.sum()) - 1) > UNIT_TOLERANCE
+    has_unit_length = abs(float(tensor.detach().float().norm()) - 1) < UNIT_TOLERANCE
+    differs_from_probabilities = abs(float(tensor.detach().sum()) - 1) > UNIT_TOLERANCE
     if is_vector and tensor.numel() > 2 and has_unit_length and differs_from_probabilities:
         return True
 
@@ -306,7 +306,7 @@ def _measure_probability_range(
     if any("log_sigmoid" in name for name in operation_names):
         return -torch.inf, 0.0
     extremes = [
-        torch.stack([run_image(index, forced_probability=probability) for index in (0, 1)])
+        torch.stack([run_image(index, forced_probability=probability) for index in (0, 1)]).detach()
         for probability in (0.0, 1.0)
     ]
     if any(float(outputs.max() - outputs.min()) > UNIT_TOLERANCE for outputs in extremes):

@@ -18,6 +18,7 @@ from torch import Tensor, nn
 from ...compat.old_members import serve_old_members
 from ...system.devices import is_out_of_memory
 from ...system.torch_state import uses_tf32
+from ..classifier_head import HeadReachedError
 from ..layers import make_example_image, replace_submodule
 from . import openclip_vit, timm, torchvision_vit, transformers_vit
 from .network import ExampleGetter, TokenNetwork, replace_forward
@@ -93,7 +94,10 @@ class PlainTransformer:
         Returns:
             The features (B, F) that `Model.classify` reads.
         """
-        output = self.network.run_tokens(x_BLD, patch_BL)
+        try:
+            output = self.network.run_tokens(x_BLD, patch_BL)
+        except HeadReachedError as reached:  # The body ends inside the transformer's own module.
+            return reached.args[0]
         if self.is_whole_body:
             return output
         # Run the surrounding modules on blank images, with a stub that returns the real output.
