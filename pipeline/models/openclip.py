@@ -115,7 +115,8 @@ def create_clip_model(
             f"model.name={NAME_PREFIX}ViT-B-32."
         )
     if not is_repository and not tag and weights != "random":
-        load_matching_weights(clip, read_weights(weights, plugins), match=match, source=weights)
+        state = read_weights(weights, plugins)
+        load_matching_weights(clip, state, match=match, source=weights, is_encoder=True)
     if tag and _uses_quickgelu(clip.visual) and not _is_quickgelu_name(open_clip, model_name):
         # Record the architecture that was really built, for the label and the fingerprint.
         clip.visual.pretrained_cfg = {"architecture": f"{model_name}-quickgelu"}

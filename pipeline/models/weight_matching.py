@@ -21,6 +21,8 @@ logger = logging.getLogger(__name__)
 
 USUAL_PREFIXES = ("", "module.", "model.", "net.", "network.", "backbone.", "encoder.")
 """If several prefixes each hold the whole network, the earliest prefix in this list is used."""
+TRAINING_NAME_PARTS = ("loss", "criterion", "teacher")
+"""A tensor whose name contains such a word takes no part in predictions."""
 MAX_LISTED_NAMES = 3
 MAX_PREFIX_ATTEMPTS = 3
 """The number of prefixes that are tried for a transformers model, including the empty prefix."""
@@ -70,7 +72,9 @@ class WeightsMismatchError(UsageError):
         return count if count > 0 and not remainder else None
 
 
-def load_matching_weights(module: nn.Module, state: StateDict, *, match: str, source: str) -> None:
+def load_matching_weights(
+    module: nn.Module, state: StateDict, *, match: str, source: str, is_encoder: bool = False
+) -> None:
     """Load a state dict into a network, and require that every tensor of the network is set.
 
     Tensors outside the network's prefix are ignored with a warning.
@@ -81,22 +85,25 @@ def load_matching_weights(module: nn.Module, state: StateDict, *, match: str, so
         match: `name` pairs tensors by name. `order` pairs them by position, if both sides have the
             same number of tensors.
         source: The value of `model.weights`, for messages.
+        is_encoder: Whether the network is meant to be used without the layers that follow it.
 
     Raises:
         WeightsMismatchError: If tensors are missing, unknown or of a different shape.
-        UsageError: If the checkpoint holds several such networks.
+        UsageError: If the checkpoint holds several such networks, or a layer after the network.
     """
     expected = _drop_step_counters(module.state_dict())
     provided = _drop_step_counters(state)
-    ignored_names: list[str] = []
+    ignored: StateDict = {}
     if match != "order" or len(expected) != len(provided):
-        provided, ignored_names = _strip_prefix(expected, provided, source)
+        provided, ignored = _strip_prefix(expected, provided, source)
     if match == "order" and len(expected) == len(provided):
         provided = dict(zip(expected, provided.values(), strict=True))
-    if mismatch := _describe_mismatch(module, expected, provided, ignored_names):
+    if mismatch := _describe_mismatch(module, expected, provided, list(ignored)):
         message = f"model.weights={source!r} does not fit the model. {mismatch}"
         raise WeightsMismatchError(message, expected, provided)
-    if ignored_names:
+    if ignored and not is_encoder and getattr(module, "num_classes", None) != 0:
+        _check_no_layer_follows(module, expected, ignored, source)
+    if ignored_names := list(ignored):
         logger.warning(
             "model.weights=%s: Ignoring %s that the model does not have: %s.",
             source,
@@ -150,6 +157,32 @@ def has_all_tensors(module: nn.Module, state: StateDict) -> bool:
     return expected.keys() <= _strip_prefix(expected, state, "<file>")[0].keys()
 
 
+def _check_no_layer_follows(
+    module: nn.Module, expected: StateDict, ignored: StateDict, source: str
+) -> None:
+    """Raise UsageError if an ignored layer has as many inputs as the network has outputs.
+
+    The layers of another copy of the network, such as its moving average, do not count.
+    """
+    matrices = [tensor for tensor in expected.values() if tensor.ndim > 1]
+    if not matrices:
+        return
+    n_outputs = len(expected.get(f"{find_classifier_path(module)}.weight", matrices[-1]))
+    for name, tensor in ignored.items():
+        is_layer = "weight" in name and tensor.ndim > 1 and tensor.shape[2:].numel() == 1
+        if not is_layer or tensor.shape[1] != n_outputs:
+            continue
+        prefixes = (name.removesuffix(own) for own in expected if name.endswith(own))
+        is_copy = any(all(prefix + own in ignored for own in expected) for prefix in prefixes)
+        if not is_copy and not any(part in name.lower() for part in TRAINING_NAME_PARTS):
+            raise UsageError(
+                f"model.weights={source!r} has a layer that the model lacks: {name} maps "
+                f"{n_outputs:,} values, as many as the model returns, to {len(tensor):,}. To "
+                f"include that layer, {OWN_CLASS_ADVICE}. To leave it out, name the prefix of the "
+                "model's own tensors, as in model.weights=<file>:backbone."
+            )
+
+
 def _compare_head_rows(expected: StateDict, provided: StateDict) -> tuple[int, int] | None:
     """Return the head's rows in the network and in the file, if only numbers of outputs differ.
 
@@ -174,14 +207,14 @@ def _drop_step_counters(state: StateDict) -> dict[str, Tensor]:
 
 def _strip_prefix(
     expected: StateDict, provided: StateDict, source: str
-) -> tuple[dict[str, Tensor], list[str]]:
-    """Return the tensors below the network's prefix without it, and the names of all others."""
+) -> tuple[StateDict, StateDict]:
+    """Return the tensors below the network's prefix without it, and all other tensors."""
     provided = {_remove_compile_marker(name): tensor for name, tensor in provided.items()}
     prefix = _find_prefix(expected, provided, source)
-    other_names = [name for name in provided if not name.startswith(prefix)]
+    outside = {name: tensor for name, tensor in provided.items() if not name.startswith(prefix)}
     selected = _select_below_prefix(provided, prefix)
     own_names = (_find_own_name(name, expected, selected) for name in selected)
-    return dict(zip(own_names, selected.values(), strict=True)), other_names
+    return dict(zip(own_names, selected.values(), strict=True)), outside
 
 
 def _find_own_name(name: str, expected: StateDict, provided: StateDict) -> str:
