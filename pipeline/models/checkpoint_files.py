@@ -7,7 +7,7 @@ from collections import ChainMap, OrderedDict
 from collections.abc import Sequence
 from pathlib import Path
 from pickle import UnpicklingError
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from safetensors.torch import load_file
@@ -16,6 +16,15 @@ from torch.serialization import get_unsafe_globals_in_checkpoint, safe_globals
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
 from ..system.torch_files import N_LEGACY_PICKLES, detect_torch_file_kind
+
+INDEX_SUFFIX = ".index.json"
+
+
+class LoadedPickle(NamedTuple):
+    """The content of a file of `torch.save`, and its storages in the order of their first use."""
+
+    content: Any
+    storages: list[torch.UntypedStorage]
 
 
 def load_checkpoint_file(path: str) -> Any:
@@ -34,9 +43,9 @@ def load_checkpoint_file(path: str) -> Any:
     """
     prefix = f"model.weights={path!r}"
     try:
-        if path.endswith(".index.json"):
+        if path.endswith(INDEX_SUFFIX):
             return _load_sharded_checkpoint(Path(path))
-        if path.lower().endswith(".safetensors"):
+        if is_safetensors(path):
             return load_file(path)
         kind = detect_torch_file_kind(path)
         if kind == "export":
@@ -50,7 +59,7 @@ def load_checkpoint_file(path: str) -> Any:
                 f"model={path}, or extract its weights with "
                 f"`torch.save(torch.jit.load({path!r}).state_dict(), 'weights.pth')`."
             )
-        return _load_pickle_safely(path)
+        return load_pickle_safely(path).content
     except UsageError:
         raise
     except UnpicklingError:
@@ -66,13 +75,20 @@ def load_checkpoint_file(path: str) -> Any:
         ) from None
 
 
-def _load_sharded_checkpoint(index_path: Path) -> dict[str, Any]:
-    """Load and merge all files that an index lists. They must be in the index's directory."""
+def is_safetensors(path: str) -> bool:
+    """Return whether a path names a safetensors file."""
+    return path.lower().endswith(".safetensors")
+
+
+def list_shard_files(index_path: Path) -> list[Path]:
+    """Return the files that an index lists. They must be in the index's directory."""
     weight_map = json.loads(index_path.read_text(encoding="utf-8"))["weight_map"]
-    shards = [
-        load_checkpoint_file(str(index_path.parent / Path(file_name).name))
-        for file_name in sorted(set(weight_map.values()))
-    ]
+    return [index_path.parent / Path(name).name for name in sorted(set(weight_map.values()))]
+
+
+def _load_sharded_checkpoint(index_path: Path) -> dict[str, Any]:
+    """Load and merge all files that an index lists."""
+    shards = [load_checkpoint_file(str(file)) for file in list_shard_files(index_path)]
     return dict(ChainMap(*shards))
 
 
@@ -93,14 +109,14 @@ class _MappingPlaceholder:
         return OrderedDict()
 
 
-def _load_pickle_safely(path: str) -> Any:
+def load_pickle_safely(path: str) -> LoadedPickle:
     """Load a file with PyTorch's weights-only unpickler, replacing the classes that it rejects.
 
     Rejected classes become placeholders, so their code never runs. The UnpicklingError is re-raised
     if the file names no class to replace.
     """
     try:
-        return torch.load(path, map_location="cpu", weights_only=True)
+        return _load_weights_only(path)
     except UnpicklingError:
         class_names = _list_pickled_globals(path)
         if not class_names:
@@ -111,14 +127,28 @@ def _load_pickle_safely(path: str) -> Any:
         return _load_with_placeholders(path, class_names, _ObjectPlaceholder)
 
 
-def _load_with_placeholders(path: str, class_names: Sequence[str], placeholder: type) -> Any:
+def _load_with_placeholders(
+    path: str, class_names: Sequence[str], placeholder: type
+) -> LoadedPickle:
     """Load a file with `placeholder` in place of the named classes. NumPy objects are discarded."""
     replacements = [
         (_ObjectPlaceholder if name.startswith("numpy") else placeholder, name)
         for name in class_names
     ]
     with safe_globals(replacements):  # type: ignore[arg-type]
-        return torch.load(path, map_location="cpu", weights_only=True)
+        return _load_weights_only(path)
+
+
+def _load_weights_only(path: str) -> LoadedPickle:
+    """Load a file onto the CPU with PyTorch's weights-only unpickler."""
+    storages = []
+
+    def keep_on_cpu(storage: Any, location: str) -> Any:
+        """Record a storage, which PyTorch has created on the CPU."""
+        storages.append(storage)
+        return storage
+
+    return LoadedPickle(torch.load(path, map_location=keep_on_cpu, weights_only=True), storages)
 
 
 def _list_pickled_globals(path: str) -> list[str]:

@@ -13,8 +13,10 @@ from torch import nn
 from ..errors import UsageError
 from ..system.error_messages import translate_errors
 from ..system.torch_state import seed_host_generator
+from .checkpoint_copies import CheckpointCopy
 from .functions import import_plugin_callable
 from .loading import hash_weights, prepare_model
+from .loading_code import format_call
 from .model import Model
 from .settings import Device, OutputKind, Plugins, check_model_settings
 from .weight_matching import WeightsMismatchError, load_matching_weights
@@ -103,8 +105,8 @@ class OwnNetwork:
         Raises:
             UsageError: If the network cannot be built, or if its weights do not fit.
         """
-        module = self._create_network(plugins)
-        return module if self.weights is None else self._load_weights(module, self.weights, plugins)
+        module, _ = self._create_network_with_weights(plugins)
+        return module
 
     def save_network(self, network: Any, directory: Path) -> tuple[str, Path]:
         """Write a state dict for the network's `load_state_dict`.
@@ -120,8 +122,24 @@ class OwnNetwork:
         torch.save(network.state_dict(), path)
         return "weights", path
 
-    def _load_weights(self, module: nn.Module, source: str, plugins: Plugins) -> nn.Module:
-        """Return the network with a file's weights, rebuilt if the file has other classes."""
+    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+        """Plan the copy of the user's checkpoint, or return None if there is no checkpoint."""
+        return CheckpointCopy.plan(self.weights, directory)
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Plugins
+    ) -> str:
+        """Return a line of Python that builds `network` and then runs `load_state`."""
+        _, head_kwargs = self._create_network_with_weights(plugins)
+        create = format_call(self.name, **self.kwargs, **head_kwargs)
+        return f"import {self.name.rpartition('.')[0]}; network = {create}; {load_state}"
+
+    def _create_network_with_weights(self, plugins: Plugins) -> tuple[nn.Module, dict[str, int]]:
+        """Return the network, and the argument that it needed if the file has other classes."""
+        module, head_kwargs = self._create_network(plugins), {}
+        source = self.weights
+        if source is None:
+            return module, head_kwargs
         state = read_weights(source, plugins)
         try:
             load_matching_weights(module, state, match=self.match, source=source)
@@ -131,7 +149,7 @@ class OwnNetwork:
                 raise
             module = self._create_network(plugins, **head_kwargs)
             load_matching_weights(module, state, match=self.match, source=source)
-        return module
+        return module, head_kwargs
 
     def _infer_head_kwargs(self, error: WeightsMismatchError, plugins: Plugins) -> dict[str, int]:
         """Return the argument that gives the file's number of classes, if the class has one."""

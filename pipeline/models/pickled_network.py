@@ -2,8 +2,12 @@
 
 import hashlib
 import io
+from collections.abc import Callable
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import cloudpickle
 import torch
@@ -13,6 +17,7 @@ from ..errors import UsageError
 from ..system.error_messages import translate_errors
 from ..system.files import write_atomically
 from .loading import complete_class_names, hash_weights, set_training_mode
+from .loading_code import format_call
 from .model import Model
 from .own_network import OwnNetwork
 from .saved_program import PROGRAM_PLUGIN
@@ -38,6 +43,13 @@ class PickledNetwork(OwnNetwork):
         if names is None:
             return model
         return replace(model, class_names=complete_class_names(names, model.module))
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Plugins
+    ) -> str:
+        """Return a line of Python that opens the saved module and then runs `load_state`."""
+        create = format_call("torch.load", self.name, weights_only=False)
+        return f"import torch; network = {create}; {load_state.removeprefix('import torch; ')}"
 
     def _create_network(self, plugins: Plugins, **head_kwargs: int) -> nn.Module:
         """Open the file, or raise UsageError if it is not trusted or cannot be read."""
@@ -95,5 +107,27 @@ def save_module(copy: nn.Module, directory: Path, class_names: list[str], output
 def _serialise(module: nn.Module) -> bytes:
     """Pickle a module, together with the code of the classes that no package defines."""
     buffer = io.BytesIO()
-    torch.save(module, buffer, pickle_module=cloudpickle)
+    pickle_module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=_ClassKeepingPickler)
+    torch.save(module, buffer, pickle_module=pickle_module)
     return buffer.getvalue()
+
+
+class _ClassKeepingPickler(cloudpickle.Pickler):
+    """Writes pickles that leave the caller's classes alone when the caller's process opens them.
+
+    cloudpickle would replace their methods with copies that no longer see the caller's globals.
+    """
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""
+        reduction: Any = super().reducer_override(obj)
+        if isinstance(obj, type) and isinstance(reduction, tuple) and callable(reduction[-1]):
+            return (*reduction[:-1], partial(_fill_new_class, reduction[-1]))
+        return reduction
+
+
+def _fill_new_class(set_state: Callable[[type, Any], Any], cls: type, state: Any) -> None:
+    """Set the attributes of a class unless it has them. Saved modules refer to this function."""
+    attributes, _ = state
+    if attributes.keys() - vars(cls).keys() - {"__slots__"}:
+        set_state(cls, state)

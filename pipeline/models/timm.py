@@ -1,6 +1,7 @@
 """Load models of timm by their name, hub repository or local directory."""
 
 import logging
+import shutil
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from difflib import get_close_matches
@@ -21,8 +22,10 @@ from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
 from .cached_releases import create_cached_timm_model
+from .checkpoint_copies import CheckpointCopy
 from .downloads import describe_hub_error, load_from_hub
 from .loading import hash_weights, prepare_model
+from .loading_code import format_call
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .releases import N_IMAGENET_CLASSES
@@ -139,12 +142,46 @@ class TimmModel:
         Returns:
             The name of the setting and its value, with which this loader loads the saved weights.
         """
-        config = network.pretrained_cfg
-        is_release = config.get("tag") and self._has_imagenet_classes(network)
-        stem = f"{config['architecture']}.{config['tag']}" if is_release else "weights"
-        path = directory / f"{stem}.pth"
+        path = directory / f"{self._choose_file_stem(network)}.pth"
         torch.save(network.state_dict(), path)
         return "weights", path
+
+    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+        """Plan the copy of the user's checkpoint or folder, or return None if there is neither."""
+        stem = self._choose_file_stem(network)
+        if Adapter.find(self.weights):
+            return None
+        if self.weights != "hub" or not self.name.startswith("local-dir:"):
+            return CheckpointCopy.plan(self.weights, directory, stem)
+        folder = Path(self.name.removeprefix("local-dir:"))
+        shutil.copyfile(folder / "config.json", directory / "config.json")
+        file = next(filter(Path.is_file, (folder / name for name in HUB_WEIGHTS_FILES)), None)
+        # timm may convert a folder's tensors while it loads them, such as for another image size.
+        if not file or _read_shapes(read_weights(str(file))) != _read_shapes(network.state_dict()):
+            return None
+        if self._has_imagenet_classes(network):
+            return CheckpointCopy.plan(str(file), directory, stem)
+        return CheckpointCopy(file, "", directory / file.name)
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Plugins
+    ) -> str:
+        """Return a line of Python that builds `network` and then runs `load_state`."""
+        name = find_release_name(self.name.removeprefix("timm/"), self.weights)
+        kwargs = self.kwargs | {"num_classes": network.num_classes}
+        if find_quickgelu_architecture(name):
+            kwargs.setdefault("act_layer", "quick_gelu")
+        create = format_call("timm.create_model", name, **kwargs)
+        return f"import timm; network = {create}; {load_state}"
+
+    def _choose_file_stem(self, network: Any) -> str:
+        """Name saved weights so that they get the classes and the preprocessing of the original."""
+        config = network.pretrained_cfg
+        if config.get("tag") and self._has_imagenet_classes(network):
+            return f"{config['architecture']}.{config['tag']}"
+        name = self.name.removeprefix("timm/")
+        release = find_release_name(name, self.weights)
+        return "weights" if release == name else f"weights-{release}"
 
     def _has_imagenet_classes(self, module: Any) -> bool:
         """Return whether the weights are those of an ImageNet release, or random ones in its place.
@@ -292,6 +329,11 @@ def _build_file_loader(source: str, match: str, plugins: Plugins) -> Callable[[A
             ) from None
 
     return load
+
+
+def _read_shapes(state: Mapping[str, Any]) -> dict[str, torch.Size]:
+    """Return the shape of each tensor of a state dict."""
+    return {name: tensor.shape for name, tensor in state.items()}
 
 
 def _fits_torchvision(architecture: str, state: Mapping[str, Any]) -> bool:

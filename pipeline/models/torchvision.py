@@ -16,8 +16,11 @@ from torchvision.models import WeightsEnum, get_model, get_model_weights, list_m
 from ..errors import UsageError
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
+from .checkpoint_copies import CheckpointCopy
+from .classifier_head import find_classifier_path
 from .downloads import hold_process_lock
 from .loading import hash_weights, prepare_model
+from .loading_code import format_call
 from .model import Model
 from .preprocessing import build_resize_config
 from .questions import QuestionNetwork
@@ -157,10 +160,31 @@ class TorchvisionModel:
         Returns:
             The name of the setting and its value, with which this loader loads the saved weights.
         """
-        release = next(filter(None, self._find_releases()), None)
-        path = directory / (Path(release.url).name if release else "weights.pth")
+        path = directory / f"{self._choose_file_stem()}.pth"
         torch.save(network.state_dict(), path)
         return "weights", path
+
+    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+        """Plan the copy of the user's checkpoint, or return None if there is no checkpoint."""
+        return CheckpointCopy.plan(self.weights, directory, self._choose_file_stem())
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Plugins
+    ) -> str:
+        """Return a line of Python that builds `network` and then runs `load_state`."""
+        kwargs = {"num_classes": network.get_submodule(find_classifier_path(network)).out_features}
+        if self.name in RENORMALISING_NETWORKS:
+            kwargs |= {name: getattr(network, name) for name in ("transform_input", "aux_logits")}
+            kwargs["init_weights"] = False
+        if hasattr(network, "image_size"):  # The releases of a Vision Transformer differ in size.
+            kwargs["image_size"] = network.image_size
+        create = format_call("torchvision.models.get_model", self.name, **kwargs | self.kwargs)
+        return f"import torchvision; network = {create}; {load_state}"
+
+    def _choose_file_stem(self) -> str:
+        """Name saved weights after the release that they come from, if there is one."""
+        release = next(filter(None, self._find_releases()), None)
+        return Path(release.url).stem if release else "weights"
 
     def _find_releases(self) -> tuple[Any, Any]:
         """Return the release that `weights` names, and the release whose file it is, or None."""

@@ -1,5 +1,6 @@
 """Load models of the optional Hugging Face package transformers, from the hub or a directory."""
 
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -15,8 +16,11 @@ from ..system.devices import has_fast_bfloat16
 from ..system.error_messages import end_sentence, format_one_line
 from ..system.torch_state import seed_host_generator
 from .adapters import Adapter
+from .checkpoint_copies import CheckpointCopy
+from .checkpoint_files import INDEX_SUFFIX
 from .downloads import describe_hub_error
 from .loading import hash_weights, prepare_model
+from .loading_code import format_call
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .settings import Device, OutputKind, Plugins, check_model_settings
@@ -38,6 +42,8 @@ from .transformers_utils import (
 )
 from .weight_matching import WeightsMismatchError, load_transformers_weights
 from .weights import read_weights
+
+WEIGHTS_FILE_BY_SOURCE = {"hub": "model.safetensors", "pickled": "pytorch_model.bin"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -147,13 +153,41 @@ class TransformersModel:
         """
         with use_transformers(self.name) as transformers:
             network.save_pretrained(directory)
-            processor, _ = self._load_processor(transformers, network.config, CLASSIFICATION_TASK)
-            if processor is not None:
-                processor.save_pretrained(directory)
+            self._save_processor(transformers, network.config, directory)
         path = directory / "model.safetensors"
         # An adapter as the name would be merged in place of the file. A large model has several.
         is_file_enough = path.is_file() and not Adapter.find(self.name)
         return ("weights", path) if is_file_enough else ("name", directory)
+
+    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+        """Plan the copy of the user's checkpoint or folder, and write the configuration for it."""
+        if self._has_weights_file:
+            with use_transformers(self.name) as transformers:
+                network.config.save_pretrained(directory)
+                self._save_processor(transformers, network.config, directory)
+            copy = CheckpointCopy.plan(self.weights, directory, "model")
+            if copy and copy.original.name in WEIGHTS_FILE_BY_SOURCE.values():
+                return copy._replace(target=directory / copy.original.name)
+            return copy
+        if self._adapter or not self._is_directory or self.weights == "random":
+            return None
+        folder, name = Path(self._location), WEIGHTS_FILE_BY_SOURCE[self.weights]
+        for file in folder.glob("*config.json"):
+            shutil.copyfile(file, directory / file.name)
+        name = name if (folder / name).is_file() else name + INDEX_SUFFIX
+        return CheckpointCopy(folder / name, "", directory / name)
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Plugins
+    ) -> str:
+        """Return a line of Python that loads `network` from the directory of the saved files."""
+        auto_class = f"transformers.{CLASSIFICATION_TASK.auto_class}"
+        if self._has_weights_file:
+            config = format_call("transformers.AutoConfig.from_pretrained", directory)
+            create = f"{auto_class}.from_config({config}); {load_state}"
+        else:
+            create = format_call(f"{auto_class}.from_pretrained", directory, **self.kwargs)
+        return f"import transformers; network = {create}"
 
     def class_names(self) -> list[str]:
         """Read the class names from the model's configuration, without loading its weights.
@@ -177,6 +211,11 @@ class TransformersModel:
         """`name`, or the base model if `name` is an adapter."""
         adapter = Adapter.find(self.name)
         return adapter.locate_base_model() if adapter else self.name
+
+    @property
+    def _has_weights_file(self) -> bool:
+        """Whether `weights` names a checkpoint that replaces the model's own weights."""
+        return not self._adapter and self.weights not in (*WEIGHTS_FILE_BY_SOURCE, "random")
 
     @property
     def _is_directory(self) -> bool:
@@ -234,8 +273,7 @@ class TransformersModel:
         with self._translate_errors():
             auto_class = getattr(transformers, task.auto_class)
             config = self._apply_kwargs(saved_config)
-        is_file = not self._adapter and self.weights not in ("hub", "pickled", "random")
-        state = read_weights(self.weights, plugins) if is_file else None
+        state = read_weights(self.weights, plugins) if self._has_weights_file else None
         try:
             return self._build_network(auto_class, config, state, dtype)
         except WeightsMismatchError as error:
@@ -344,6 +382,12 @@ class TransformersModel:
                 "the model, or set model.preprocessing.mean and model.preprocessing.std."
             ) from None
         return processor, {} if is_fully_specified else task.read_preprocessing(processor)
+
+    def _save_processor(self, transformers: Any, config: Any, directory: Path) -> None:
+        """Write the classifier's image processor, if it has one."""
+        processor, _ = self._load_processor(transformers, config, CLASSIFICATION_TASK)
+        if processor is not None:
+            processor.save_pretrained(directory)
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:

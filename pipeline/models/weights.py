@@ -8,13 +8,15 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from torch import Tensor
+from torch import Tensor, nn
 
 from ..errors import UsageError
 from ..system.error_messages import format_one_line
 from ..system.torch_files import find_adapter_directory
 from .checkpoint_files import load_checkpoint_file
 from .settings import Plugins
+from .transformers_utils import is_transformers_model
+from .weight_matching import load_matching_weights, load_transformers_weights
 
 logger = logging.getLogger(__name__)
 
@@ -40,6 +42,24 @@ EMA_KEYS = ("state_dict_ema", "model_ema", "ema_state_dict", "ema", "params_ema"
 """The keys of the weights' moving average, which is used only if no key of `MODEL_KEYS` exists."""
 PREFERRED_KEYS = (*MODEL_KEYS, *EMA_KEYS)
 MAX_LISTED_PREFIXES = 8
+
+
+def load_weights(network: nn.Module, source: str, *, match: str = "name") -> None:
+    """Load a checkpoint into a network as the commands do. Code in the file is never run.
+
+    Args:
+        network: The network, which is changed in place.
+        source: A path. `<path>:<key>` selects one of several networks in the file.
+        match: `name` pairs the tensors by name, without any prefix. `order` pairs them by position.
+
+    Raises:
+        UsageError: If the file cannot be read, or if its tensors do not fit the network.
+    """
+    state = read_checkpoint(source)
+    if match == "name" and is_transformers_model(network):
+        load_transformers_weights(network, state, source)
+    else:
+        load_matching_weights(network, state, match=match, source=source)
 
 
 def read_weights(source: str, plugins: Plugins = ()) -> dict[str, Tensor]:
@@ -74,10 +94,7 @@ def read_checkpoint(source: str) -> dict[str, Tensor]:
             state dicts is ambiguous.
     """
     source = os.path.expanduser(source)
-    path = source
-    key = ""
-    if not Path(source).exists():
-        path, _, key = source.rpartition(":")
+    path, key = split_source(source)
     if find_adapter_directory(source):
         raise UsageError(
             f"model.weights={source!r} is a LoRA adapter, which can be added only to a model of "
@@ -91,15 +108,31 @@ def read_checkpoint(source: str) -> dict[str, Tensor]:
             "'package:<name>', 'random', 'hub' (for timm) or 'default' (for torchvision)."
         )
     content = load_checkpoint_file(path)
-    state_dicts = dict(_find_state_dicts(content))
+    state_dicts = dict(find_state_dicts(content))
     if not state_dicts:
         raise UsageError(
             f"model.weights={source!r} holds no state dict of tensors. "
             f"{_advise_on_saving(content, path)}"
         )
+    return select_state_dict(state_dicts, path, key)
+
+
+def select_state_dict(
+    state_dicts: Mapping[str, dict[str, Tensor]], path: str, key: str
+) -> dict[str, Tensor]:
+    """Return the state dict of a file that a key selects, or without a key the most likely one."""
     if key:
-        return _select_by_key(state_dicts, key, source)
-    return _select_most_likely(state_dicts, path, source)
+        return _select_by_key(state_dicts, key, f"{path}:{key}")
+    return _select_most_likely(state_dicts, path)
+
+
+def split_source(source: str) -> tuple[str, str]:
+    """Split `<path>:<key>` into the path and the key. An existing path has an empty key."""
+    source = os.path.expanduser(source)
+    if Path(source).exists():
+        return source, ""
+    path, _, key = source.rpartition(":")
+    return path, key
 
 
 def _find_package_file(package: str, plugins: Plugins) -> str:
@@ -132,7 +165,7 @@ def _find_package_file(package: str, plugins: Plugins) -> str:
 
 
 def _select_most_likely(
-    state_dicts: Mapping[str, dict[str, Tensor]], path: str, source: str
+    state_dicts: Mapping[str, dict[str, Tensor]], path: str
 ) -> dict[str, Tensor]:
     """Return the state dict with the most usual key, and warn if the file has other state dicts.
 
@@ -143,14 +176,14 @@ def _select_most_likely(
     other_keys = [other for other in state_dicts if other != key]
     if other_keys and _rank_key(key) == len(PREFERRED_KEYS):
         raise UsageError(
-            f"model.weights={source!r} holds several state dicts: {', '.join(state_dicts)}. Choose "
+            f"model.weights={path!r} holds several state dicts: {', '.join(state_dicts)}. Choose "
             f"one, as in model.weights={path}:{key}."
         )
     if other_keys:
         logger.warning(
             "model.weights=%s: Using the entry %s. The file also holds %s. To choose another "
             "entry, use a setting like model.weights=%s:%s.",
-            source,
+            path,
             key,
             ", ".join(other_keys),
             path,
@@ -216,7 +249,7 @@ def _is_pickled_module(content: Any) -> bool:
     return "_parameters" in getattr(content, "__dict__", {})
 
 
-def _find_state_dicts(content: Any, path: str = "") -> Iterator[tuple[str, dict[str, Tensor]]]:
+def find_state_dicts(content: Any, path: str = "") -> Iterator[tuple[str, dict[str, Tensor]]]:
     """Yield the dotted key and the tensors of every state dict in nested mappings.
 
     Only string keys are followed. This skips the state of optimizers, which has integer keys.
@@ -229,7 +262,7 @@ def _find_state_dicts(content: Any, path: str = "") -> Iterator[tuple[str, dict[
     items = [(key, value) for key, value in _list_items(content) if isinstance(key, str)]
     nested_state_dicts = []
     for key, value in items:
-        nested_state_dicts += _find_state_dicts(value, f"{path}.{key}".lstrip("."))
+        nested_state_dicts += find_state_dicts(value, f"{path}.{key}".lstrip("."))
     tensors = {key: value for key, value in items if isinstance(value, Tensor)}
     if nested_state_dicts:
         yield from nested_state_dicts

@@ -1,18 +1,23 @@
-"""Put a new last layer into the network as its library builds it, and save that network."""
+"""Put a new last layer into the network, and save it in the form of the user's weights."""
 
 import tempfile
 from collections.abc import Sequence
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Protocol, Self, runtime_checkable
+from typing import Any, NamedTuple, Protocol, Self, runtime_checkable
 
 import torch
-from torch import nn
+from torch import Tensor, nn
 
 from ..errors import RunError
 from ..models import Model
+from ..models.checkpoint_copies import CheckpointCopy
 from ..models.layers import make_example_image
+from ..models.loading_code import format_matched_loading, format_plain_loading
+from ..models.outputs import expand_binary_logit
 from ..storage import Storage
+from .checkpoints import copy_with_new_layer
 from .fit import MAX_FEATURES
 from .layer import Layer
 
@@ -21,6 +26,20 @@ MAX_RELATIVE_LOGIT_ERROR = 1e-3
 
 class UnfittableModelError(Exception):
     """The last layer of a model cannot be refitted. The message gives the reason as a clause."""
+
+
+class SavedWeights(NamedTuple):
+    """Where the repaired weights are, and how they are loaded.
+
+    Attributes:
+        setting: The setting below `model` that loads them.
+        weights: Its value. It ends in `:<key>` if the original setting does.
+        loading_code: A line of Python that assigns the repaired module to `network`.
+    """
+
+    setting: str
+    weights: str
+    loading_code: str
 
 
 @runtime_checkable
@@ -50,6 +69,19 @@ class SavingLoader(Protocol):
         """
         ...
 
+    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+        """Plan the copy of the user's checkpoint. If this is None, `save_network` is used."""
+        ...
+
+    def format_loading(
+        self, network: Any, directory: str, load_state: str, plugins: Sequence[str]
+    ) -> str:
+        """Return a line of Python that builds `network` with the weights saved in `directory`.
+
+        `load_state` holds the statements that load these weights into an existing `network`.
+        """
+        ...
+
 
 @dataclass(frozen=True)
 class RefittableNetwork:
@@ -60,12 +92,14 @@ class RefittableNetwork:
         model: The model that the loader has prepared.
         network: The library's own network.
         head: The last layer of `network`.
+        head_path: The name of that layer in `network`.
     """
 
     loader: Any
     model: Model
     network: nn.Module
     head: nn.Linear
+    head_path: str
 
     @classmethod
     def load(cls, loader: Any, model: Model, plugins: Sequence[str]) -> Self:
@@ -84,8 +118,8 @@ class RefittableNetwork:
         """
         if not isinstance(loader, SavingLoader):
             raise UnfittableModelError("weights of this kind of model cannot be written")
-        head = model.head
-        if not isinstance(head, nn.Linear):
+        head = model.last_layer
+        if head is None or not _is_linear(head):
             raise UnfittableModelError("the logits do not come from a single linear layer")
         if head.in_features > MAX_FEATURES:
             raise UnfittableModelError(
@@ -93,58 +127,93 @@ class RefittableNetwork:
             )
         network = loader.load_network(plugins)
         # Loading may wrap and rename layers, so the head is recognised by its weights.
+        stored = network.state_dict()
         matches = [
-            layer
-            for layer in network.modules()
-            if isinstance(layer, nn.Linear) and torch.equal(layer.weight.float(), head.weight)
+            (layer, path)
+            for path, layer in network.named_modules()
+            if isinstance(layer, nn.Linear) and f"{path}.weight" in stored
+            if torch.equal(layer.weight.float(), head.weight)
         ]
         if not matches:
             raise UnfittableModelError("that layer is not among the network's stored weights")
-        return cls(loader, model, network, matches[-1])
+        return cls(loader, model, network, *matches[-1])
 
     def read_layer(self) -> Layer:
-        """Return a copy of the last layer in float64."""
-        weight_KD, bias_K = (
-            None if tensor is None else tensor.detach().to(torch.float64, copy=True)
-            for tensor in (self.head.weight, self.head.bias)
-        )
-        assert weight_KD is not None
-        return Layer(weight_KD, bias_K)
+        """Return a copy of the last layer in float64, with one row for each logit of `model`."""
+        bias_K = None if self.head.bias is None else self._expand_rows(self.head.bias)
+        return Layer(self._expand_rows(self.head.weight), bias_K)
 
-    def save(self, layer: Layer, directory: Storage, plugins: Sequence[str]) -> tuple[str, str]:
+    def save(self, layer: Layer, directory: Storage, plugins: Sequence[str]) -> SavedWeights:
         """Replace the last layer of `network`, check the saved weights, and write them.
 
-        Args:
-            layer: The new layer.
-            directory: The directory that receives the files.
-            plugins: The packages that may be imported.
-
-        Returns:
-            The setting below `model` that loads the new weights, and its value.
-
         Raises:
-            RunError: If the saved weights do not give the logits that were measured.
+            RunError: If the saved weights do not give the logits of the new layer.
         """
+        original = deepcopy(self.model.last_layer)
+        assert original is not None
         with torch.no_grad():
-            self.head.weight.copy_(layer.weight_KD)
+            self.head.weight.copy_(self._merge_rows(layer.weight_KD))
             if layer.bias_K is not None:
-                self.head.bias.copy_(layer.bias_K)
+                self.head.bias.copy_(self._merge_rows(layer.bias_K))
         with tempfile.TemporaryDirectory() as temporary:
-            setting, path = self.loader.save_network(self.network, Path(temporary))
-            reloaded = replace(self.loader, **{setting: str(path)}).load(plugins=plugins)
-            self._check_reloaded(reloaded, layer)
+            if copy := self.loader.prepare_copy(self.network, Path(temporary)):
+                setting, path = "weights", copy.target
+                key = copy_with_new_layer(copy, self.head_path, original, self.head)
+            else:
+                setting, path = self.loader.save_network(self.network, Path(temporary))
+                key = ""
+            loader = replace(self.loader, **{setting: f"{path}:{key}" if key else str(path)})
+            self._check_reloaded(loader.load(plugins=plugins))
             for file in sorted(Path(temporary).iterdir()):
                 directory.write(directory.path(file.name), file.read_bytes())
-        return setting, directory.location(*path.relative_to(temporary).parts)
+            location = directory.location(*path.relative_to(temporary).parts)
+            plain = format_plain_loading(self.network, path, location) if path.is_file() else None
+        weights = f"{location}:{copy.key}" if copy and copy.key else location
+        load_state = plain or format_matched_loading(weights, getattr(loader, "match", "name"))
+        code = self.loader.format_loading(self.network, directory.location(), load_state, plugins)
+        return SavedWeights(setting, weights, f"{code}; network.eval()")
+
+    @property
+    def _has_one_logit(self) -> bool:
+        """Whether `model` turns the layer's only output z into the logits -z / 2 and z / 2."""
+        return expand_binary_logit in getattr(self.model.head, "steps", ())
+
+    def _expand_rows(self, parameter: Tensor) -> Tensor:
+        """Copy the weight or the bias to float64, with one row for each logit of `model`."""
+        rows = parameter.detach().to(torch.float64, copy=True)
+        return torch.cat([-rows, rows]) / 2 if self._has_one_logit else rows
+
+    def _merge_rows(self, rows: Tensor) -> Tensor:
+        """Invert `_expand_rows`. The softmax of two logits depends only on their difference."""
+        return rows.diff(dim=0) if self._has_one_logit else rows
 
     @torch.inference_mode()
-    def _check_reloaded(self, reloaded: Model, layer: Layer) -> None:
+    def _check_reloaded(self, reloaded: Model) -> None:
         """Raise RunError unless a model computes the new layer on the original features."""
         x_1CHW = make_example_image(self.model.preprocessing["input_size"])
-        expected_1K = layer.compute_logits(self.model.encode(x_1CHW).double())
-        error = (reloaded.logits(x_1CHW) - expected_1K).abs().max()
-        if not error <= MAX_RELATIVE_LOGIT_ERROR * expected_1K.abs().max().clamp(min=1):
+        expected_1K = _apply_weights(self.head, self.model.encode(x_1CHW))
+        layer = reloaded.last_layer
+        if layer is None or not _are_close(layer(reloaded.encode(x_1CHW)), expected_1K):
             raise RunError(
                 "The repaired weights give other logits once they are saved and loaded, so they "
                 "were not written. Set export=true to get images for your own training."
             )
+
+
+@torch.inference_mode()
+def _is_linear(layer: nn.Linear) -> bool:
+    """Return whether a layer only applies its weights. A subclass may compute cosines instead."""
+    features_1D = torch.linspace(-1, 2, layer.in_features)[None]
+    return _are_close(layer(features_1D), _apply_weights(layer, features_1D))
+
+
+def _apply_weights(layer: nn.Linear, features_BD: Tensor) -> Tensor:
+    """Apply the weight and the bias of a layer in float32."""
+    bias_K = None if layer.bias is None else layer.bias.float()
+    return nn.functional.linear(features_BD, layer.weight.float(), bias_K)
+
+
+def _are_close(actual_BK: Tensor, expected_BK: Tensor) -> bool:
+    """Return whether logits agree up to rounding."""
+    error = (actual_BK - expected_BK).abs().max()
+    return bool(error <= MAX_RELATIVE_LOGIT_ERROR * expected_BK.abs().max().clamp(min=1))

@@ -119,6 +119,15 @@ def test_a_saved_module_opens_only_with_permission(tmp_path):
     assert loader.load(plugins=["torch"]).class_names == ["cat", "dog"]
 
 
+def test_copying_a_module_leaves_the_methods_of_its_class_alone():
+    class Local(torch.nn.Module):
+        def forward(self, x):
+            return x
+
+    forward = Local.forward
+    assert type(copy_module(Local())) is Local and Local.forward is forward
+
+
 @pytest.mark.thorough
 def test_a_local_module_gets_the_rows_of_the_command_and_resumes(folder, tmp_path, capsys):
     class Wrapper(torch.nn.Module):

@@ -16,6 +16,7 @@ from pipeline.errors import UsageError
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
+from pipeline.models.weights import load_weights
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -204,3 +205,17 @@ def test_a_downloaded_release_keeps_its_preprocessing(tmp_path, caplog):
         means[file] = TimmModel(name="tf_efficientnet_b0", **spec).load().preprocessing["mean"][0]
     assert list(means.values()) == [0.5, 0.485, 0.485]
     assert caplog.text.count("differ in mean and std, and the file does not record them") == 1
+
+
+def test_a_layer_after_the_network_is_not_dropped_unless_the_user_says_so(net, tmp_path):
+    file = tmp_path / "w.pth"
+    torch.save(under("backbone.", net) | under("head.", nn.Linear(5, 2)), file)
+    with pytest.raises(UsageError, match=r"layer that the model lacks: head\.weight.*model=module"):
+        TimmModel(name="test_resnet", weights=str(file)).load_network()
+    assert TimmModel(name="test_resnet", weights=f"{file}:backbone").load_network().num_classes == 5
+
+
+def test_a_moving_average_or_a_loss_is_not_taken_for_a_further_layer(tmp_path):
+    network, file = nn.Sequential(nn.Linear(4, 4), nn.Linear(4, 4)), tmp_path / "w.pth"
+    torch.save(under("model.", network) | under("ema.", network) | under("loss.", network[0]), file)
+    load_weights(network, str(file))
