@@ -171,14 +171,16 @@ class _Repair:
                 "your own training."
             )
             return replace(result, summary=[headline, *costs.objections, *outcomes, advice])
-        setting, weights = network.save(layer, self._claim_directory(), self.settings["plugins"])
+        saved = network.save(layer, self._claim_directory(), self.settings["plugins"])
         summary = [
             "The last layer was refitted, and the cost is within the tolerances.",
             *outcomes,
             "The original weights are unchanged. Use the repaired model with "
-            + shlex.quote(f"model.{setting}={weights}"),
+            + shlex.quote(f"model.{saved.setting}={saved.weights}"),
+            "In Python, load it with this line:",
+            saved.loading_code,
         ]
-        return replace(result, status="repaired", weights=weights, summary=summary)
+        return replace(result, status="repaired", weights=saved.weights, summary=summary)
 
     def export(self, reason: str) -> RepairResult:
         """Write training images. `reason` says why the layer is not refitted."""
