@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         judge,
         load_findings,
         load_repair,
+        repair,
         value_function,
     )
 
@@ -40,6 +41,7 @@ __all__ = [
     "judge",
     "load_findings",
     "load_repair",
+    "repair",
     "value_function",
 ]
 
@@ -48,6 +50,8 @@ def __getattr__(name: str) -> Any:
     """Import the Python API on first use, because importing PyTorch takes seconds."""
     if name == "__version__":
         return version("pixel-quorum")
+    if name == "repair":  # This package can be called like the function of the same name.
+        return import_module(f"{__name__}.repair")
     if name in __all__:
         return getattr(import_module(f"{__name__}.api"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,6 +1,7 @@
 """Audit models, explain images and evaluate heatmaps from Python.
 
-- `audit` says how good a model is, where it fails and why. Only it uses Ray and a run directory.
+- `audit` says how good a model is, where it fails and why.
+- `repair` refits the last layer of an audited model. Only these two use Ray and a run directory.
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
@@ -20,13 +21,14 @@ from .curve import Curve
 from .explanation import evaluate_heatmaps, explain, judge
 from .findings import load_findings
 from .image_game import ValueFunction, value_function
-from .repairs import load_repair
+from .repairs import Repaired, load_repair, repair
 from .results import Explained
 
 __all__ = [
     "AuditResult",
     "Curve",
     "Explained",
+    "Repaired",
     "ValueFunction",
     "audit",
     "evaluate_heatmaps",
@@ -34,5 +36,6 @@ __all__ = [
     "judge",
     "load_findings",
     "load_repair",
+    "repair",
     "value_function",
 ]

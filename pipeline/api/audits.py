@@ -5,9 +5,6 @@ handlers. A module and a data set object are first written to files in the run d
 """
 
 import os
-import subprocess
-import sys
-from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, fields
@@ -19,9 +16,10 @@ from torch import nn
 
 from ..auditing.rows import AUDIT
 from ..errors import RunError, UsageError
-from ..models import Model
+from ..models import Model, OutputKind
 from ..models.layers import get_module_dtype, make_example_image
 from ..models.loading import hash_weights, unwrap_module
+from ..models.outputs import expand_binary_logit
 from ..models.pickled_network import copy_module, save_module
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..models.timm import create_network, read_preprocessing
@@ -34,6 +32,7 @@ from ..verdict.results import Verdict
 from ..verdict.sentences import format_verdict
 from ..verification import read_last_accepted_settings
 from .borrowing import use_pytorch_defaults
+from .commands import check_settings, read_setting, run_command
 from .data_configs import DataConfig, infer_data_config
 from .dataset_objects import StoredDataset, store_dataset
 from .modules import adapt_module, find_default_transform, get_module_class_names
@@ -86,7 +85,8 @@ def audit(
             comes from timm or transformers, or the data set returns tensors.
         class_names: The names of the model's outputs in their order, or `imagenet`. By default
             they come from the model, or else from the data set.
-        settings: Further arguments of the command, such as `["model.weights=mine.pth"]`.
+        settings: Further arguments of the command, such as `["model.weights=mine.pth"]`. A
+            network with a single logit needs `model.output=sigmoid`.
         verbose: Whether to print the command's output while it runs.
 
     Returns:
@@ -100,14 +100,11 @@ def audit(
         >>> result = audit(network, "photos/", out="runs/photos", transform=transform)
         >>> print(result.accuracy, [group.description for group in result.failure_groups])
     """
-    if isinstance(settings, str) or not all("=" in str(setting) for setting in settings):
-        raise UsageError(
-            "settings: Pass a list of the command's arguments, such as ['retry=failed']."
-        )
+    check_settings(settings)
     run = Storage(os.fspath(out))
     arguments = _prepare_arguments(model, dataset, run, transform, class_names, settings)
-    _run_command([*arguments, f"out={os.fspath(out)}", *settings], verbose=verbose)
-    return _load_result(os.fspath(out))
+    run_command("audit", [*arguments, f"out={os.fspath(out)}", *settings], verbose=verbose)
+    return load_audit_result(os.fspath(out))
 
 
 @use_pytorch_defaults()
@@ -132,7 +129,8 @@ def _prepare_arguments(
         is_set = any(setting.startswith("model.preprocessing") for setting in settings)
         config = config or (None if is_set else _read_own_config(module))
         if model is None:
-            arguments += _save_for_workers(module, config, _get_inputs_directory(run))
+            output = read_setting(settings, "model.output")
+            arguments += _save_for_workers(module, config, output, _get_inputs_directory(run))
     elif not isinstance(model, str | os.PathLike):
         raise UsageError(
             f"model: An object of type {type(model).__name__} cannot be audited. Pass a "
@@ -206,17 +204,20 @@ def _find_release(module: nn.Module) -> str | None:
     return None
 
 
-def _save_for_workers(module: nn.Module, config: DataConfig | None, directory: Path) -> list[str]:
+def _save_for_workers(
+    module: nn.Module, config: DataConfig | None, output: OutputKind | None, directory: Path
+) -> list[str]:
     """Write a copy of the caller's module, and return the arguments that load it."""
     arguments, outputs = [], ""
     if config is not None:
-        adapted, output = adapt_module(module, config["input_size"], None)
+        adapted, output = adapt_module(module, config["input_size"], output)
         with torch.inference_mode():
             logits_1K = Model(module=adapted, preprocessing=config, output=output).logits(
                 make_example_image(config["input_size"]).to(get_module_dtype(module))
             )
         outputs = " ".join(f"{logit:.2f}" for logit in logits_1K[0, :N_COMPARED_OUTPUTS].tolist())
-        arguments = [f"model.output={output}"] if output == "sigmoid" else []
+        has_one_logit = expand_binary_logit in getattr(adapted, "steps", ())
+        arguments = ["model.output=sigmoid"] if output == "sigmoid" or has_one_logit else []
     file = save_module(module, directory, list(get_module_class_names(module)), outputs)
     return [
         "model=module",
@@ -228,44 +229,16 @@ def _save_for_workers(module: nn.Module, config: DataConfig | None, directory: P
     ]
 
 
-def _run_command(arguments: Sequence[str], *, verbose: bool) -> None:
-    """Run the command with the caller's import path, and raise its error if it fails."""
-    environment = os.environ | {
-        "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
-        "PYTHONIOENCODING": "utf8",
-    }
-    last_lines = deque[str](maxlen=20)
-    with subprocess.Popen(
-        [sys.executable, "-m", "pixel_quorum", "audit", *arguments],
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        encoding="utf8",
-        errors="replace",
-        env=environment,
-        start_new_session=True,  # An interrupt must reach it once, and only from this function.
-    ) as process:
-        assert process.stdout is not None
-        try:
-            for line in process.stdout:
-                last_lines.append(line)
-                if verbose or line.startswith(("warning:", "labels:")):
-                    print(line, end="", flush=True)
-        except KeyboardInterrupt:
-            process.terminate()  # The command then saves its finished images, and reports them.
-            print(process.communicate()[0], end="")
-            raise
-    if process.returncode:
-        errors = [line.removeprefix("error: ") for line in last_lines if line.startswith("error: ")]
-        error_type = UsageError if process.returncode == 2 else RunError
-        raise error_type("".join(errors[-1:] or last_lines).strip())
-
-
 @use_pytorch_defaults()
-def _load_result(out: str) -> AuditResult:
-    """Read the verdict on the model and the images of a run directory's last audit."""
+def load_audit_result(out: str, plugins: Sequence[str] | None = None) -> AuditResult:
+    """Read the verdict on the model and the images of a run directory's last audit.
+
+    Without `plugins`, the stored plugins are trusted, which suits only the caller's own audit.
+    """
     run = RunDir(out, AUDIT)
     *_, settings = read_last_accepted_settings(run)
-    values = {"plugins": settings["plugins"], "confidence": settings["findings"]["confidence"]}
+    allowed = settings["plugins"] if plugins is None else plugins
+    values = {"plugins": allowed, "confidence": settings["findings"]["confidence"]}
     scopes: dict[str, RowScope | None] = {"audit": load_last_scope(run, AUDIT)}
     if settings["findings"]["enabled"]:
         scopes["evidence"] = None

@@ -1,10 +1,106 @@
-"""Read the outcome of a repair from Python."""
+"""Run `pixel-quorum repair` from Python, and read the outcome of a repair."""
 
+import json
 import os
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
 
+from torch import nn
+
+from ..auditing.rows import AUDIT
+from ..components import build_from_settings
 from ..errors import UsageError
+from ..models.loading import set_training_mode
+from ..models.pickled_network import CLASS_NAMES_ATTRIBUTE
 from ..repair.result import REPAIRS_DIRECTORY, RepairResult
-from ..storage import Storage
+from ..repair.source import FindingsSource
+from ..storage import RunDir, Storage
+from ..verdict.results import Verdict
+from ..verification import read_last_accepted_settings
+from .audits import AuditResult, load_audit_result
+from .borrowing import use_pytorch_defaults
+from .commands import check_settings, read_setting, run_command
+from .findings import load_findings
+
+OUTCOME_STATUSES = (0, 3)
+"""The exit statuses with which the command has written a report. 3 is a refusal."""
+
+
+class Repaired(NamedTuple):
+    """The result of `repair`.
+
+    Attributes:
+        report: What the repair gains and costs. `print` shows it as sentences and tables.
+        model: A repaired copy of the module, on the CPU, in eval mode and without wrappers such as
+            `DataParallel`. It is None if no weights were written, and `report` then says why.
+    """
+
+    report: RepairResult
+    model: nn.Module | None
+
+
+def repair(
+    result: AuditResult | str | os.PathLike[str],
+    findings: Any = None,
+    *,
+    groups: str | Sequence[str] = (),
+    plugins: Sequence[str] = (),
+    settings: Sequence[str] = (),
+    verbose: bool = True,
+) -> Repaired:
+    """Refit the last layer of an audited model, as `pixel-quorum repair` does.
+
+    The audited module is not changed. A repeated call computes only what is missing.
+
+    Args:
+        result: The result of `audit`, or a run directory.
+        findings: One or several findings, concepts or failure groups, as objects or by their IDs.
+            None chooses all findings of the audit, or its failure groups if it has no findings.
+        groups: One or several columns of the data set whose values define groups of images.
+        plugins: The packages that the run's stored settings may name. A result of `audit` already
+            allows its own packages. The run directory of a module needs `["torch"]`, because the
+            saved module can run code when it is opened.
+        settings: Further arguments of the command, such as `["to=repaired"]`.
+        verbose: Whether to print the command's output while it runs.
+
+    Returns:
+        The pair of the report and the repaired module. A refusal is a result, not an error.
+
+    Raises:
+        UsageError: If the arguments cannot work.
+        RunError: If the repair ends early, or if too many images fail.
+
+    Example:
+        >>> result = audit(network, "photos/", out="runs/photos", transform=transform)
+        >>> report, repaired = repair(result, findings=result.findings[:1])
+    """
+    check_settings(settings)
+    allowed = [*_as_list(plugins), *_as_list(read_setting(settings, "plugins") or ())]
+    if isinstance(result, Verdict):
+        out, allowed = result.out, [*result.plugins, *allowed]
+        _check_same_model(result, allowed)
+    elif isinstance(result, str | os.PathLike):
+        out = os.fspath(result)
+    else:
+        raise UsageError(
+            f"result: An object of type {type(result).__name__} cannot be repaired. Pass the "
+            "result of pixel_quorum.audit, or its run directory."
+        )
+    if findings is None:
+        findings = _choose_findings(result, allowed)
+    arguments = [
+        _format_list("findings", map(_get_id, _as_list(findings))),
+        *([_format_list("groups", _as_list(groups))] if groups else []),
+        *settings,
+        _format_list("plugins", allowed),
+        f"out={out}",
+    ]
+    page = run_command("repair", arguments, verbose=verbose, accepted_statuses=OUTCOME_STATUSES)
+    # A repeated repair reuses its directory, so it need not be the newest repair of the run.
+    report = load_repair(os.path.dirname(os.path.dirname(page)))
+    return Repaired(report, _load_repaired_module(report, out, allowed))
 
 
 def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
@@ -23,7 +119,6 @@ def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
     Example:
         >>> repair = load_repair("runs/photos")
         >>> print(repair.status, repair.numbers["accuracy/change"])
-        >>> network.load_state_dict(torch.load(repair.weights))
     """
     storage = Storage(os.fspath(directory))
     numbers = sorted(filter(str.isdecimal, storage.list_names(REPAIRS_DIRECTORY)), key=int)
@@ -35,3 +130,69 @@ def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
         f"directory={storage.out}: It holds no repair. Run `pixel-quorum repair` first, and give "
         "its `out`, or its `to` if you have set that."
     )
+
+
+def _as_list(values: Any) -> list[Any]:
+    """Return the entries of an argument that takes one value or several values."""
+    is_single = isinstance(values, str) or hasattr(values, "id") or not isinstance(values, Iterable)
+    return [values] if is_single else list(values)
+
+
+def _get_id(finding: Any) -> str:
+    """Return the ID that an entry of the argument `findings` stands for, or raise UsageError."""
+    finding_id = getattr(finding, "id", finding)
+    if not isinstance(finding_id, str):
+        raise UsageError(
+            f"findings: An object of type {type(finding).__name__} has no ID. Pass IDs such as "
+            "'context-0', or entries of the audit's findings or failure_groups."
+        )
+    return finding_id
+
+
+def _format_list(name: str, values: Iterable[str]) -> str:
+    """Return the argument for a list setting, whose values may contain spaces and commas."""
+    return f"{name}={json.dumps(list(dict.fromkeys(values)), ensure_ascii=False)}"
+
+
+@use_pytorch_defaults()
+def _check_same_model(result: Verdict, plugins: Sequence[str]) -> None:
+    """Raise UsageError if a later audit has put another model into the result's run directory."""
+    model = FindingsSource.open(result.out, plugins).stored.evidence["model"][0].as_py()
+    if model != result.model:
+        raise UsageError(
+            f"result: It describes {result.model}, but the findings in {result.out} now belong to "
+            f"{model}. Audit the model again, and pass the new result."
+        )
+
+
+def _choose_findings(
+    result: Verdict | str | os.PathLike[str], plugins: Sequence[str]
+) -> Sequence[Any]:
+    """Return all findings of a run, or else the failure groups of its audit."""
+    if isinstance(result, Verdict):
+        return result.findings or result.failure_groups
+    out = os.fspath(result)
+    findings = load_findings(out, plugins=plugins).findings
+    if findings or not read_last_accepted_settings(RunDir(out, AUDIT)):
+        return findings
+    return load_audit_result(out, plugins).failure_groups
+
+
+@use_pytorch_defaults()
+def _load_repaired_module(
+    report: RepairResult, out: str, plugins: Sequence[str]
+) -> nn.Module | None:
+    """Build the run's network with the repaired weights, or return None if there are none."""
+    if report.weights is None:
+        return None
+    loader = build_from_settings(FindingsSource.open(out, plugins).settings, "model")
+    directory, weights = Storage(report.directory), report.weights
+    setting = "name" if weights.rstrip("/") == report.directory else "weights"
+    with TemporaryDirectory() as temporary:
+        if not directory.is_local:  # The loaders read only local files.
+            directory.fs.get(directory.path("*"), f"{temporary}/")
+            weights = temporary + weights.removeprefix(report.directory)
+        module = replace(loader, **{setting: weights}).load_network(plugins)
+    vars(module).pop(CLASS_NAMES_ATTRIBUTE, None)
+    set_training_mode(module, False)
+    return module

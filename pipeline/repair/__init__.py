@@ -17,3 +17,32 @@ findings for `pixel-quorum reevaluate`.
 In shape suffixes, N counts images, V views, M pairs, Q cues, K classes and D features. E is
 D + 1, the features with a constant for the bias.
 """
+
+import inspect
+import sys
+from importlib import import_module
+from types import ModuleType
+from typing import Any
+
+
+class _CallablePackage(ModuleType):
+    """Lets `pixel_quorum.repair` be both this package and the function `api.repair`.
+
+    Python binds a package to its parent when it is imported, which would replace a plain function.
+    """
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        return import_module("..api", __name__).repair(*args, **kwargs)
+
+    @property
+    def __signature__(self) -> inspect.Signature:
+        return inspect.signature(import_module("..api", __name__).repair)
+
+    def __getattr__(self, name: str) -> ModuleType:
+        """Import the documented module `result` on first use."""
+        if name != "result":
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        return import_module(".result", __name__)
+
+
+sys.modules[__name__].__class__ = _CallablePackage

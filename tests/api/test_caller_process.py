@@ -22,12 +22,17 @@ from torch import nn
 
 import pixel_quorum
 from pipeline.engine import memory
+from pipeline.findings import steps
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
 from pipeline.system.torch_state import set_default_dtype, set_float32_precision
 from pixel_quorum import UsageError, explain
+from tests.api.test_audit import TRANSFORM
+from tests.api.test_repairs import SETTINGS, OneProbability
+from tests.findings.test_concepts import write_dataset
 from tests.support.computing_gpu import use_computing_gpus
+from tests.support.inline_commands import use_inline_commands
 
 SWITCHES = [
     *("fp32_precision", "cudnn.fp32_precision", "cuda.matmul.fp32_precision"),
@@ -101,7 +106,7 @@ def build_network() -> nn.Module:
 
 
 @pytest.mark.thorough
-def test_no_public_function_changes_the_process(tmp_path, subtests):
+def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch):
     from transformers import ViTConfig, ViTForImageClassification
 
     sizes = {"hidden_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1}
@@ -112,6 +117,17 @@ def test_no_public_function_changes_the_process(tmp_path, subtests):
     size = {"input_size": (3, 32, 32)}
     shufflenet = TorchvisionModel(name="shufflenet_v2_x0_5", weights="random", preprocessing=size)
     network, image, heatmap = build_network(), torch.randn(3, 32, 32), torch.rand(32, 32)
+
+    # Only the first, unchecked call runs a job here. All that the caller's process does is real.
+    use_inline_commands(monkeypatch)
+    monkeypatch.setattr(steps, "build_groups", lambda *_: [])
+    biased, shards, out = OneProbability(), write_dataset(tmp_path)["shards"], tmp_path / "run"
+
+    def audit():
+        pixel_quorum.audit(biased, shards, out=out, transform=TRANSFORM, settings=SETTINGS)
+
+    def repair():
+        assert pixel_quorum.repair(out, plugins=["torch"]).model is not None
 
     def explain_on_gpu():
         with use_computing_gpus(), torch.random.fork_rng(devices=[]):
@@ -131,6 +147,8 @@ def test_no_public_function_changes_the_process(tmp_path, subtests):
         "judge": lambda: pixel_quorum.judge(heatmap, network, image, grid=2),
         "evaluate_heatmaps": lambda: pixel_quorum.evaluate_heatmaps(heatmap, network, image),
         "value_function": lambda: pixel_quorum.value_function(network, image, grid=2)(np.eye(4)),
+        "audit": audit,
+        "repair": repair,
         "load_findings": lambda: fail(lambda: pixel_quorum.load_findings(tmp_path)),
         "load_repair": lambda: fail(lambda: pixel_quorum.load_repair(tmp_path)),
     }

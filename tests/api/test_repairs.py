@@ -1,0 +1,120 @@
+"""`pixel_quorum.repair` returns the command's report and a repaired copy of the module."""
+
+import subprocess
+import sys
+from dataclasses import replace
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+import torch
+from torch import nn
+
+import pixel_quorum
+from pipeline.api import repairs
+from pipeline.errors import UsageError
+from pipeline.findings import steps
+from pipeline.models.loading import hash_weights
+from tests.api.test_audit import TRANSFORM
+from tests.findings.test_concepts import write_dataset
+from tests.repair.support import colour_network
+from tests.support.inline_commands import use_inline_commands
+
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+SETTINGS = ["dataset.image=png", "players.grid=2", "findings.concepts=0", "model.output=sigmoid"]
+
+
+class OneProbability(nn.Module):
+    """Returns the probability of class 1, a blue object. Grass alone gives class 0."""
+
+    def __init__(self):
+        super().__init__()
+        *body, head = colour_network()
+        self.body, self.head = nn.Sequential(*body), nn.Linear(3, 1)
+        self.head.load_state_dict({k: rows.diff(dim=0) for k, rows in head.state_dict().items()})
+
+    def forward(self, x):
+        return self.head(self.body(x)).squeeze(1).sigmoid()
+
+
+def classify_scenes(network: nn.Module) -> list[int]:
+    """Return the classes of grass, of a red object on grass, and of a blue object."""
+    x_BCHW = torch.zeros(3, 3, 32, 32)
+    x_BCHW[:2, 1] = x_BCHW[1, 0, :8, :8] = x_BCHW[2, 2, :8, :8] = 0.9
+    return network(x_BCHW).round().int().tolist()
+
+
+@pytest.fixture(scope="module")
+def audited(tmp_path_factory):
+    folder, module = tmp_path_factory.mktemp("repair"), OneProbability()
+    with pytest.MonkeyPatch.context() as patch:
+        use_inline_commands(patch)
+        patch.setattr(steps, "build_groups", lambda *_: [])
+        arguments = {"out": folder / "run", "transform": TRANSFORM, "settings": SETTINGS}
+        yield module, pixel_quorum.audit(module, write_dataset(folder)["shards"], **arguments)
+
+
+def test_the_copy_and_the_printed_line_lose_the_shortcut_and_the_module_stays(audited, capsys):
+    module, result = audited
+    report, repaired = pixel_quorum.repair(result)
+    assert report.status == "repaired" and "context-0" in report.findings
+    assert type(repaired) is OneProbability and vars(repaired).keys() == vars(module).keys()
+    assert classify_scenes(module) == [0, 0, 1] and classify_scenes(repaired) == [1, 0, 1]
+    assert module.training and hash_weights(module) == hash_weights(OneProbability())
+
+    (line,) = (line for line in capsys.readouterr().out.splitlines() if "network.eval()" in line)
+    exec(line.strip(), variables := {})
+    assert hash_weights(variables["network"]) == hash_weights(repaired)
+
+
+def test_a_repair_without_weights_returns_its_own_report_and_no_module(audited, tmp_path):
+    settings = ["export=true", f"to={tmp_path}", "plugins=[torch]"]
+    report, model = pixel_quorum.repair(audited[1].out, settings=settings)
+    assert (report.status, report.directory, model) == ("exported", str(tmp_path), None)
+
+
+def test_the_arguments_become_settings_of_the_command(audited, monkeypatch):
+    result, group = audited[1], SimpleNamespace(id="group-1")
+    monkeypatch.setattr(repairs, "run_command", run := Mock(side_effect=InterruptedError))
+
+    def list_arguments(*arguments, **keywords) -> list[str]:
+        with pytest.raises(InterruptedError):
+            pixel_quorum.repair(*arguments, **keywords)
+        return run.call_args.args[1][:-1]
+
+    assert list_arguments(result, ["a", group]) == [
+        'findings=["a", "group-1"]',
+        'plugins=["torch"]',
+    ]
+    assert list_arguments(result.out, "a", groups="b c") == [
+        'findings=["a"]',
+        'groups=["b c"]',
+        "plugins=[]",
+    ]
+    only_groups = replace(result, stored=SimpleNamespace(findings=[]), failure_groups=[group])
+    assert list_arguments(only_groups)[0] == 'findings=["group-1"]'
+
+
+def test_unusable_arguments_name_their_cause(audited):
+    module, result = audited
+    for arguments, message in (
+        ([module], "Pass the result of pixel_quorum.audit"),
+        ([result, 0], "int has no ID"),
+        ([replace(result, model="earlier")], "now belong to OneProbability"),
+    ):
+        with pytest.raises(UsageError, match=message):
+            pixel_quorum.repair(*arguments)
+
+
+@pytest.mark.parametrize(
+    "first",
+    [
+        "from pixel_quorum import repair",
+        "import pixel_quorum.repair",
+        "import pipeline.repair.options",
+    ],
+)
+def test_repair_is_a_function_and_a_package_in_every_import_order(first):
+    check = "import pixel_quorum as pq; assert callable(pq.repair) and pq.repair.__path__"
+    subprocess.run([sys.executable, "-c", f"{first}; {check}"], check=True)
+    assert pixel_quorum.repair.result.RepairResult is repairs.RepairResult

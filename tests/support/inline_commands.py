@@ -1,0 +1,31 @@
+"""Let the Python API run its commands in this process, so that a test needs no Ray."""
+
+import io
+import subprocess
+import sys
+from contextlib import redirect_stdout
+from functools import cache
+from types import SimpleNamespace
+
+import pytest
+
+from pipeline.api import commands
+from tests.repair.support import run_job
+from tests.support.inline_workers import use_inline_workers
+
+
+def use_inline_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run each distinct command once. A small child process repeats its output and exit status."""
+
+    @cache
+    def run(*arguments: str) -> str:
+        with redirect_stdout(io.StringIO()) as output:
+            status = run_job(*arguments)
+        return f"print({output.getvalue()!r}); raise SystemExit({status})"
+
+    def start(command: list[str], **options) -> subprocess.Popen:
+        return subprocess.Popen([sys.executable, "-S", "-c", run(*command[3:])], **options)
+
+    use_inline_workers(monkeypatch)
+    replacement = SimpleNamespace(**vars(subprocess) | {"Popen": start})
+    monkeypatch.setattr(commands, "subprocess", replacement)
