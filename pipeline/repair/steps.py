@@ -158,15 +158,15 @@ class _Repair:
         result = self._judge(fit, images, groupings)
         if result.status == "refused":
             return result
-        setting, weights = network.save(
-            fit.layer, self._claim_directory(), self.settings["plugins"]
-        )
+        saved = network.save(fit.layer, self._claim_directory(), self.settings["plugins"])
         summary = [
             *result.summary,
             "The original weights are unchanged. Use the repaired model with "
-            + shlex.quote(f"model.{setting}={weights}"),
+            + shlex.quote(f"model.{saved.setting}={saved.weights}"),
+            "In Python, load it with this line:",
+            saved.loading_code,
         ]
-        return replace(result, weights=weights, summary=summary)
+        return replace(result, weights=saved.weights, summary=summary)
 
     def export(self, reason: str) -> RepairResult:
         """Write training images. `reason` says why the layer is not refitted."""
