@@ -174,7 +174,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if not candidates:
         raise SystemExit(f"The search has not found the {options.shortcut} shortcut.")
     settings = run_repair(options.out, candidates[0])
-    figures: dict[str, Any] = {"accepted": settings["tolerance"]["accuracy"] < 1}
+    figures: dict[str, Any] = {"default tolerances": settings["tolerance"]["accuracy"] is None}
     if options.shortcut == "watermark":
         figures |= measure_unseen(options.out, options.unseen, options.font)
     print(json.dumps(figures, indent=1))

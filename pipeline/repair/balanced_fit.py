@@ -25,7 +25,7 @@ PENALTIES = (4e-3, 1e-3, 2.5e-4)
 """The weights of the ridge penalty, for features whose variances add up to 1."""
 ANCHORS = (1.0, 0.3)
 LABELLED_EDITS = ("cue", "object", "foreign")
-LABELLED_EDIT_WEIGHT = 0.4
+LABELLED_EDIT_WEIGHT = 0.8
 REGION_WEIGHT = 0.15
 """The total weights of the counter-examples with and without an object. Real images have 1."""
 N_RAKING_SWEEPS = 5

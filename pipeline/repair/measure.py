@@ -81,9 +81,9 @@ class ShortcutComparison:
             verdict = _judge_change(effect)
             outcome = (
                 f"When {describe_edit(finding, test)}, {edited.before[0]:.0%} of {edited.n} "
-                f"images were classified as {class_name} before the repair, and "
-                f"{edited.after[0]:.0%} are after it, against {control.after[0]:.0%} of their "
-                "controls."
+                f"images and {control.before[0]:.0%} of their controls were classified as "
+                f"{class_name}. After the repair, {edited.after[0]:.0%} and "
+                f"{control.after[0]:.0%} are."
             )
             is_decisive = is_chosen and test in UNUSED_EDITS
             if is_decisive:

@@ -3,7 +3,7 @@
 import json
 import textwrap
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Literal, NamedTuple, Self
 
@@ -171,9 +171,18 @@ class RepairResult:
                 topic["measurements"] = [Measurement(**entry) for entry in topic["measurements"]]
                 topic["examples"] = [Example(*entry) for entry in topic["examples"]]
             values["topics"] = [Topic(**topic) for topic in values["topics"]]
-            return cls(**values)
+            return cls(**values)._relocate(directory.location().rstrip("/"))
         except (KeyError, TypeError):
             return None
+
+    def _relocate(self, directory: str) -> Self:
+        """Return the result with the present locations of its files, which may have been moved."""
+        return replace(
+            self,
+            directory=directory,
+            weights=self.weights and self.weights.replace(self.directory, directory, 1),
+            shards=[shard.replace(self.directory, directory, 1) for shard in self.shards],
+        )
 
     @property
     def legend(self) -> str:

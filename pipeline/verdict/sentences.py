@@ -218,7 +218,6 @@ _TILE_CAPTIONS = {
 
 def _state_advice(verdict: Verdict) -> list[Statement]:
     """Return the next steps, the most useful first."""
-    out = redact_secrets(verdict.out)
     advice = []
     if verdict.overall is None:
         advice.append(Statement("Put the images into a folder for each class, and audit again."))
@@ -227,18 +226,27 @@ def _state_advice(verdict: Verdict) -> list[Statement]:
         advice.append(Statement(f"Add training images like those in {these} above, and retrain."))
     causes = [entry for entry in verdict.findings if entry.impact and entry.impact.caused]
     if chosen := causes[:MAX_LISTED_ENTRIES] or verdict.findings[:1]:
-        settings = [f"out={out}", f"findings=[{','.join(finding.id for finding in chosen)}]"]
-        if verdict.plugins:
-            settings.append(f"plugins=[{','.join(verdict.plugins)}]")
         text = "To weaken the shortcut without retraining, refit the last layer:"
         if not causes:
             text = f"The shortcut may cause mistakes on other data, so watch it there. {text}"
-        advice.append(Statement(text, f"pixel-quorum repair {shlex.join(settings)}"))
+        advice.append(Statement(text, _format_repair_command(verdict, chosen)))
+    elif groups:
+        text = "If every class has images here, you can instead refit the last layer to them:"
+        advice.append(Statement(text, _format_repair_command(verdict, groups[:MAX_LISTED_ENTRIES])))
     if verdict.confusions and not causes:
         advice.append(Statement("Check the labels of the mistakes, in tables/mistakes.csv."))
     return [*advice, *_advise_on_boxes(verdict)] or [
         Statement("Audit harder images, such as those of another camera, site or season.")
     ]
+
+
+def _format_repair_command(verdict: Verdict, chosen: Sequence[AnyFinding | FailureGroup]) -> str:
+    """Return the command that repairs some findings or failure groups."""
+    ids = ",".join(entry.id for entry in chosen)
+    settings = [f"out={redact_secrets(verdict.out)}", f"findings=[{ids}]"]
+    if verdict.plugins:
+        settings.append(f"plugins=[{','.join(verdict.plugins)}]")
+    return f"pixel-quorum repair {shlex.join(settings)}"
 
 
 def _advise_on_boxes(verdict: Verdict) -> list[Statement]:

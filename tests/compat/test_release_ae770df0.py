@@ -64,6 +64,7 @@ def test_the_findings_and_the_repair_open(stored):
     assert findings.find("context-0").counts == (25, 29)
     repair = load_repair("run")
     assert repair.numbers["accuracy/change"] == 0 and "no longer detectable" in str(repair)
+    assert Path(repair.weights).samefile("run/repairs/1/weights.pth")
     pets.network().load_state_dict(torch.load(repair.weights))
 
 

@@ -6,11 +6,14 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from pipeline.models import Model
-from pipeline.repair.features import PairFeatures, RoleFeatures
-from pipeline.repair.fit import LayerFit
+from pipeline.repair.balanced_fit import BalancedSearch, balance_groups
+from pipeline.repair.cross_fitting import cross_fit
+from pipeline.repair.features import ImageFeatures, PairFeatures
+from pipeline.repair.invariant_fit import InvariantSearch
 from pipeline.repair.layer import Layer
 from pipeline.repair.options import RepairTolerance
 from pipeline.repair.overlay import Overlay
+from pipeline.repair.plan import N_FOLDS
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 MODEL = Model(module=torch.nn.Identity(), preprocessing={})
@@ -24,21 +27,36 @@ def seeded():
         yield
 
 
-def refit(original: Layer, views_NVD: Tensor, class_N: Tensor, pairs: dict) -> Layer:
-    """Repair findings of class 0, with clean and labelled images."""
-    is_true_N = torch.ones(len(class_N), dtype=torch.bool)
-    features = RoleFeatures(
+def build_features(views_NVD: Tensor, class_N: Tensor, pairs: dict, group_N: Tensor):
+    """Describe clean and labelled images. The pairs belong to the first images."""
+    index_N, is_true_N = torch.arange(len(class_N)), torch.ones(len(class_N), dtype=torch.bool)
+    return ImageFeatures(
+        names=[("shard", str(index)) for index in index_N.tolist()],
         views_NVD=views_NVD,
         class_N=class_N,
+        group_NA=group_N[:, None],
+        fold_N=index_N % N_FOLDS,
         has_label_N=is_true_N,
         has_cue_N=~is_true_N,
         is_sampled_N=is_true_N,
         pairs={
-            name: PairFeatures(*sides, torch.arange(len(sides[0]))) for name, sides in pairs.items()
+            name: PairFeatures(*sides, index_N[: len(sides[0])], class_N[: len(sides[0])])
+            for name, sides in pairs.items()
         },
     )
-    fit = LayerFit(MODEL, original, {finding_id: 0 for finding_id, _ in pairs})
-    return fit.fit_and_choose(features, RepairTolerance())[0]
+
+
+def refit(original: Layer, views_NVD: Tensor, class_N: Tensor, pairs: dict) -> Layer:
+    """Repair findings of class 0 with the invariant fit."""
+    search = InvariantSearch(
+        model=MODEL,
+        original=original,
+        cues={finding_id: 0 for finding_id, test in pairs if test == "cue"},
+        regions={finding_id: 0 for finding_id, test in pairs if test != "cue"},
+        tolerance=RepairTolerance(),
+        unseen_fraction=0,
+    )
+    return cross_fit(search, original, build_features(views_NVD, class_N, pairs, class_N)).layer
 
 
 def predict(layer: Layer, features_ND: Tensor) -> Tensor:
@@ -69,7 +87,7 @@ def test_a_context_is_removed_and_the_object_takes_over_its_share(with_cue):
     views_NVD, unseen_NVD = scenes_ND[:, None] + 0.03 * torch.randn(2, 90, 4, 8).double()
     members_MD = views_NVD[:30, 0]
     pairs = {
-        ("context", "alone"): (members_MD - AXES[0], members_MD - AXES[0] - AXES[3]),
+        ("context", "region"): (members_MD - AXES[0], members_MD - AXES[0] - AXES[3]),
         ("context", "object"): (members_MD - AXES[3], members_MD),
     }
     if with_cue:
@@ -85,6 +103,60 @@ def test_a_context_is_removed_and_the_object_takes_over_its_share(with_cue):
     assert torch.equal(predict(layer, unseen_ND), class_N)
     assert torch.equal(predict(layer, unseen_ND + AXES[7]), class_N) == with_cue
     assert with_cue or torch.equal(layer.weight_KD[1:], original.weight_KD[1:])
+
+
+def draw_biased_features(n: int, n_classes: int, bias: float) -> ImageFeatures:
+    """The first axes show the class faintly, and the axes from 4 on show the background clearly."""
+    class_N = torch.arange(n_classes).repeat_interleave(n // n_classes)
+    background_N = torch.where(torch.rand(n) < bias, class_N, torch.randint(n_classes, (n,)))
+    features_ND = AXES[class_N] + 3 * AXES[4 + background_N] + 0.3 * torch.randn(n, 8)
+    return build_features(features_ND[:, None], class_N, {}, background_N)
+
+
+def balance(images: ImageFeatures, n_classes: int):
+    original = Layer((AXES + AXES.roll(4, 1))[:n_classes], torch.zeros(n_classes).double())
+    return cross_fit(BalancedSearch(original, torch.ones(n_classes) / n_classes), original, images)
+
+
+@pytest.mark.parametrize("n_classes", [2, 3])
+def test_balancing_corrects_the_images_on_an_unusual_background(n_classes):
+    fit = balance(draw_biased_features(600, n_classes, 0.8), n_classes)
+    test = draw_biased_features(1200, n_classes, 0)
+    unusual = test.select(test.class_N != test.group_NA[:, 0])
+    before, after = (
+        (predict(layer, unusual.views_NVD[:, 0]) == unusual.class_N).float().mean()
+        for layer in (fit.original, fit.layer)
+    )
+    assert before < 0.05 and after > 0.9
+
+
+def test_the_layer_that_judges_a_fold_does_not_depend_on_that_fold():
+    images = draw_biased_features(120, 2, 0.6)
+    first = balance(images, 2)
+    images.views_NVD[images.fold_N == 1] *= -3
+    second = balance(images, 2)
+    are_equal = [
+        torch.equal(one.weight_KD, other.weight_KD)
+        for one, other in zip(first.fold_layers, second.fold_layers, strict=True)
+    ]
+    assert are_equal == [False, True, False, False]
+    features_ND = images.views_NVD[:, 0]
+    _, after_N = second.predict(features_ND, torch.ones(120))
+    assert torch.equal(after_N, predict(first.fold_layers[1], features_ND))
+
+
+def test_two_groupings_are_balanced_at_once_within_each_class():
+    class_N = (torch.rand(2000) < 0.2).long()
+    group_NA = (torch.rand(2000, 2) < torch.tensor([0.1, 0.3])).long()
+    weight_N = balance_groups(class_N, group_NA)
+    for group_N in group_NA.T:
+        totals = (2 * class_N + group_N).bincount(weight_N).tolist()
+        assert totals == pytest.approx([0.25] * 4, abs=1e-3)
+
+
+def test_a_single_image_does_not_get_the_weight_of_a_whole_group():
+    group_N1 = (torch.arange(100) == 0).long()[:, None]
+    assert balance_groups(torch.zeros(100).long(), group_N1)[0] == pytest.approx(1 / 9)
 
 
 @pytest.mark.parametrize("colour", [2.5, -2.5])

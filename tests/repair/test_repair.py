@@ -12,7 +12,8 @@ import webdataset
 import pixel_quorum
 from pipeline.errors import UsageError
 from pipeline.findings import steps
-from pipeline.repair.fit import Candidate, LayerFit
+from pipeline.repair.balanced_fit import BalancedSearch
+from pipeline.repair.cross_fitting import Candidate
 from pipeline.repair.layer import Layer
 from pipeline.repair.plan import get_class, plan_images
 from tests.findings.test_concepts import write_dataset
@@ -59,13 +60,10 @@ def repaired(out):
     return pixel_quorum.load_repair(out)
 
 
-def test_the_reported_rates_are_those_of_the_saved_weights_on_report_images(out, repaired):
-    stored = pixel_quorum.load_findings(out, plugins=["tests"])
-    plan = plan_images(stored, [stored.find("context-0")], 2000)
-    keys = {image.record.key for image in plan if image.role == "report" and not image.record.label}
+def test_the_reported_rates_are_those_of_the_saved_weights(out, repaired):
     samples = webdataset.WebDataset(str(out.parent / "toy.tar"), shardshuffle=False).decode()
-    strengths = torch.tensor([one["json"]["strength"] for one in samples if one["__key__"] in keys])
-    grass_n3 = torch.zeros(len(keys), 3)
+    strengths = torch.tensor([one["json"]["strength"] for one in samples if one["cls"] == 0])
+    grass_n3 = torch.zeros(len(strengths), 3)
     grass_n3[:, 1] = ((127 + strengths) / 127.5 - 1) * 15 / 16
     for column, file in (("before", out.parent / "original.pth"), ("after", repaired.weights)):
         network = colour_network()
@@ -83,16 +81,22 @@ def test_the_reported_rates_are_those_of_the_saved_weights_on_report_images(out,
     assert "context-0/alone/after_high" in json.dumps(read_wandb_run(logged)["state"])
 
 
-def test_no_image_and_no_partner_serves_two_roles(out):
+def test_a_cost_that_few_images_cannot_rule_out_leaves_the_repair_undecided(repaired):
+    assert repaired.mistakes == {"images": 80, "before": 0, "corrected": 0, "introduced": 0}
+    assert repaired.decision == "undecided" and repaired.images_needed > 300
+    assert "may have fallen by up to 3.4 points" in " ".join(repaired.summary)
+
+
+def test_no_image_and_no_partner_serves_two_folds(out):
     stored = pixel_quorum.load_findings(out, plugins=["tests"])
-    plan = plan_images(stored, [stored.find("context-0")], 12)
+    plan = plan_images(stored, [stored.find("context-0")], [], 12)
     assert len({image.record.content for image in plan}) == len(plan)
     assert sum(image.is_sampled for image in plan) == 12
-    roles = Counter(image.role for image in plan if get_class(image.record) == 0)
-    assert roles == {"report": 20, "fit": 20}
+    folds = Counter(image.fold for image in plan if get_class(image.record) == 0)
+    assert folds == dict.fromkeys(range(4), 10)
     for image in plan:
         for edit in image.edits:
-            assert plan[edit.donor or 0].role == plan[edit.host or 0].role == image.role
+            assert plan[edit.donor].fold == plan[edit.host].fold == image.fold
 
 
 def test_a_repeated_repair_computes_nothing_and_another_overwrites_nothing(out, repaired, capsys):
@@ -122,6 +126,8 @@ def test_unusable_requests_name_their_cause(out, tmp_path):
     for argument, message in (
         ("findings=[]", r"such as 'findings=\[.*context-0"),
         ("findings=[context-9]", "findings=context-9: No finding or concept has this ID"),
+        ("groups=[camera]", "no such column. Their columns are strength"),
+        ("groups=[strength]", "the limit is 50"),
         (f"findings=[{object_id}]", "is the object itself"),
     ):
         with pytest.raises(UsageError, match=message):
@@ -148,13 +154,13 @@ def test_a_repair_is_refused_if_the_shortcut_is_all_that_the_features_show(tmp_p
 def test_a_repair_that_costs_more_than_a_tolerance_is_refused(out, tmp_path, monkeypatch):
     def never_predict_class_0(fit, *_):
         weight_KD, bias_K = fit.original
-        return Layer(weight_KD, bias_K - torch.tensor([100, 0])), Candidate(1, 1, 0)
+        yield Candidate("balanced", 1), Layer(weight_KD, bias_K - torch.tensor([100, 0]))
 
-    monkeypatch.setattr(LayerFit, "fit_and_choose", never_predict_class_0)
+    monkeypatch.setattr(BalancedSearch, "iter_candidates", never_predict_class_0)
     arguments = ("repair", f"out={out}", CONTEXT, PLUGINS, f"to={tmp_path}", "tolerance.recall=1")
     assert run_job(*arguments, "tolerance.accuracy=0.49") == 3 and not list(tmp_path.glob("*.pth"))
-    assert "accuracy falls by 50.0 points on 40 images" in str(pixel_quorum.load_repair(tmp_path))
-    for limit, is_below_one_image in ((0.02, True), (0.025, False)):
+    assert "accuracy falls by 50.0 points on 80 images" in str(pixel_quorum.load_repair(tmp_path))
+    for limit, is_below_one_image in ((0.01, True), (0.0125, False)):
         assert run_job(*arguments, f"tolerance.accuracy={limit}") == 3
         text = " ".join(str(pixel_quorum.load_repair(tmp_path)).split())
         assert f"allows a fall of only {100 * limit:.1f} points" in text
@@ -163,7 +169,7 @@ def test_a_repair_that_costs_more_than_a_tolerance_is_refused(out, tmp_path, mon
 
 
 def test_a_model_without_a_linear_end_gets_training_images(tmp_path):
-    out = search(tmp_path, colour_network().state_dict(), "{log_softmax:true}")
+    out = search(tmp_path, colour_network().state_dict(), "{doubled:true}")
     assert run_job("repair", f"out={out}", CONTEXT, PLUGINS) == 0
     result = pixel_quorum.load_repair(out)
     assert result.status == "exported" and "single linear layer" in str(result)

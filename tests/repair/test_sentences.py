@@ -14,3 +14,8 @@ def judge(after: tuple[float, float, float]) -> str:
 def test_a_remainder_that_is_not_significant_is_stated_with_its_upper_bound():
     assert "a gap of up to 59 points may remain" in judge((0.3, -0.087, 0.587))
     assert judge((0.0, -0.23, 0.23)) == "The shortcut is no longer detectable."
+
+
+def test_a_reversed_shortcut_is_not_called_repaired():
+    assert "now counts against the class" in judge((-0.6, -0.9, -0.1))
+    assert "up to 50 points against the class may remain" in judge((-0.2, -0.5, 0.1))
