@@ -63,7 +63,8 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     """
     options = read_options(StepOptions, settings)
     model = model or load_configured_model(settings, device)
-    arguments = build_work_arguments(settings, options, model, {"findings": ROWS_VERSION})
+    version = {"findings": ROWS_VERSION, **model.feature_identity}
+    arguments = build_work_arguments(settings, options, model, version)
     if options.step_file is None:
         return CureWork(**arguments) if options.step == "cures" else EvidenceWork(**arguments)
 
@@ -96,7 +97,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
 
 
 def build_work_arguments(
-    settings: Mapping[str, Any], options: StepOptions, model: Model, version: Mapping[str, int]
+    settings: Mapping[str, Any], options: StepOptions, model: Model, version: Mapping[str, Any]
 ) -> dict[str, Any]:
     """Open the dataset, and compute the fingerprint of a step's rows.
 

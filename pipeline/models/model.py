@@ -209,6 +209,14 @@ class Model:
         layer = self.head.linear if isinstance(self.head, ActivatedHead) else self.head
         return layer if isinstance(layer, nn.Linear) else None
 
+    @property
+    def feature_identity(self) -> dict[str, str]:
+        """What the fingerprint of a result that depends on the features must include.
+
+        Earlier releases took the logits of a network with a final activation as its features.
+        """
+        return {"features": "last layer"} if isinstance(self.head, ActivatedHead) else {}
+
     @cached_property
     def n_classes(self) -> int:
         """The number of logits, measured with one forward pass."""

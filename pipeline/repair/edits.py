@@ -18,10 +18,9 @@ from .overlay import Overlay
 OVERLAY_SHARE = 0.9
 """The share of a pattern's counter-examples that get its `Overlay`. The others get the rougher
 estimate of the finding, because its tests are repeated with that estimate."""
-ALTERED_OPACITY = 0.85
-ALTERED_SHIFT = 0.03
-"""In the test `altered`, a cue is fainter, and moved by this fraction of the image's side."""
-UNUSED_EDITS = ("alone", "removed", "altered")
+FAINT_OPACITY = 0.8
+"""The opacity of a cue in the test `faint`. The counter-examples have it at full strength."""
+UNUSED_EDITS = ("alone", "removed", "faint")
 """The tests whose edit no counter-example has. They show what is left of a repaired shortcut."""
 
 
@@ -29,7 +28,7 @@ class Pair(NamedTuple):
     """An edited image and its control, both normalised (C, H, W).
 
     Attributes:
-        test: A test is `added`, `alone` or `removed` as for findings, or `altered`. A
+        test: A test is `added`, `alone` or `removed` as for findings, or `faint`. A
             counter-example is one of these:
             `cue`: an image with a cue, against the same image without it.
             `region`: a region without the object, against the same region of the donor.
@@ -68,29 +67,12 @@ class CueEditor:
         """
         return bool(self._detector.detect(_build_batch(image_CHW)))
 
-    def build_test_pair(self, image_CHW: Tensor, rng: np.random.Generator) -> Pair:
-        """Add the cue and its control to an image, as the finding's trial did.
-
-        Args:
-            image_CHW: An image without the cue.
-            rng: The generator for the position of a moving mark.
-
-        Returns:
-            The pair of the test `added`.
-        """
+    def build_test_pairs(self, image_CHW: Tensor, rng: np.random.Generator) -> list[Pair]:
+        """Add the cue and its control to an image as the finding's trial did, and more faintly."""
         position = int(rng.integers(self._n_positions))
-        cues = (self._detector.cue, self._control)
-        return Pair("added", *(_add_cue(cue, image_CHW, position) for cue in cues))
-
-    def build_altered_pair(self, image_CHW: Tensor, rng: np.random.Generator) -> Pair:
-        """Add the cue and its control in a form that the fit does not see: fainter, and moved."""
-        shifts = [
-            int(rng.choice([-1, 1])) * max(1, round(ALTERED_SHIFT * side))
-            for side in image_CHW.shape[1:]
-        ]
-        pair = self.build_test_pair(image_CHW.roll([-shift for shift in shifts], (1, 2)), rng)
-        moved = (side_CHW.roll(shifts, (1, 2)) for side_CHW in (pair.edited_CHW, pair.control_CHW))
-        return Pair("altered", *(image_CHW.lerp(side_CHW, ALTERED_OPACITY) for side_CHW in moved))
+        sides = [_add_cue(cue, image_CHW, position) for cue in (self._detector.cue, self._control)]
+        faint_sides = [image_CHW.lerp(side_CHW, FAINT_OPACITY) for side_CHW in sides]
+        return [Pair("added", *sides), Pair("faint", *faint_sides)]
 
     def build_counter_examples(
         self, image_CHW: Tensor, mirrored_CHW: Tensor, rng: np.random.Generator
@@ -209,7 +191,7 @@ class RegionEditor:
             pairs.append(Pair("object", torch.where(region_HW, fill_CHW, image_CHW), image_CHW))
         for fill_CHW in (black_C11, source_CHW):
             edited_CHW = torch.where(host_region_HW, fill_CHW, host.pixels_CHW)
-            pairs.append(Pair("foreign", edited_CHW.flip(-1), host.pixels_CHW))
+            pairs.append(Pair("foreign", edited_CHW, host.pixels_CHW))
         return pairs
 
     def build_training_images(self, images: RegionImages) -> tuple[Tensor, Tensor]:

@@ -85,10 +85,12 @@ class ImageFeatures:
             hosts = {edit.finding: plan[edit.host] for edit in image.edits if edit.host is not None}
             for pair in image_pairs:
                 owner = (hosts[pair["finding"]] if pair["test"] == "foreign" else image).record
-                label = owner.label if has_label(owner) else -1
-                sides_2D = features_BD[[pair["edited"], pair["control"]]]
+                sides = [pair["edited"], pair["control"]]
+                # A pair without view 0 is mirrored, which changes the class of a road sign.
+                is_mirrored = pair["test"] == "cue" and 0 not in sides
+                label = owner.label if has_label(owner) and not is_mirrored else -1
                 name = (pair["finding"], pair["test"])
-                entries[name].append((*sides_2D, *torch.tensor([index, label])))
+                entries[name].append((*features_BD[sides], *torch.tensor([index, label])))
                 tiles[name].append(pair["tiles"])
         groups = [[grouping.numbers.get(name, 0) for grouping in groupings] for name in names]
         return cls(

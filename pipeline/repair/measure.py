@@ -24,7 +24,7 @@ MAX_EXAMPLES = 3
 HAS_GROWN = "The shortcut has grown."
 EDITS = {
     "alone": "shown alone on a blank image",
-    "altered": "added to images of other classes, fainter and slightly moved",
+    "faint": "added more faintly to images of other classes",
     "added": "added to images of other classes",
     "removed": "hidden in images of the class",
 }

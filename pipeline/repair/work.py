@@ -117,9 +117,8 @@ class FeatureWork(PlannedWork):
                     has_cue |= is_detected
                     new_pairs += editor.build_counter_examples(views[0], views[1], rng)
                 if edit.is_tested and not is_detected:
-                    new_pairs.append(editor.build_test_pair(image.image_CHW, rng))
-                    if is_chosen:
-                        new_pairs.append(editor.build_altered_pair(image.image_CHW, rng))
+                    added, faint = editor.build_test_pairs(image.image_CHW, rng)
+                    new_pairs += [added, faint] if is_chosen else [added]
             elif images := (yield from self._locate_region(editor, image, planned, edit)):
                 if is_chosen:
                     new_pairs += editor.build_counter_examples(images, self.model.normalise(0))

@@ -11,6 +11,7 @@ from ..compat.old_members import serve_old_members
 from ..components.limits import Component
 from ..errors import UsageError
 from ..game import Coalitions, Game, Objective, Outputs, Query
+from ..models import Model
 from .base import SetValues
 from .terms import Term, TermInputs, TermRequirement
 from .terms.collaboration import Collaboration
@@ -79,6 +80,10 @@ class Submodular(Component):
         if "left" not in self.needs:
             return ("insertion",)
         return ("insertion", "deletion") if "shown" in self.needs else ("deletion",)
+
+    def of_model(self, model: Model) -> dict[str, str]:
+        """Return the fingerprint's entry on the model's features, if a term reads them."""
+        return model.feature_identity if self.needs & {"features", "singles", "whole"} else {}
 
     def forwards(self, n_players: int) -> tuple[int, int]:
         """Return the number of forward passes for the set-up, and the number for each set.

@@ -11,10 +11,12 @@ from safetensors.torch import save_file
 from torch import nn
 from torch.utils._pytree import tree_flatten
 
+from pipeline.components import describe_component
 from pipeline.models import Model
 from pipeline.models.examination import examine_network
 from pipeline.models.own_network import OwnNetwork
 from pipeline.repair.weights import RefittableNetwork, UnfittableModelError
+from pipeline.scores.submodular import Submodular
 from tests.models.test_checkpoints import under
 from tests.repair.test_weights import SMALL, run_loading_code, save_random_layer
 
@@ -171,3 +173,12 @@ def test_examining_a_network_with_trainable_weights_does_not_warn(request):
     request.addfinalizer(lambda: torch.set_warn_always(False))
     for ending, output in (("softmax module", None), ("sigmoid module", "sigmoid")):
         examine_network(Net(ending=ending).eval(), torch.randn(3, 32, 32), output)
+
+
+def test_only_rows_that_took_logits_for_features_get_a_new_fingerprint():
+    def describe(*ending):
+        module = nn.Sequential(nn.Flatten(), nn.Linear(48, 3), *ending).eval()
+        model = Model(module=module, preprocessing={"input_size": (3, 4, 4)})
+        return describe_component(Submodular(), model)
+
+    assert describe() == describe_component(Submodular()) != describe(nn.LogSoftmax(1))
