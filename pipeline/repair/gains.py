@@ -151,17 +151,24 @@ class AccuracyComparison:
         return groups
 
     def _iter_class_groups(self) -> Iterator[_Subset]:
-        """Yield each group of each class that has enough labelled images."""
+        """Yield each group of each class. The classes in which a group is too small are pooled."""
         has_label_N, class_N = self.images.has_label_N.numpy(), self.images.class_N.numpy()
         for grouping, group_N in zip(self.groupings, self.images.group_NA.numpy().T, strict=True):
-            cell_N2 = np.column_stack([class_N, group_N])
-            cells, sizes = np.unique(cell_N2[has_label_N], axis=0, return_counts=True)
-            for label, number in cells[sizes >= MIN_GROUP_IMAGES].tolist():
-                yield _Subset(
-                    f"group/{label}/{grouping.name}/{number}",
-                    f"Images of {self._quote_class(label)} {grouping.conditions[number]}".strip(),
-                    has_label_N & (class_N == label) & (group_N == number),
+            for number, condition in enumerate(grouping.conditions):
+                name = f"group/{grouping.name}/{number}"
+                is_member_N = has_label_N & (group_N == number)
+                large = np.flatnonzero(np.bincount(class_N[is_member_N]) >= MIN_GROUP_IMAGES)
+                for label in large.tolist():
+                    title = f"Images of {self._quote_class(label)} {condition}"
+                    yield _Subset(
+                        f"{name}/{label}", title.strip(), is_member_N & (class_N == label)
+                    )
+                is_rest_N = (
+                    is_member_N & ~np.isin(class_N, large) & self.images.is_sampled_N.numpy()
                 )
+                if is_rest_N.sum() >= MIN_GROUP_IMAGES:
+                    title = f"{'Other images' if len(large) else 'Images'} {condition}"
+                    yield _Subset(name, title.strip(), is_rest_N)
 
     def _build_group_topic(self, totals: Sequence[Measurement], groups: Sequence[_Subset]) -> Topic:
         """Return the table of all failure groups, and of the other groups with most mistakes."""

@@ -202,7 +202,7 @@ class RepairResult:
         A name ends in `before`, `after` or `change`. Add `_low` or `_high` to it for the bounds of
         the confidence interval. The counts of `mistakes` have names such as `mistakes/corrected`.
         """
-        return {f"mistakes/{name}": count for name, count in self.mistakes.items()} | {
+        return {f"mistakes/{name}": float(count) for name, count in self.mistakes.items()} | {
             f"{measurement.name}/{column}{suffix}": value
             for topic in self.topics
             for measurement in topic.measurements

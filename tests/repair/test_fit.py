@@ -1,10 +1,12 @@
 """Test the fits of the last layer and the estimate of an overlay on known answers."""
 
+import pyarrow as pa
 import pytest
 import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
+from pipeline.findings.rows import ImageRecord
 from pipeline.models import Model
 from pipeline.repair.balanced_fit import BalancedSearch, balance_groups
 from pipeline.repair.cross_fitting import cross_fit
@@ -13,7 +15,7 @@ from pipeline.repair.invariant_fit import InvariantSearch
 from pipeline.repair.layer import Layer
 from pipeline.repair.options import RepairTolerance
 from pipeline.repair.overlay import Overlay
-from pipeline.repair.plan import N_FOLDS
+from pipeline.repair.plan import N_FOLDS, Edit, PlannedImage
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 MODEL = Model(module=torch.nn.Identity(), preprocessing={})
@@ -171,3 +173,21 @@ def test_an_overlay_is_recovered_without_the_images_below_it(colour):
     assert (unseen_CHW + marked_BCHW[1:].mean(0) - marked_CHW).norm() > 0.5 * size
     assert (overlay.add_to(unseen_CHW) - marked_CHW).norm() < 0.35 * size
     torch.testing.assert_close(overlay.remove_from(overlay.add_to(unseen_CHW)), unseen_CHW)
+
+
+def test_a_mirrored_pair_has_no_label_and_a_foreign_pair_has_its_hosts():
+    plan = [
+        PlannedImage(ImageRecord("shard", key, key, label, "", label), 0, True, edits)
+        for key, label, edits in (("a", 3, [Edit("context", False, 1, 1)]), ("b", 5, []))
+    ]
+    pairs = [
+        {"finding": finding, "test": test, "edited": 2, "control": control, "tiles": []}
+        for finding, test, control in (
+            ("mark", "cue", 0),
+            ("mark", "cue", 1),
+            ("context", "foreign", 3),
+        )
+    ]
+    row = {"shard": "shard", "key": "a", "has_cue": False, "features": [[0.0]] * 4, "pairs": pairs}
+    images = ImageFeatures.from_rows(pa.Table.from_pylist([row]), plan, [], n_views=2)
+    assert [entry.label_M.tolist() for entry in images.pairs.values()] == [[3, -1], [5]]
