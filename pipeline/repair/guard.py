@@ -70,6 +70,8 @@ def decide(gains: Gains, effects: Sequence[Measurement], tolerance: RepairTolera
     is_weaker = any(effect.change[2] < 0 for effect in weakened)
     if is_weaker and all(reserve.low >= 0 for reserve in reserves):
         headline = "The repair is accepted, because it weakens the shortcut at a tolerable cost."
+        if gains.mistakes and gains.mistakes["corrected"] <= gains.mistakes["introduced"]:
+            headline += " It lowers a risk, but not the number of mistakes on these images."
         return Decision("accepted", True, headline)
 
     growths = [_estimate_growth(gain)] if helps_groups else []

@@ -32,7 +32,9 @@ def judge(counts_G4, remainder, **tolerance):
     cost = Cost(compare_rates("accuracy", "accuracy", hit_2N, 0.95), "accuracy")
     before, after, change = ((x, x - 0.1, x + 0.1) for x in (0.6, remainder, remainder - 0.6))
     effect = Measurement(name="gap", title="gap", n=50, before=before, after=after, change=change)
-    gains = Gains(costs=[cost], worst_group=worst, group_mean=mean)
+    _, corrected, introduced, _ = np.sum(counts_G4, 0)
+    mistakes = {"corrected": corrected, "introduced": introduced}
+    gains = Gains(costs=[cost], mistakes=mistakes, worst_group=worst, group_mean=mean)
     return decide(gains, [effect], RepairTolerance(**tolerance))
 
 
@@ -40,7 +42,7 @@ def judge(counts_G4, remainder, **tolerance):
     ("counts", "remainder", "word", "writes_weights", "phrase"),
     [
         (BIASED, LEFT, "accepted", True, "can be the price of a right repair"),
-        (UNCHANGED, GONE, "accepted", True, "at a tolerable cost"),
+        (UNCHANGED, GONE, "accepted", True, "lowers a risk, but not the number of mistakes"),
         (FEW_BIASED, GONE, "undecided", False, "100 images are too few"),
         (SLIGHTLY_WORSE, GONE, "undecided", True, "not as a proven repair"),
         (GUESSING, GONE, "refused", False, "costs too much"),
