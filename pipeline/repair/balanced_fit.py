@@ -87,7 +87,7 @@ class BalancedSearch:
         yield images.views_NVD[:, 0], one_hot(images.class_N, n_classes).double(), weight_N
 
         edits = [pairs for (_, test), pairs in images.pairs.items() if test in LABELLED_EDITS]
-        if edits:
+        if any((pairs.label_M >= 0).any() for pairs in edits):
             label_M = torch.cat([pairs.label_M for pairs in edits])
             edited_MD = torch.cat([pairs.edited_MD for pairs in edits])[label_M >= 0]
             label_M = label_M[label_M >= 0]

@@ -36,7 +36,7 @@ class Decision(NamedTuple):
 
 
 def decide(gains: Gains, effects: Sequence[Measurement], tolerance: RepairTolerance) -> Decision:
-    """Judge a repair by its gains, and by the chosen shortcuts' effects under unused edits.
+    """Judge a repair by its gains, and by what is left of the chosen shortcuts' effects.
 
     docs/repair.md lists the rules in the same order.
     """

@@ -41,7 +41,7 @@ class Assessment(NamedTuple):
     Attributes:
         topics: The measurements of each test with their explanations.
         summary: Sentences for the top of the report.
-        effects: If the finding is repaired, its effect under each of `UNUSED_EDITS`.
+        effects: If the finding is repaired, the effects by which the guard judges it.
     """
 
     topics: Sequence[Topic]
@@ -85,13 +85,13 @@ class ShortcutComparison:
                 f"{class_name}. After the repair, {edited.after[0]:.0%} and "
                 f"{control.after[0]:.0%} are."
             )
-            is_decisive = is_chosen and test in UNUSED_EDITS
+            is_decisive = is_chosen and _is_decisive(test, effect, effects)
+            if is_chosen and test not in UNUSED_EDITS:
+                outcome += " The fit has seen this edit on other images, so this test is lenient."
             if is_decisive:
                 effects.append(effect)
             if is_decisive or verdict == HAS_GROWN:
                 summary.append(f"{finding.id}: {verdict} {outcome}")
-            elif is_chosen:
-                verdict = "The fit has seen this edit on other images, so this test is lenient."
             measurements = [edited, control, effect]
             if is_chosen and not isinstance(finding, Concept):
                 measurements += self._measure_edited_accuracy(f"{edited.name}/accuracy", pairs)
@@ -192,6 +192,16 @@ def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval
         return estimate_rate_difference(change_M > 0, change_M < 0, confidence)
     low, high = compute_difference_interval(change_M, confidence=confidence, within=CHANGE_RANGE)
     return Interval(float(change_M.mean()), *(CHANGE_RANGE if np.isnan(low) else (low, high)))
+
+
+def _is_decisive(test: str, effect: Measurement, earlier: Sequence[Measurement]) -> bool:
+    """Return whether a test of a repaired finding counts for the decision.
+
+    An edit that the fit has seen counts only if it shows a reversed effect, or if the original
+    model did not respond to the earlier tests, as when a mark works only at full strength.
+    """
+    is_shown = any(other.before[1] > 0 for other in earlier)
+    return test in UNUSED_EDITS or effect.after[2] < 0 or not is_shown
 
 
 def _judge_change(effect: Measurement) -> str:

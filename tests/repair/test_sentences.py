@@ -1,6 +1,6 @@
 """The verdict of a repair claims no more than its images show."""
 
-from pipeline.repair.measure import _judge_change
+from pipeline.repair.measure import _is_decisive, _judge_change
 from pipeline.repair.result import Measurement
 
 
@@ -19,3 +19,14 @@ def test_a_remainder_that_is_not_significant_is_stated_with_its_upper_bound():
 def test_a_reversed_shortcut_is_not_called_repaired():
     assert "now counts against the class" in judge((-0.6, -0.9, -0.1))
     assert "up to 50 points against the class may remain" in judge((-0.2, -0.5, 0.1))
+
+
+def test_an_edit_of_the_fit_counts_only_if_it_is_reversed_or_the_only_test_that_responds():
+    def measure(before: float, after: float) -> Measurement:
+        values = {"before": before, "after": after, "change": after - before}
+        intervals = {name: (x, x - 0.1, x + 0.1) for name, x in values.items()}
+        return Measurement(name="gap", title="gap", n=50, **intervals)
+
+    assert not _is_decisive("added", measure(0.9, 0), [measure(0.5, 0.5)])
+    assert _is_decisive("added", measure(0.9, -0.5), [measure(0.5, 0)])
+    assert _is_decisive("added", measure(0.9, 0), [measure(0, 0)])
