@@ -4,7 +4,7 @@ For each model, the program prints whether the background is a finding, and how 
 failure groups match the two true ones: landbirds on the sea, and waterbirds in the forest. Two
 baselines get the same images and labels.
 
-    python -m benchmarks.verdict cub/images scenes/ runs/birds --seeds 101 102 103 104 105
+    python -m benchmarks.verdict cub/images scenes/ runs/birds --seeds 301 302 303 304 305
     python -m benchmarks.verdict cub/images scenes/ runs/birds --seeds 201 202 --bias 0.5 --heads 4
 
 `benchmarks.birds_data` describes the two folders. An interrupted run continues.
