@@ -231,7 +231,7 @@ class AccuracyComparison:
 def _describe_mistakes(counts: Mapping[str, int]) -> str:
     """Return the sentence on the mistakes that a repair corrects and introduces."""
     return (
-        f"On {format_count(counts['images'], 'images')} that the fit did not see, the new layer "
-        f"corrects {counts['corrected']} of {format_count(counts['before'], 'mistakes')} and "
-        f"introduces {counts['introduced']}."
+        f"In cross-validation on {format_count(counts['images'], 'images')}, the repair corrects "
+        f"{counts['corrected']} of {format_count(counts['before'], 'mistakes')} and introduces "
+        f"{counts['introduced']}."
     )

@@ -51,8 +51,7 @@ def decide(gains: Gains, effects: Sequence[Measurement], tolerance: RepairTolera
     # A worst group can also gain because the layer now guesses, but then the groups' mean falls.
     helps_groups = gain.value > 0 and bool(gains.group_mean and gains.group_mean.change[0] > 0)
     if helps_groups and gain.low > 0:
-        headline = "The repair is accepted, because the worst group gains."
-        return Decision("accepted", True, headline, _explain_price(accuracy, gains))
+        return _accept_gain(accuracy, gains)
 
     weakened = [effect for effect in effects if _is_weakened(effect)]
     if any(effect.after[2] < 0 for effect in effects):
@@ -101,14 +100,17 @@ def _estimate_growth(estimate: Estimate) -> float:
     return (width / max(abs(value), MIN_DISTANCE)) ** 2
 
 
-def _explain_price(accuracy: Measurement, gains: Gains) -> list[str]:
-    """Return why a lower accuracy does not speak against a repair that helps the worst group."""
+def _accept_gain(accuracy: Measurement, gains: Gains) -> Decision:
+    """Accept a repair that helps the worst group, and explain any loss of overall accuracy."""
+    headline = "The repair is accepted, because the worst group gains"
     if accuracy.change[0] >= 0 or gains.group_mean is None:
-        return []
-    return [
-        "A lower average can be the price of a right repair, because most of these images belong "
-        f"to the groups that the original model favours. {gains.group_mean.describe()}"
-    ]
+        return Decision("accepted", True, f"{headline}.")
+    price = (
+        "A lower accuracy can be the price of a right repair, because most of these images belong "
+        "to the groups that the original model favours. Use the new weights if the rare groups "
+        f"matter to you. {gains.group_mean.describe()}"
+    )
+    return Decision("accepted", True, f"{headline}, although the {accuracy.title} falls.", [price])
 
 
 def _refuse(cause: str, *reasons: str) -> Decision:

@@ -83,7 +83,8 @@ class ShortcutComparison:
                 f"When {describe_edit(finding, test)}, {edited.before[0]:.0%} of {edited.n} "
                 f"images and {control.before[0]:.0%} of their controls were classified as "
                 f"{class_name}. After the repair, {edited.after[0]:.0%} and "
-                f"{control.after[0]:.0%} are."
+                f"{control.after[0]:.0%} are, so the gap goes from {100 * effect.before[0]:z.0f} "
+                f"to {100 * effect.after[0]:z.0f} points."
             )
             is_decisive = is_chosen and _is_decisive(test, effect, effects)
             if is_chosen and test not in UNUSED_EDITS:
