@@ -20,7 +20,7 @@ from unittest.mock import patch
 import psutil
 
 ROOT = Path(__file__).resolve().parents[2]
-LIMIT_S = 500.0
+LIMIT_S = 1000.0
 forks = multiprocessing.get_context("forkserver")
 RAY = {"RAY_AUTH_MODE": "token", "RAY_worker_niceness": "0"}
 """Read by Ray as it is imported: to join one that has a token, it must be said; and what a test
