@@ -145,13 +145,19 @@ def _paste(
     return scene, [left, top, left + bird.width, top + bird.height]
 
 
-def main() -> None:
-    """Build the benchmark that the command line describes."""
-    parser = argparse.ArgumentParser(description=__doc__)
+def build_parser(description: str | None) -> argparse.ArgumentParser:
+    """Return a parser of the folders and the bias, which all programs on this benchmark take."""
+    parser = argparse.ArgumentParser(description=description)
     for name in ("birds", "scenes", "out"):
         parser.add_argument(name, type=Path)
-    parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--bias", type=float, default=0.95)
+    return parser
+
+
+def main() -> None:
+    """Build the benchmark that the command line describes."""
+    parser = build_parser(__doc__)
+    parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--model", default="resnet18")
     build_benchmark(**vars(parser.parse_args()))
 

@@ -25,7 +25,7 @@ from scipy.special import expit
 from sklearn.decomposition import PCA
 from sklearn.mixture import GaussianMixture
 
-from .birds_data import BACKGROUNDS, CLASSES, build_benchmark, read_split
+from .birds_data import BACKGROUNDS, CLASSES, build_benchmark, build_parser, read_split
 from .findings import measure_search
 
 N_FIRST_IMAGES = 10
@@ -150,11 +150,8 @@ def measure_model(
 
 def main() -> None:
     """Measure each model that has no result yet, and print all results."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("birds", "scenes", "out"):
-        parser.add_argument(name, type=Path)
+    parser = build_parser(__doc__)
     parser.add_argument("--seeds", type=int, nargs="+", required=True)
-    parser.add_argument("--bias", type=float, default=0.95)
     parser.add_argument("--heads", type=int, default=1, help="The models for each seed's images.")
     parser.add_argument("--groups", type=int, default=FindingsOptions.groups, help="For cues.")
     parser.add_argument("--settings", nargs="*", default=[], help="Such as cluster.threads=1.")

@@ -29,7 +29,14 @@ from safetensors.numpy import load_file
 from pixel_quorum import load_findings, load_repair
 from pixel_quorum.jobs import repair
 
-from .birds_data import BACKGROUNDS, CLASSES, build_benchmark, embed_images, read_split
+from .birds_data import (
+    BACKGROUNDS,
+    CLASSES,
+    build_benchmark,
+    build_parser,
+    embed_images,
+    read_split,
+)
 from .findings import measure_search
 from .refits import REFITS, Images, group_by_truth
 
@@ -137,11 +144,8 @@ def format_percent(estimate: Sequence[float]) -> str:
 
 def main() -> None:
     """Measure each seed that has no result yet, and print all results."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    for name in ("birds", "scenes", "out"):
-        parser.add_argument(name, type=Path)
+    parser = build_parser(__doc__)
     parser.add_argument("--seeds", type=int, nargs="+", required=True)
-    parser.add_argument("--bias", type=float, default=0.95)
     parser.add_argument("--model", default="resnet18", help="Each model needs its own `out`.")
     parser.add_argument("--settings", nargs="*", default=[], help="Such as cluster.threads=1.")
     arguments = parser.parse_args()

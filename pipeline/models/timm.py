@@ -146,7 +146,7 @@ class TimmModel:
         torch.save(network.state_dict(), path)
         return "weights", path
 
-    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+    def prepare_checkpoint_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
         """Plan the copy of the user's checkpoint or folder, or return None if there is neither."""
         stem = self._choose_file_stem(network)
         if Adapter.find(self.weights):

@@ -164,7 +164,7 @@ class TorchvisionModel:
         torch.save(network.state_dict(), path)
         return "weights", path
 
-    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+    def prepare_checkpoint_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
         """Plan the copy of the user's checkpoint, or return None if there is no checkpoint."""
         return CheckpointCopy.plan(self.weights, directory, self._choose_file_stem())
 

@@ -159,7 +159,7 @@ class TransformersModel:
         is_file_enough = path.is_file() and not Adapter.find(self.name)
         return ("weights", path) if is_file_enough else ("name", directory)
 
-    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+    def prepare_checkpoint_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
         """Plan the copy of the user's checkpoint or folder, and write the configuration for it."""
         if self._has_weights_file:
             with use_transformers(self.name) as transformers:

@@ -31,7 +31,7 @@ class Predictions(NamedTuple):
 
     @classmethod
     def read(cls, run: RunDir, fingerprints: Collection[str]) -> Self:
-        """Read the rows that have one of the fingerprints."""
+        """Read the label and the prediction of each image from the rows with these fingerprints."""
         rows = run.read([*COLUMNS, "fingerprint"])
         rows = rows.filter(pc.field("fingerprint").isin(list(fingerprints)))
         return cls(rows, _read_provenance(run, fingerprints))

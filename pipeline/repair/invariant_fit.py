@@ -75,8 +75,8 @@ class InvariantSearch:
                 for target, ids in region_ids.items():
                     layer = fit_class_row(self.model, layer, images, ids, target, penalty)
                 for offset in offsets:
-                    raised = _raise_classes(layer, list(region_ids), offset)
-                    yield Candidate("invariant", penalty, strength, offset), raised
+                    offset_layer = _offset_biases(layer, list(region_ids), offset)
+                    yield Candidate("invariant", penalty, strength, offset), offset_layer
 
     def build_judge(self, held_out: ImageFeatures) -> Callable[[Layer], Scores]:
         """Return the function that measures the remaining shortcuts and the losses."""
@@ -165,8 +165,8 @@ class _Judge:
         return errors
 
 
-def _raise_classes(layer: Layer, classes: list[int], offset: float) -> Layer:
-    """Return a layer in which some classes have a larger bias."""
+def _offset_biases(layer: Layer, classes: list[int], offset: float) -> Layer:
+    """Return a layer with an offset added to the biases of some classes."""
     if layer.bias_K is None:
         return layer
     bias_K = layer.bias_K.clone()

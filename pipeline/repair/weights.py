@@ -68,7 +68,7 @@ class SavingLoader(Protocol):
         """
         ...
 
-    def prepare_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
+    def prepare_checkpoint_copy(self, network: Any, directory: Path) -> CheckpointCopy | None:
         """Plan the copy of the user's checkpoint. If this is None, `save_network` is used."""
         ...
 
@@ -155,7 +155,7 @@ class RefittableNetwork:
             if layer.bias_K is not None:
                 self.head.bias.copy_(self._merge_rows(layer.bias_K))
         with tempfile.TemporaryDirectory() as temporary:
-            if copy := self.loader.prepare_copy(self.network, Path(temporary)):
+            if copy := self.loader.prepare_checkpoint_copy(self.network, Path(temporary)):
                 setting, path = "weights", copy.target
                 key = copy_with_new_layer(copy, self.head_path, original, self.head)
             else:
