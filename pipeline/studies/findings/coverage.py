@@ -15,7 +15,7 @@ from .cue_groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
 from .effects import MIN_PAIRS
 from .object_check import group_annotated_rows, summarise_objects
 from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
-from .sampling import MAX_OBJECT_SHARE
+from .sampling import MAX_OBJECT_SHARE, MAX_STRAY_SHARE_OF_IMAGES
 from .wording import quote_class_name
 
 MAX_NAMED_CLASSES = 5
@@ -114,6 +114,12 @@ def describe_coverage(
         _describe_context(manifest, evidence, contexts),
         _describe_concepts(manifest, parts),
     ]
+    if n_stray := manifest.get("stray_classes"):
+        paragraphs.append(
+            f"The search left out {format_count(n_stray, 'classes')} that no image has as its "
+            f"label. The model gives each to less than {MAX_STRAY_SHARE_OF_IMAGES:.0%} of the "
+            "images. To include such a class, add labelled images of it."
+        )
     if len(trials) or concepts:
         paragraphs.append(
             "The tests are corrected for their number, so that about "

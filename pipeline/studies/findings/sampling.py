@@ -1,5 +1,6 @@
 """Draw the random samples of images that the tests use. They depend only on the images' names."""
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
@@ -8,6 +9,8 @@ from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7
 """An image whose object covers more than this has too little context to test or to lend."""
+MAX_STRAY_SHARE_OF_IMAGES = 0.01
+MAX_STRAY_SHARE_OF_CLASS = 0.1
 FOLDER_SHARD = "images"
 """The only shard of a folder is named after its dataset. The random order uses this instead."""
 
@@ -15,6 +18,20 @@ FOLDER_SHARD = "images"
 def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
     """Give an image its place in the random order, which is independent of the dataset's name."""
     return hash_unit(FOLDER_SHARD if shard == dataset else shard, key)
+
+
+def find_stray_classes(images: Sequence[ImageRecord]) -> set[int]:
+    """Return the classes that are no image's label, and that the model predicts only rarely.
+
+    A model with more classes than the dataset spreads its mistakes over ever more of them as the
+    dataset grows. Testing them all would cost far more than testing the dataset's own classes.
+    """
+    labels = Counter(image.label for image in images if image.label is not None)
+    if not labels:
+        return set()
+    limit = labels.total() * min(MAX_STRAY_SHARE_OF_IMAGES, MAX_STRAY_SHARE_OF_CLASS / len(labels))
+    predictions = Counter(image.prediction for image in images)
+    return {target for target, count in predictions.items() if count < limit} - labels.keys()
 
 
 def shuffle_images(images: Iterable[ImageRecord], dataset: str | None = None) -> list[ImageRecord]:

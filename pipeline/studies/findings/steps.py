@@ -38,11 +38,12 @@ from .rows import (
     MANIFEST_PATH,
     METHOD,
     STEP_DESCRIPTIONS,
+    Group,
     ImageRecord,
     encode_cells,
     format_image_id,
 )
-from .sampling import build_pool, shuffle_images
+from .sampling import build_pool, find_stray_classes, shuffle_images
 from .step_runner import Session, StepRunner
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
@@ -93,6 +94,8 @@ def compute_findings(
 
     search = _Search(runner, options, _survey_images(runner))
     search.set_copies_aside()
+    if "stray_classes" in previous or not previous:  # An earlier release's search keeps its rows.
+        search.set_stray_classes_aside()
     search.locate_objects()
     search.test_classes()
     search.test_cues()
@@ -130,6 +133,7 @@ class _Search:
         dataset = evidence["dataset"][0].as_py() if self.images else None
         self.shuffled = shuffle_images(self.images, dataset)
         self._duplicates = Duplicates()
+        self._stray_classes = set[int]()
         self._object_search = ObjectSearch(runner, options)
         self._located = self._object_search.located
         provenance = runner.run.index_provenance()
@@ -149,6 +153,15 @@ class _Search:
         self._duplicates = Duplicates([image[:2] for image in group] for group in groups)
         is_copy = self._duplicates.is_copy
         self.shuffled = [image for image in self.shuffled if not is_copy(image.shard, image.key)]
+
+    def set_stray_classes_aside(self) -> None:
+        """Leave rare predictions outside the dataset's classes out of the later searches."""
+        self._stray_classes = find_stray_classes(self.images)
+        self.manifest["stray_classes"] = len(self._stray_classes)
+
+    def _drop_stray_groups(self, groups: Sequence[Group]) -> list[Group]:
+        """Return the groups whose class has not been set aside."""
+        return [group for group in groups if group["predicted"] not in self._stray_classes]
 
     def locate_objects(self) -> None:
         """Check the boxes or masks, or let the detector stand in if no image has any."""
@@ -170,7 +183,7 @@ class _Search:
         pool = build_donor_pool(self.shuffled, groups)
         self.runner.run_on_groups("context", groups, pool, **boxes)
 
-        groups = plan_concept_classes(self.shuffled)
+        groups = self._drop_stray_groups(plan_concept_classes(self.shuffled))
         has_feature_map = self.evidence["grid"].null_count < len(self.evidence)
         encoder = self.options.encoder or (None if has_feature_map else DEFAULT_ENCODER)
         if not self.options.concepts:
@@ -198,8 +211,8 @@ class _Search:
         # The trials do not use located objects, so their rows stay valid when a phrase changes.
         records = {image[:2]: image for image in distinct}
         shuffled = [records[image[:2]] for image in self.shuffled]
-        all_groups = build_groups(
-            self.evidence, is_distinct, distinct, shuffled, self.options.images
+        all_groups = self._drop_stray_groups(
+            build_groups(self.evidence, is_distinct, distinct, shuffled, self.options.images)
         )
         groups = all_groups[: self.options.groups]
         n_classes = len(pc.unique(self.evidence["prediction"]))
