@@ -12,6 +12,7 @@ defaults:
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
 evidence:
+  enabled: true  # Whether to search for the evidence of each image after the verdict, which takes seconds for each image.
   log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two fills.
   share: null  # If given, evidence only has to keep this share of the whole image's probability, under one fill.
   max_size: 0.5  # The largest share of an image's patches that counts as evidence.

@@ -7,11 +7,12 @@ the shortcuts behind its mistakes. It is printed, and written to the report and 
 The evidence of single images follows, beginning with the misclassified ones. It is a small set of
 patches that alone gives the predicted class, and is tested under another fill and against a wrong
 class. After Ctrl-C, the report covers the finished images, and the same command continues the
-audit. There is one row for each image in <out>/audit.
+audit. There is one row for each image in <out>/audit. With evidence.enabled=false, the command ends
+after the verdict.
 
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
-    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth
+    pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.enabled=false
     pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
@@ -62,6 +63,7 @@ class EvidenceConfig:
     heatmap: bool = True
     controls: float = setting(0.1, between(0, 1))
     seed: int = setting(0, at_least(0))
+    enabled: bool = True
 
 
 @dataclass
@@ -110,6 +112,11 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.audit.rows import AUDIT
 
     config = read_options(AuditConfig, settings)
+    if not (config.findings.enabled or config.evidence.enabled):
+        raise UsageError(
+            "findings.enabled=false and evidence.enabled=false leave nothing to compute. Remove "
+            "one of them."
+        )
     run.check_run_directory(settings)
     tracking.check_tracker_available(settings)
     data = build_dataset(settings)
@@ -144,6 +151,10 @@ def main(settings: dict[str, Any]) -> None:
             ) as session,
         ):
             settings = _check_and_record_settings(session, settings, announcer)
+            if not config.evidence.enabled:
+                _compute_findings(session, settings, on_verdict=lambda: None)
+                write_report(settings, {"findings": None})
+                return
             search_error, preview = None, None
             try:
                 if config.findings.enabled:
@@ -268,6 +279,8 @@ def _compute_findings(
         with session.switch_to_helper_study("findings"):
             compute_findings(settings, session, options, on_verdict)
     except UsageError as error:
+        if not settings["evidence"]["enabled"]:
+            raise
         print(f"warning: The search for shortcuts is left out. {error}", flush=True)
 
 

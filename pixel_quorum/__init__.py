@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         judge,
         load_findings,
         load_repair,
+        reevaluate,
         repair,
         value_function,
     )
@@ -41,6 +42,7 @@ __all__ = [
     "judge",
     "load_findings",
     "load_repair",
+    "reevaluate",
     "repair",
     "value_function",
 ]

@@ -1,7 +1,8 @@
 """Audit models, explain images and evaluate heatmaps from Python.
 
 - `audit` says how good a model is, where it fails and why.
-- `repair` refits the last layer of an audited model. Only these two use Ray and a run directory.
+- `repair` refits the last layer of an audited model.
+- `reevaluate` checks a new checkpoint against an audit. Only these three use Ray.
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
@@ -21,6 +22,7 @@ from .curve import Curve
 from .explanation import evaluate_heatmaps, explain, judge
 from .findings import load_findings
 from .image_game import ValueFunction, value_function
+from .reevaluations import reevaluate
 from .repairs import Repaired, load_repair, repair
 from .results import Explained
 
@@ -36,6 +38,7 @@ __all__ = [
     "judge",
     "load_findings",
     "load_repair",
+    "reevaluate",
     "repair",
     "value_function",
 ]

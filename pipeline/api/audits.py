@@ -86,7 +86,8 @@ def audit(
         class_names: The names of the model's outputs in their order, or `imagenet`. By default
             they come from the model, or else from the data set.
         settings: Further arguments of the command, such as `["model.weights=mine.pth"]`. A
-            network with a single logit needs `model.output=sigmoid`.
+            network with a single logit needs `model.output=sigmoid`. With
+            `evidence.enabled=false`, the call returns without the evidence of single images.
         verbose: Whether to print the command's output while it runs.
 
     Returns:
@@ -240,7 +241,9 @@ def load_audit_result(out: str, plugins: Sequence[str] | None = None) -> AuditRe
     *_, settings = read_last_accepted_settings(run)
     allowed = settings["plugins"] if plugins is None else plugins
     values = {"plugins": allowed, "confidence": settings["findings"]["confidence"]}
-    scopes: dict[str, RowScope | None] = {"audit": load_last_scope(run, AUDIT)}
+    scopes: dict[str, RowScope | None] = {}
+    if settings["evidence"].get("enabled", True):
+        scopes["audit"] = load_last_scope(run, AUDIT)
     if settings["findings"]["enabled"]:
         scopes["findings"] = None
     summaries = summarize_run({"out": out, **values}, scopes)

@@ -1,10 +1,11 @@
 """Run a command as a process, so that the caller gets neither Ray nor new signal handlers."""
 
+import json
 import os
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any
 
 import yaml
@@ -31,6 +32,17 @@ def read_setting(settings: Sequence[str], name: str) -> Any:
         raise UsageError(
             f"settings: {name}={texts[name]} cannot be read. Check its brackets and quotes."
         ) from None
+
+
+def as_list(values: Any) -> list[Any]:
+    """Return the entries of an argument that takes one value or several values."""
+    is_single = isinstance(values, str) or hasattr(values, "id") or not isinstance(values, Iterable)
+    return [values] if is_single else list(values)
+
+
+def format_list(name: str, values: Iterable[str]) -> str:
+    """Return the argument for a list setting, whose values may contain spaces and commas."""
+    return f"{name}={json.dumps(list(dict.fromkeys(values)), ensure_ascii=False)}"
 
 
 def run_command(

@@ -1,8 +1,7 @@
 """Run `pixel-quorum repair` from Python, and read the outcome of a repair."""
 
-import json
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
@@ -21,8 +20,9 @@ from ..studies.repair.source import FindingsSource
 from ..studies.verdict.results import Verdict
 from .audits import AuditResult, load_audit_result
 from .borrowing import use_pytorch_defaults
-from .commands import check_settings, read_setting, run_command
+from .commands import as_list, check_settings, format_list, run_command
 from .findings import load_findings
+from .stored_runs import locate_run
 
 OUTCOME_STATUSES = (0, 3)
 """The exit statuses with which the command has written a report. 3 is a refusal."""
@@ -77,24 +77,14 @@ def repair(
         >>> report, repaired = repair(result, findings=result.findings[:1])
     """
     check_settings(settings)
-    allowed = [*_as_list(plugins), *_as_list(read_setting(settings, "plugins") or ())]
-    if isinstance(result, Verdict):
-        out, allowed = result.out, [*result.plugins, *allowed]
-        _check_same_model(result, allowed)
-    elif isinstance(result, str | os.PathLike):
-        out = os.fspath(result)
-    else:
-        raise UsageError(
-            f"result: An object of type {type(result).__name__} cannot be repaired. Pass the "
-            "result of pixel_quorum.audit, or its run directory."
-        )
+    out, allowed = locate_run(result, plugins, settings, argument="result")
     if findings is None:
         findings = _choose_findings(result, allowed)
     arguments = [
-        _format_list("findings", map(_get_id, _as_list(findings))),
-        *([_format_list("groups", _as_list(groups))] if groups else []),
+        format_list("findings", map(_get_id, as_list(findings))),
+        *([format_list("groups", as_list(groups))] if groups else []),
         *settings,
-        _format_list("plugins", allowed),
+        format_list("plugins", allowed),
         f"out={out}",
     ]
     page = run_command("repair", arguments, verbose=verbose, accepted_statuses=OUTCOME_STATUSES)
@@ -132,12 +122,6 @@ def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
     )
 
 
-def _as_list(values: Any) -> list[Any]:
-    """Return the entries of an argument that takes one value or several values."""
-    is_single = isinstance(values, str) or hasattr(values, "id") or not isinstance(values, Iterable)
-    return [values] if is_single else list(values)
-
-
 def _get_id(finding: Any) -> str:
     """Return the ID that an entry of the argument `findings` stands for, or raise UsageError."""
     finding_id = getattr(finding, "id", finding)
@@ -147,22 +131,6 @@ def _get_id(finding: Any) -> str:
             "'context-0', or entries of the audit's findings or failure_groups."
         )
     return finding_id
-
-
-def _format_list(name: str, values: Iterable[str]) -> str:
-    """Return the argument for a list setting, whose values may contain spaces and commas."""
-    return f"{name}={json.dumps(list(dict.fromkeys(values)), ensure_ascii=False)}"
-
-
-@use_pytorch_defaults()
-def _check_same_model(result: Verdict, plugins: Sequence[str]) -> None:
-    """Raise UsageError if a later audit has put another model into the result's run directory."""
-    model = FindingsSource.open(result.out, plugins).stored.evidence["model"][0].as_py()
-    if model != result.model:
-        raise UsageError(
-            f"result: It describes {result.model}, but the findings in {result.out} now belong to "
-            f"{model}. Audit the model again, and pass the new result."
-        )
 
 
 def _choose_findings(

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 from dataclasses import replace
+from functools import partial
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -12,8 +13,10 @@ from torch import nn
 
 import pixel_quorum
 from pipeline.api import repairs
+from pipeline.core.storage import RunDir
 from pipeline.errors import UsageError
 from pipeline.models.loading import hash_weights
+from pipeline.studies.audit.rows import AUDIT
 from pipeline.studies.findings import steps
 from tests.api.test_audit import TRANSFORM
 from tests.studies.findings.test_concepts import write_dataset
@@ -93,6 +96,28 @@ def test_the_arguments_become_settings_of_the_command(audited, monkeypatch):
     ]
     only_groups = replace(result, stored=SimpleNamespace(findings=[]), failure_groups=[group])
     assert list_arguments(only_groups)[0] == 'findings=["group-1"]'
+
+
+def test_reevaluate_returns_a_regression_instead_of_raising(audited, tmp_path):
+    module, result = audited
+    constant = module.state_dict() | {"head.weight": torch.zeros(1, 3)}
+    for verdict, state in (("pass", module.state_dict()), ("regression", constant)):
+        torch.save(state, file := tmp_path / f"{verdict}, epoch=3.pth")
+        assert pixel_quorum.reevaluate(result, file, out=tmp_path / "nights")["verdict"] == verdict
+    with pytest.raises(UsageError, match=r"Save the model with torch\.save"):
+        pixel_quorum.reevaluate(result, module, out=tmp_path / "nights")
+
+
+def test_an_audit_without_evidence_gives_the_same_verdict(audited, tmp_path):
+    module, whole = audited
+    shards, out = write_dataset(tmp_path)["shards"], tmp_path / "run"
+    audit = partial(pixel_quorum.audit, module, shards, out=out, transform=TRANSFORM)
+    result = audit(settings=[*SETTINGS, "evidence.enabled=false"])
+    assert result.accuracy == whole.accuracy
+    assert [entry.id for entry in result.findings] == [entry.id for entry in whole.findings]
+    assert not RunDir(str(out), AUDIT).list_parts()
+    with pytest.raises(UsageError, match="nothing to compute"):
+        audit(settings=[*SETTINGS, "evidence.enabled=false", "findings.enabled=false"])
 
 
 def test_unusable_arguments_name_their_cause(audited):
