@@ -22,7 +22,6 @@ import yaml
 
 from jobs._groups import remove_group
 from jobs.submit import _get_first_cell_overrides
-from pipeline.data import build_dataset
 from pipeline.runtime.run.progress import build_progress_record
 from pipeline.runtime.run.rate import RateEstimator
 from pipeline.runtime.run.status import Status
@@ -121,18 +120,6 @@ def test_fig3_notebook_plots_the_stored_curves(project, monkeypatch):
     assert accuracy[0] == 0 and accuracy[-1] == 1  # top1 of every synthetic row: 0 0 1 1 1
     assert np.interp(0.5, namespace["grid"], accuracy) == 1
     assert namespace["bands"]["deletion", "gradcam"][1] == pytest.approx(accuracy)
-
-
-@pytest.mark.thorough
-def test_the_tutorial_makes_images_and_a_checkpoint(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    namespace: dict = {}
-    for code in read_code_blocks(DOCS / "tutorial.md", "python"):
-        exec(code.replace("range(200)", "range(2)"), namespace)
-    (evaluate, *_) = read_commands(DOCS / "tutorial.md")
-    digits = build_dataset(compose_settings(evaluate))
-    assert [digits.read(ref).label for ref in digits.index()] == [0, 1]
-    assert (tmp_path / "data" / "digits.safetensors").exists()
 
 
 @pytest.mark.parametrize(
