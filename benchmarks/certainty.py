@@ -4,7 +4,7 @@ The datasets are synthetic. Each dataset is passed to the same functions that th
 the tables show how often each command claims a difference between equally good methods, and how
 many images are needed to detect a real difference.
 
-    python -m benchmarks.certainty                        # The tables of docs/statistics.md.
+    python -m benchmarks.certainty                        # The tables of docs/validation.md.
     python -m benchmarks.certainty --only t2 --methods 8  # A part of these tables.
 """
 

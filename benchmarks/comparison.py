@@ -1,4 +1,4 @@
-"""Compare the recommended methods on one model, for the tables of docs/choosing.md.
+"""Compare the recommended methods on one model, for the tables of docs/validation.md.
 
     python -m benchmarks.comparison --data /data/imagenet-val --model resnet18
     python -m benchmarks.comparison --data /data/imagenet-val --methods gradcam --images 20

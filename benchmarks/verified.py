@@ -2,8 +2,7 @@
 
     python -m benchmarks.verified --data /data/imagenet-val --images 8 --model resnet50
 
-The images and --model are chosen as in `benchmarks.screened`. `benchmarks.fast_runs` measures the
-running time.
+The images and --model are chosen as in `benchmarks.screened`.
 """
 
 from itertools import islice

@@ -43,7 +43,7 @@ RECOMMENDED = {
     "methods": "moxi_fast smdl_fast kernel_shap lime rise_players gradcam integrated_gradients lrp "
     "legrad chefer",
 }
-"""Presets to start with. They come first on their page, in the order of docs/methods.md."""
+"""Presets to start with. They come first on their page, in the order of docs/choosing.md."""
 
 PAPERS = {
     "dataset": "composite digits setsum",
@@ -281,8 +281,8 @@ def columns() -> str:
     lines = [
         "# Columns of results\n",
         "`run` and `evaluate` write these columns to `<out>/results/**/*.parquet`, with one row "
-        "for each image, method, objective and metric. [Audits](../audit.md#files) and "
-        "[undesirable pixels](../undesirable.md#rows) have columns of their own.\n",
+        "for each image, method, objective and metric. [Audits](files.md#evidence) and "
+        "[undesirable pixels](files.md#undesirable-pixels) have columns of their own.\n",
         "| column | type | meaning |\n|---|---|---|",
     ]
     for field in CURVES.schema:
@@ -297,7 +297,24 @@ def cell(text: str) -> str:
     return "`".join(p if i % 2 else p.replace("<", "&lt;") for i, p in enumerate(parts))
 
 
-HEAD = """# Reference
+HANDWRITTEN = {
+    "rules": "the rules and thresholds of verdicts, findings, evidence, repairs and nightly checks",
+    "data-formats": "folders, lists, boxes, masks, images, tars and archives",
+    "model-formats": "checkpoints, adapters, exported networks, and models without classes",
+    "attribution": "how attribution methods work, and the statistics that compare them",
+    "files": "the files of a run directory, and how to query them",
+    "execution": "devices, the cache, fast arithmetic, faults and Optuna",
+}
+"""Pages of docs/reference/ that no program writes."""
+
+INDEX_TEMPLATE = """# Reference
+
+## Rules and formats
+
+| page | subject |
+|---|---|
+{handwritten}
+## Settings and columns
 
 These pages list every setting with its default, and every column of the results. `???` marks a
 value that you have to give. `--help-all` after a job prints the settings of the presets that you
@@ -307,28 +324,34 @@ have chosen. `make reference` generates the pages from `conf/`, the jobs and `do
 |---|---|
 | [jobs](reference/jobs.md) | the settings of each command |
 | [columns](reference/columns.md) | the columns of results |
-"""
+{groups}"""
 
 
 ELSEWHERE = {PAGES / "families.md", PAGES / "labels.md"}
 """Made by tests/models/test_families.py and docs/labels.py."""
 
 
+def format_index_rows(subjects: Mapping[str, str]) -> str:
+    """Return a table row with the link and the subject of each page."""
+    return "".join(
+        f"| [{name.replace('-', ' ')}](reference/{name}.md) | {subject} |\n"
+        for name, subject in subjects.items()
+    )
+
+
 def pages() -> dict[Path, str]:
-    """All pages."""
+    """Return the text of each page that this program writes."""
     there = {path.name for path in CONF.iterdir() if path.is_dir()} - {"experiment"}
     if there != set(GROUPS):
         raise KeyError(f"GROUPS of docs/reference.py: {', '.join(sorted(there ^ set(GROUPS)))}")
     made = {PAGES / f"{name}.md": group(name) for name in GROUPS}
     made |= {PAGES / "jobs.md": jobs(), PAGES / "columns.md": columns()}
-    links = (f"| [{name}](reference/{name}.md) | {about} |\n" for name, about in GROUPS.items())
-    return {INDEX: HEAD + "".join(links), **made}
+    index = INDEX_TEMPLATE.format(
+        handwritten=format_index_rows(HANDWRITTEN), groups=format_index_rows(GROUPS)
+    )
+    return {INDEX: index, **made}
 
 
 if __name__ == "__main__":
-    PAGES.mkdir(exist_ok=True)
-    made = pages()
-    for old in set(PAGES.glob("*.md")) - set(made) - ELSEWHERE:
-        old.unlink()
-    for path, text in made.items():
+    for path, text in pages().items():
         path.write_text(text, encoding="utf-8")

@@ -1,4 +1,4 @@
-"""The tables of docs/benchmarks.md for a released detector and a released language model."""
+"""The tables of docs/validation.md for a released detector and a released language model."""
 
 from benchmarks.reproduction.definitions import (
     DELETION_AUC,

@@ -7,7 +7,13 @@ import pytest
 
 from tests.support.processes import ROOT
 
-PAGES = ("docs/architecture.md", "docs/extending.md", "CONTRIBUTING.md", "docs/benchmarks.md")
+PAGES = (
+    "docs/architecture.md",
+    "docs/extending.md",
+    "CONTRIBUTING.md",
+    "docs/benchmarks.md",
+    "docs/validation.md",
+)
 
 
 def read_tree_paths() -> list[str]:

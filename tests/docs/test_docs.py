@@ -11,7 +11,6 @@ import json
 import os
 import re
 import shlex
-import sys
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -20,6 +19,7 @@ import numpy as np
 import pytest
 import yaml
 
+from docs import reference
 from jobs._groups import remove_group
 from jobs.submit import _get_first_cell_overrides
 from pipeline.data import build_dataset
@@ -33,7 +33,7 @@ from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 DOCS = ROOT / "docs"
 PAGES = [*sorted(ROOT.glob("*.md")), *sorted(DOCS.rglob("*.md"))]
 MANUAL_PAGES = [
-    page for page in PAGES if not page.relative_to(ROOT).as_posix().startswith("docs/ref")
+    page for page in PAGES if page.parent != reference.PAGES or page.stem in reference.HANDWRITTEN
 ]
 """All pages except the generated reference."""
 OPTIONAL_PACKAGES = {"open_clip", "mypkg", "margins"}
@@ -57,9 +57,9 @@ def build_page_params(pages: list[Path]) -> list:
 
 @pytest.fixture(scope="module")
 def project(tmp_path_factory):
-    """A folder with a run in runs/mine and runs/digits."""
+    """A folder with a run in runs/mine and runs/methods."""
     folder = tmp_path_factory.mktemp("documented")
-    for name in ("mine", "digits"):
+    for name in ("mine", "methods"):
         parts = [
             (
                 [
@@ -90,16 +90,15 @@ def test_documented_queries_return_the_expected_results(project, monkeypatch):
     sql = duckdb.sql
     monkeypatch.setattr(duckdb, "sql", lambda text: queries.append(sql(text)) or queries[-1])
     namespace: dict = {}
-    for code in read_code_blocks(DOCS / "results.md", "python"):
+    for code in read_code_blocks(reference.PAGES / "files.md", "python"):
         exec(code, namespace)
-    means, disagreements, failures = (query.fetchall() for query in queries)
+    means, failures = (query.fetchall() for query in queries)
     ok_rows = namespace["good"]
     assert len(ok_rows) == 16 and len(namespace["rows"]) == 18
     gradcam_rows = ok_rows[(ok_rows.method == "gradcam") & (ok_rows.objective == "deletion")]
     assert {m: v for m, o, v in means if o == "deletion"}["gradcam"] == pytest.approx(
         gradcam_rows.auc_probability.mean()
     )
-    assert len(disagreements) == 4 and abs(disagreements[0][1]) >= abs(disagreements[-1][1])
     assert failures == [("cut off", 2)]
     assert namespace["made"]["fingerprints"] in (
         {"gradcam": "gradcam1"},
@@ -213,21 +212,7 @@ def validate_command(command: tuple[str, ...]) -> None:
         importlib.import_module(f"jobs.{job}")
 
 
-@pytest.fixture
-def saved_modules(page, tmp_path, monkeypatch):
-    """Make the modules importable that a page tells its reader to save."""
-    pattern = r"Save the following as `(\w+)\.py`.*?^```python\n(.*?)^```"
-    modules = dict(re.findall(pattern, page.read_text(), re.DOTALL | re.MULTILINE))
-    for name, code in modules.items():
-        (tmp_path / f"{name}.py").write_text(code)
-    monkeypatch.syspath_prepend(tmp_path)
-    yield
-    for name in modules:
-        sys.modules.pop(name, None)
-
-
 @pytest.mark.thorough
-@pytest.mark.usefixtures("saved_modules")
 @pytest.mark.parametrize("page", build_page_params([page for page in PAGES if read_commands(page)]))
 def test_documented_commands_are_valid(page, monkeypatch):
     monkeypatch.setenv("SLURM_ARRAY_TASK_ID", "0")
@@ -265,36 +250,14 @@ def test_documented_make_targets_exist():
             assert set(re.findall(r"^make (\w+)", code, re.MULTILINE)) <= set(targets), page.name
 
 
-@pytest.mark.parametrize(
-    ("group", "name"),
-    [
-        ("methods", "methods"),
-        ("players", "methods"),
-        ("masking", "methods"),
-        ("judge", "judges"),
-        ("dataset", "datasets"),
-        ("source", "datasets"),
-        ("model", "models"),
-        ("submit", "clusters"),
-        ("tracking", "tracking"),
-    ],
-)
-def test_manual_mentions_every_preset(group, name):
-    """A search may be mentioned without the prefix of its score, or only in the benchmarks."""
-    text = (DOCS / f"{name}.md").read_text() + (DOCS / "benchmarks.md").read_text()
-    words = set(re.findall(r"\w+", text))
-    experiments = {"composite", "digits", "setsum", "patch2", "demo", "efficientnet_lite0"}
-    experiments |= {"webdataset"}
-    for path in (ROOT / "conf" / group).glob("*.yaml"):
-        is_mentioned = path.stem in words or path.stem.partition("_")[2] in words
-        undesirable = path.stem in (DOCS / "undesirable.md").read_text()
-        assert is_mentioned or undesirable or path.stem in experiments, f"{name}.md: {path.stem}"
-
-
-def test_running_page_lists_every_job_and_progress_key():
-    text = (DOCS / "running.md").read_text()
+def test_the_reference_lists_every_job():
+    text = (reference.PAGES / "jobs.md").read_text()
     for path in (ROOT / "jobs").glob("[!_]*.py"):
-        assert f"`{path.stem}`" in text, path.stem
+        assert f"\n## {path.stem}\n" in text, path.stem
+
+
+def test_the_reference_explains_every_progress_key():
+    text = (reference.PAGES / "files.md").read_text().partition("## Progress")[2]
     for key in [
         *build_progress_record(Status(images=1), RateEstimator(), "running"),
         "cells",
@@ -316,8 +279,8 @@ def test_papers_are_cited():
     cited = yaml.safe_load((ROOT / "CITATION.cff").read_text())
     assert cited["cff-version"] == "1.2.0" and cited["authors"]
     assert cited["license"] in (ROOT / "pyproject.toml").read_text()
-    for reference in cited["references"]:
-        assert reference["url"] in readme and reference["title"] in readme
+    for paper in cited["references"]:
+        assert paper["url"] in readme and paper["title"] in readme
 
 
 @pytest.mark.parametrize("page", build_page_params(MANUAL_PAGES))

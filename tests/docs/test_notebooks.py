@@ -1,4 +1,4 @@
-"""Run the notebooks in a Jupyter kernel. The second one also tests the tutorial of repair.md."""
+"""Run the notebooks in a Jupyter kernel."""
 
 import base64
 import json
@@ -13,31 +13,31 @@ import torch
 
 import pixel_quorum
 from docs.notebooks import execute_notebook
-from tests.docs.test_docs import DOCS, read_code_blocks, read_commands
+from tests.docs.test_docs import DOCS
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.processes import ROOT
-
-TUTORIAL = DOCS / "repair.md"
 
 
 @pytest.fixture
 def execute(tmp_path, monkeypatch):
-    """A function that runs a notebook and further cells in an empty folder, and returns outputs."""
+    """A function that runs a notebook in an empty folder, and returns outputs."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     monkeypatch.delenv("MPLBACKEND", raising=False)
 
-    def collect_outputs(name: str, *further_code: str) -> list:
+    def collect_outputs(name: str) -> list:
         notebook = nbformat.read(DOCS / name, as_version=4)
-        notebook.cells += map(nbformat.v4.new_code_cell, further_code)
         execute_notebook(notebook, tmp_path)
         return [output for cell in notebook.cells for output in cell.get("outputs", ())]
 
     return collect_outputs
 
 
-def list_tutorial_commands() -> list[list[str]]:
-    return [words for words in read_commands(TUTORIAL) if "runs/marked" in " ".join(words)]
+def list_shell_commands(name: str) -> list[list[str]]:
+    """Return the words of the commands that a notebook tells its reader to type."""
+    cells = nbformat.read(DOCS / name, as_version=4).cells
+    text = "\n".join(cell.source for cell in cells).replace("\\\n", " ")
+    return [shlex.split(line) for line in re.findall(r"^pixel-quorum (.*)", text, re.MULTILINE)]
 
 
 def join_text(outputs: list) -> str:
@@ -63,8 +63,7 @@ def test_the_search_beats_a_random_heatmap_and_each_figure_is_shown_once(execute
 @pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread")
 def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, monkeypatch, capsys):
-    _, reading_code = read_code_blocks(TUTORIAL, "python")
-    outputs = execute("audit-and-repair.ipynb", reading_code)
+    outputs = execute("audit-and-repair.ipynb")
     assert count_figures(outputs) == 1
 
     repair = pixel_quorum.load_repair("runs/marked")
@@ -82,23 +81,12 @@ def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, m
     assert changed == ["11.weight", "11.bias"]
     assert f"original: {[3] * 10}" in join_text(outputs)
 
-    # The tutorial goes on with two nightly checks.
+    # The notebook ends with two nightly checks.
     monkeypatch.syspath_prepend(Path.cwd())
     monkeypatch.delitem(sys.modules, "marked_digits", raising=False)
     use_inline_workers(monkeypatch)
-    *_, check, later_check = list_tutorial_commands()
+    check, later_check = list_shell_commands("audit-and-repair.ipynb")
     verdict = Path("runs/nightly/verdict.json")
     assert run_job_inline(*check) == 0 and json.loads(verdict.read_text())["verdict"] == "pass"
     assert run_job_inline(*later_check) == 3
     assert "the shortcut has returned" in capsys.readouterr().out
-
-
-def test_the_tutorial_has_the_script_and_the_commands_of_the_notebook():
-    cells = nbformat.read(DOCS / "audit-and-repair.ipynb", as_version=4).cells
-    sources = [cell.source for cell in cells if cell.cell_type == "code"]
-    script, _ = read_code_blocks(TUTORIAL, "python")
-    assert sources[0] == f"%%writefile marked_digits.py\n{script.rstrip()}"
-
-    code = "\n".join(sources).replace("{finding.id}", "mark-3-xxxx")
-    texts = re.findall(r'^run\(f?"+(.*?)"', code, re.DOTALL | re.MULTILINE)
-    assert [shlex.split(" ".join(text.split())) for text in texts] == list_tutorial_commands()[:2]

@@ -8,10 +8,10 @@ from tests.support.processes import ROOT
 
 def test_the_reference_is_up_to_date():
     generated = reference.pages()
-    assert (
-        set(reference.PAGES.glob("*.md"))
-        == set(generated) - {reference.INDEX} | reference.ELSEWHERE
-    )
+    handwritten = {reference.PAGES / f"{name}.md" for name in reference.HANDWRITTEN}
+    assert handwritten.isdisjoint(generated)
+    expected = {*generated, *handwritten, *reference.ELSEWHERE} - {reference.INDEX}
+    assert set(reference.PAGES.glob("*.md")) == expected, "list or delete each further page"
     for path, text in generated.items():
         assert path.read_text() == text, f"{path.relative_to(ROOT)}: run make reference"
     assert labels.PAGE.read_text() == labels.page(), "run make reference"
@@ -44,9 +44,10 @@ def test_settings_are_read_with_their_comments(tmp_path):
 
 
 def test_the_manual_and_the_reference_recommend_the_same_methods():
-    page = (ROOT / "docs" / "methods.md").read_text()
+    page = (ROOT / "docs" / "choosing.md").read_text()
     section = page.partition("## Recommended methods")[2].partition("\n## ")[0]
-    listed = re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE)
+    first_cells = re.findall(r"^\|([^|]+)", section, re.MULTILINE)
+    listed = re.findall(r"`(\w+)`", "".join(first_cells))
     assert listed == reference.RECOMMENDED["methods"].split()
 
 

@@ -76,7 +76,7 @@ def test_transformers_classifier_is_evaluated_and_exported(folder, shared_ray):
     )
     assert {(row["key"], row["label"]) for row in rows} == {("cat/0", 0), ("dog/1", 1)}
     export_settings = read_documented_settings(
-        "results.md", "pixel-quorum export out=runs/mine"
+        "reference/files.md", "pixel-quorum export out=runs/mine"
     ) | {"out": str(folder / "run")}
     run_job(
         "export",
@@ -93,7 +93,9 @@ def test_clip_is_evaluated_with_class_names(folder, shared_ray):
     rows = run_evaluation(
         folder / "words",
         shared_ray,
-        read_documented_settings("models.md", "pixel-quorum evaluate dataset=imagenet model=clip"),
+        read_documented_settings(
+            "reference/model-formats.md", "pixel-quorum evaluate dataset=imagenet model=clip"
+        ),
         {"dataset": "images", "dataset.path": str(folder / "pets"), "target": "dog"},
         {"players.grid": "2", "methods": "[moxi_insertion]"} | model_settings,
     )
@@ -109,7 +111,7 @@ def test_greyscale_checkpoint_is_evaluated_on_windowed_scans(folder, shared_ray)
         folder / "scans",
         shared_ray,
         read_documented_settings(
-            "datasets.md", "pixel-quorum evaluate dataset=folder dataset.name=ct"
+            "reference/data-formats.md", "pixel-quorum evaluate dataset=folder dataset.name=ct"
         ),
         {
             "model": "timm",

@@ -1,4 +1,4 @@
-"""Statistics over stored rows, shared by all studies. docs/statistics.md explains the methods.
+"""Statistics over stored rows, shared by all studies. See docs/reference/attribution.md.
 
 Reading and writing:
     stored_rows: An in-memory index of a run's rows, through which large columns are streamed.

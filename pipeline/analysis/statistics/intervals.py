@@ -4,7 +4,7 @@ Every table, report and command uses this rule. The evaluated images are a sampl
 about further images use the confidence interval of the mean per-image difference. Methods differ
 significantly if that interval excludes 0, or a margin (`locate_interval`). For two equally good
 methods, this should happen in at most a fraction 1 - confidence of all datasets. The simulated
-rates in docs/statistics.md exceed that for skewed differences with few images or clusters.
+rates in docs/validation.md exceed that for skewed differences with few images or clusters.
 Below `get_min_sample_size` no conclusion is drawn, because all differences have the same sign too
 often by chance.
 

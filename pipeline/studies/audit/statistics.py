@@ -19,7 +19,7 @@ from ..base.titles import build_group_names
 from .rows import DEFAULT_PROBABILITY_SHARE, Outcome
 
 Summary = dict[str, Any]
-"""One row of audit.parquet. docs/audit.md explains its columns."""
+"""One row of audit.parquet. docs/reference/files.md explains its columns."""
 
 
 @dataclass(frozen=True, kw_only=True)

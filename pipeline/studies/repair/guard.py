@@ -38,7 +38,7 @@ class Decision(NamedTuple):
 def decide(gains: Gains, effects: Sequence[Measurement], tolerance: RepairTolerance) -> Decision:
     """Judge a repair by its gains, and by what is left of the chosen shortcuts' effects.
 
-    docs/repair.md lists the rules in the same order.
+    docs/reference/rules.md lists the rules in the same order.
     """
     accuracy = next((rate for rate, _ in gains.costs if rate.name == "accuracy"), None)
     if accuracy is None:

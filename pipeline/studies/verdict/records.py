@@ -22,7 +22,7 @@ def save_json(run: Storage, verdict: Verdict) -> None:
 
 
 def build_json(verdict: Verdict) -> dict[str, Any]:
-    """Return the content of the file `JSON_PATH`. docs/verdict.md explains its keys."""
+    """Return the content of the file `JSON_PATH`. docs/reference/files.md explains its keys."""
     stored = verdict.stored
     return {
         "out": redact_secrets(verdict.out),
