@@ -25,7 +25,6 @@ from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
         "index",
         "moxi",
         "perturbations",
-        "fast_runs",
         "resume",
         "runtimes",
         "screened",
