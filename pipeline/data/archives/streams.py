@@ -12,7 +12,6 @@ from subprocess import Popen, TimeoutExpired
 from typing import Any, NamedTuple
 
 import fsspec
-import psutil
 
 from ..archive_names import find_named_archives, is_pipe
 from ..byte_ranges import (
@@ -164,6 +163,8 @@ def _download_without_curl(url: str) -> Iterator[Any]:
 
 def _kill_with_children(process: Popen) -> None:
     """Kill a shell and the programs that it has started, which a stall would keep alive."""
+    import psutil  # It loads modules of the platform, which the Python API does not need.
+
     children = []
     with suppress(psutil.NoSuchProcess):
         children = psutil.Process(process.pid).children(recursive=True)
