@@ -28,7 +28,7 @@ SNIPPETS = [
     code
     for page in ("README.md", "docs/choosing.md")
     for code in re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
-    if "pixel_quorum" in code
+    if "import explain" in code
     and "phrase=" not in code  # tests/inference/answers runs those with a phrase.
 ]
 
