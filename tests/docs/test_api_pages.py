@@ -8,11 +8,13 @@ from tests.docs.test_docs import DOCS, read_code_blocks
 
 
 def list_entries(page: str) -> set[str]:
-    return set(re.findall(r"^::: (\S+)", (DOCS / page).read_text(), re.MULTILINE))
+    return set(re.findall(r"^\.\. \w+:: (\S+)", (DOCS / page).read_text(), re.MULTILINE))
 
 
 def test_api_page_lists_every_exported_name():
-    assert {f"pixel_quorum.{name}" for name in pixel_quorum.__all__} <= list_entries("api.md")
+    # `pixel_quorum.repair` is also a package, so the page lists the function under `api`.
+    entries = {entry.replace(".api.repair", ".repair") for entry in list_entries("api.md")}
+    assert {f"pixel_quorum.{name}" for name in pixel_quorum.__all__} <= entries
 
 
 def test_api_pages_list_every_name_that_plugin_examples_import():
