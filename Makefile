@@ -78,19 +78,10 @@ format: setup ## ruff, with its fixes
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
 
-# The website includes these scripts, so that its pages load nothing from other hosts.
-NPM_PACKAGES := mermaid@11.17.2 iframe-worker@1.0.4
-
-build/npm/.ready: Makefile
-	@command -v npm > /dev/null || { echo "The website needs npm. Install Node.js, for example with: apt-get install npm"; exit 1; }
-	rm -rf $(@D) && mkdir -p $(@D)
-	cd $(@D) && for package in $(NPM_PACKAGES); do \
-	  archive=$$(npm pack --loglevel=error $$package) && tar -xzf $$archive && mv package $${package%@*} || exit 1; \
-	done
-	@touch $@
-
-docs: setup build/npm/.ready ## the manual as a website in build/site; a broken link or anchor is an error
-	PATH="$(abspath $(BIN)):$$PATH" mkdocs build
+docs: setup ## the manual as a website in build/site; a broken link or anchor is an error
+# An incremental build would not check the links of unchanged pages.
+	rm -rf build/site build/doctrees
+	$(BIN)/python -m sphinx --quiet --fail-on-warning --conf-dir docs/website --doctree-dir build/doctrees . build/site
 	@echo "Open build/site/index.html."
 
 notebooks: setup ## renew the outputs that are stored in the notebooks
