@@ -44,6 +44,7 @@ class PackConfig:
     samples_per_shard: int | None = setting(None, at_least(1))
     workers: int = setting(4, at_least(1))
     plugins: list[str] = field(default_factory=list)
+    skip_missing: bool = False
 
 
 @entry_point("pack", PackConfig)
@@ -62,10 +63,12 @@ def main(settings: dict[str, Any]) -> None:
             name=config.dataset["name"],
             shard_mb=config.shard_mb,
             samples_per_shard=config.samples_per_shard,
+            skip_missing=config.skip_missing,
             on_progress=on_progress,
         )
     print(summarize_packing(plan, describe_reader(reader)), flush=True)
     _print_files("were left out because they are not images", getattr(reader, "left_out", ()))
+    _print_files("were left out because they are listed but do not exist", plan.missing_images)
     out = Storage(config.out)
     with show_progress("packed", plan.n_images) as on_progress:
         manifest = pack_shards(

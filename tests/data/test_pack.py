@@ -92,6 +92,42 @@ def test_packed_boxes_are_rasterised_at_their_coordinates(tmp_path):
     assert (int(columns.max()) + 1, int(rows.max()) + 1) == (22, 12)  # 21.5 is rounded
 
 
+@pytest.mark.parametrize("separator", [" ", ",", ", ", "; ", " , "])
+@pytest.mark.parametrize("first_id", [0, 1])
+def test_a_copy_of_cub_may_have_other_ids_and_separators_and_no_boxes(
+    tmp_path, separator, first_id
+):
+    columns = {
+        "classes.txt": ["Sooty_Albatross", "St._Lucia_Oriole"],
+        "images.txt": ["oriole/0.jpg", "albatross/0.jpg"],
+        "image_class_labels.txt": [first_id + 1, first_id],
+        "train_test_split.txt": [1, 0],
+    }
+    for name, values in columns.items():
+        lines = [f"{key}{separator}{value}\n" for key, value in enumerate(values, first_id)]
+        (tmp_path / name).write_text("".join(lines))
+    reader = Cub(root=str(tmp_path))
+    assert reader.class_names() == ["Sooty Albatross", "St. Lucia Oriole"]
+    assert [(entry.key, entry.label, entry.split, entry.boxes) for entry in reader.entries()] == [
+        ("oriole/0", 1, "train", ()),
+        ("albatross/0", 0, "test", ()),
+    ]
+
+
+def test_missing_images_are_skipped_on_request_unless_all_are_missing(tmp_path, capsys):
+    root = layouts.write_celeba(tmp_path / "celeba")
+    first, *others = sorted((root / "Img/img_align_celeba").iterdir())
+    first.unlink()
+    run_pack(root, tmp_path / "out", "dataset=celeba", "skip_missing=true")
+    labels = {key: label for key, (_, label, _) in read_samples(tmp_path / "out").items()}
+    assert labels == {"000002": 2936, "000003": 2879}
+    assert f"listed but do not exist:\n  {first}\n" in capsys.readouterr().out
+    for image in others:
+        image.unlink()
+    with pytest.raises(UsageError, match=r"3 images are missing\. Restore .* paths\.$"):
+        run_pack(root, tmp_path / "none", "dataset=celeba", "skip_missing=true")
+
+
 def test_celeba_is_labelled_by_identity_or_by_attribute(tmp_path):
     root = layouts.write_celeba(tmp_path / "celeba")
     manifest = run_pack(root, tmp_path / "out", "dataset=celeba")
@@ -293,7 +329,8 @@ def test_missing_and_conflicting_files_are_named(tmp_path):
         run_pack(root, tmp_path / "out", "dataset=cub")
     assert str(caught.value) == (
         f"{image} does not exist, although {root}/images.txt:3 lists it. "
-        "Restore the files or correct the paths."
+        "Restore the files or correct the paths. To pack only the images that exist, set "
+        "skip_missing=true."
     )
     image.write_bytes(content)
     lines = (root / "bounding_boxes.txt").read_text().splitlines()
@@ -302,8 +339,8 @@ def test_missing_and_conflicting_files_are_named(tmp_path):
         UsageError, match=r"bounding_boxes.txt: There is no line for '6', which .*:6 refers to"
     ):
         run_pack(root, tmp_path / "out", "dataset=cub")
-    (root / "bounding_boxes.txt").unlink()
-    with pytest.raises(UsageError, match=r"bounding_boxes.txt: No such file"):
+    (root / "train_test_split.txt").unlink()
+    with pytest.raises(UsageError, match=r"train_test_split.txt: No such file"):
         run_pack(root, tmp_path / "out", "dataset=cub")
     flat = layouts.write_files(tmp_path / "flat", {"a.jpg": b"1", "a.png": b"2"})
     with pytest.raises(UsageError, match=r"a.png: The key 'a' is also the key of .*a.jpg'"):

@@ -216,6 +216,8 @@ def detect_separator(sample: Iterable[str], width: int, usual: str | None) -> st
     None stands for whitespace.
     """
     lines = list(sample)
+    if usual is None and lines and (match := re.match(r"\s*\S+([,;|])\s", lines[0])):
+        usual = match[1]  # Whitespace would split "7, 3" too, but leave the comma in the key.
     for separator in (usual, "\t", ";", "|", ","):  # The comma is last, as numbers may contain it.
         if any(len(split_fields(line, separator, width)) == width for line in lines):
             return separator

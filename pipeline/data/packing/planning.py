@@ -54,11 +54,13 @@ class PackingPlan:
         name: The name of the dataset.
         shards: The plan of each tar, split by split.
         class_names: The class names by index.
+        missing_images: The paths of the listed images that were skipped because they do not exist.
     """
 
     name: str
     shards: Sequence[ShardPlan]
     class_names: Sequence[str] = field(repr=False)
+    missing_images: Sequence[str] = field(default=(), repr=False)
 
     @property
     def n_images(self) -> int:
@@ -72,6 +74,7 @@ def plan_packing(
     name: str,
     shard_mb: float = 128,
     samples_per_shard: int | None = None,
+    skip_missing: bool = False,
     on_progress: Callable[[int], None] = lambda n_images: None,
 ) -> PackingPlan:
     """Divide the images of a collection into tars, without reading the images.
@@ -83,6 +86,7 @@ def plan_packing(
         name: The name of the dataset, with which each tar's file name starts.
         shard_mb: The largest size of a tar in millions of bytes, unless one sample is larger.
         samples_per_shard: The largest number of samples in a tar, or None for no limit.
+        skip_missing: Whether listed images that do not exist are left out, unless none exists.
         on_progress: Called with the number of images inspected since the previous call.
 
     Returns:
@@ -93,7 +97,14 @@ def plan_packing(
     """
     check_file_name_part("dataset.name", name)
     class_names = reader.class_names()
-    samples_by_split = _collect_samples(reader, class_names, on_progress)
+    samples_by_split, missing = _collect_samples(reader, class_names, on_progress)
+    if missing and not samples_by_split:
+        raise UsageError(format_missing_images(missing))
+    if missing and not skip_missing:
+        advice = "To pack only the images that exist, set skip_missing=true."
+        raise UsageError(f"{format_missing_images(missing)} {advice}")
+    if not samples_by_split:
+        raise UsageError("images: No image was found. See docs/datasets.md for the known layouts.")
     shards = []
     for split, samples in sorted(samples_by_split.items()):
         if split:
@@ -103,13 +114,13 @@ def plan_packing(
         groups = _group_into_shards(samples, shard_mb * 1e6, samples_per_shard)
         for number, group in enumerate(groups):
             shards.append(ShardPlan(f"{stem}-{number:06}.tar", split, group))
-    return PackingPlan(name, shards, class_names)
+    return PackingPlan(name, shards, class_names, [str(entry.image) for entry in missing])
 
 
 def _collect_samples(
     reader: Reader, class_names: Sequence[str], on_progress: Callable[[int], None]
-) -> dict[str, list[PlannedSample]]:
-    """Inspect all entries and group them by split."""
+) -> tuple[dict[str, list[PlannedSample]], list[Entry]]:
+    """Return the samples of each split, and the entries whose images do not exist."""
     samples_by_split: dict[str, list[PlannedSample]] = {}
     missing: list[Entry] = []
     for item in inspect_entries(reader, class_names, on_progress):
@@ -117,11 +128,7 @@ def _collect_samples(
             missing.append(item)
         else:
             samples_by_split.setdefault(item.entry.split, []).append(item)
-    if missing:
-        raise UsageError(format_missing_images(missing))
-    if not samples_by_split:
-        raise UsageError("images: No image was found. See docs/datasets.md for the known layouts.")
-    return samples_by_split
+    return samples_by_split, missing
 
 
 def _group_into_shards(
