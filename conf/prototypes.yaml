@@ -9,4 +9,5 @@ out: prototypes.safetensors  # The .safetensors file to write.
 model:
   prototypes: ${out}  # The file that this job writes. Leave it unchanged.
 centre: true  # Project out the direction that the embeddings of all classes share.
+train: false  # Train the prototypes with the cross-entropy, starting from the means. A model.scale of about 30 suits this.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

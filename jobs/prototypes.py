@@ -1,5 +1,8 @@
 """Compute class prototypes for a dual encoder: the mean embedding of each class's images.
 
+With train=true, the means are then trained as a classifier head. Choose a model.scale of about 30
+for that, because a larger scale fits the training images too closely.
+
 The classes must be numbered from 0 without gaps. To classify with the prototypes, pass the file to
 another command, together with the same settings of the model:
 
@@ -28,6 +31,7 @@ class PrototypesConfig:
     model: Any = MISSING
     centre: bool = True
     plugins: list[str] = field(default_factory=list)
+    train: bool = False
 
 
 @entry_point("prototypes", PrototypesConfig)
@@ -43,7 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.models.dual_encoder import DualEncoder
 
     from .training.features import extract_labelled_features
-    from .training.prototypes import compute_prototypes
+    from .training.prototypes import compute_prototypes, train_prototypes
 
     config = read_options(PrototypesConfig, settings)
     dual_encoder = build_from_settings(settings, "model")
@@ -59,6 +63,10 @@ def main(settings: dict[str, Any]) -> None:
     print(summarize_dataset(data), flush=True)
     embeddings_MD, labels_M, n_skipped = extract_labelled_features(embedder, data, embedder.logits)
     prototypes_KD = compute_prototypes(embeddings_MD, labels_M, centre=config.centre)
+    if config.train:
+        prototypes_KD = train_prototypes(
+            prototypes_KD, embeddings_MD, labels_M, scale=dual_encoder.scale
+        )
     Storage(str(out.parent)).write(str(out), safetensors.torch.save({"prototypes": prototypes_KD}))
     n_classes, width = prototypes_KD.shape
     skipped = f", {n_skipped} left out" if n_skipped else ""

@@ -1,4 +1,4 @@
-"""Compute class prototypes: the mean unit embedding of each class.
+"""Compute class prototypes: the mean unit embedding of each class, which training can refine.
 
 All embeddings of an encoder share the direction of their mean, which does not separate any classes.
 A centred prototype has no component in that direction. Its dot product with an embedding then
@@ -9,9 +9,12 @@ images. A ViT-S/14 then matched 58% of further crops to their image with centred
 with plain means, and 37% if the mean embedding was subtracted from the prototypes alone.
 """
 
+import torch
 from pixel_quorum.errors import UsageError
 from torch import Tensor
-from torch.nn.functional import normalize
+from torch.nn.functional import cross_entropy, normalize
+
+MAX_TRAINING_STEPS = 100
 
 
 def compute_prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool) -> Tensor:
@@ -40,3 +43,27 @@ def compute_prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool)
         shared_direction_D = normalize(means_KD.mean(0), dim=0)
         means_KD = means_KD - (means_KD @ shared_direction_D)[:, None] * shared_direction_D
     return normalize(means_KD).float()
+
+
+def train_prototypes(
+    initial_KD: Tensor, embeddings_MD: Tensor, labels_M: Tensor, *, scale: float
+) -> Tensor:
+    """Minimise the cross-entropy of the scaled cosines with L-BFGS, and return unit vectors.
+
+    The rows keep their unit length, so a smaller `scale` acts as a stronger weight decay.
+    """
+    unit_embeddings_MD = normalize(embeddings_MD.double())
+    rows_KD = initial_KD.double().clone().requires_grad_()
+    optimiser = torch.optim.LBFGS(
+        [rows_KD], max_iter=MAX_TRAINING_STEPS, history_size=10, line_search_fn="strong_wolfe"
+    )
+
+    def compute_loss() -> Tensor:
+        """Return the loss on all images, and store its gradient."""
+        optimiser.zero_grad()
+        loss = cross_entropy(unit_embeddings_MD @ (scale * normalize(rows_KD)).T, labels_M)
+        loss.backward()
+        return loss.detach()
+
+    optimiser.step(compute_loss)
+    return normalize(rows_KD.detach()).float()

@@ -10,7 +10,7 @@ from torch.testing import assert_close
 
 from jobs.prototypes import main
 from jobs.training.features import extract_labelled_features
-from jobs.training.prototypes import compute_prototypes
+from jobs.training.prototypes import compute_prototypes, train_prototypes
 from pipeline.attribution.methods.gradcam import GradCam
 from pipeline.core.components import compute_fingerprint
 from pipeline.data.decoding.images import decode_image
@@ -304,6 +304,18 @@ def test_centred_prototypes_are_orthogonal_to_shared_direction():
         atol=1e-6,
         rtol=0,
     )
+
+
+def test_training_separates_classes_that_their_means_confuse():
+    """The first axis holds the class plus noise, and the second axis holds that noise alone."""
+    labels_M = torch.arange(200) % 2
+    noise_M = torch.randn(200, generator=torch.Generator().manual_seed(0))
+    embeddings_MD = torch.stack([labels_M - 0.5 + noise_M, noise_M, torch.full((200,), 3)], 1)
+    means_KD = compute_prototypes(embeddings_MD, labels_M, centre=True)
+    trained_KD = train_prototypes(means_KD, embeddings_MD, labels_M, scale=30)
+    assert ((embeddings_MD @ means_KD.T).argmax(1) == labels_M).float().mean() < 0.8
+    assert torch.equal((embeddings_MD @ trained_KD.T).argmax(1), labels_M)
+    assert_close(trained_KD.norm(dim=1), torch.ones(2))
 
 
 def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
