@@ -213,17 +213,19 @@ def build_deletion_check(n: int) -> PaperTable:
     return PaperTable("MoXI's deletion, with the exact search as the reference", lines)
 
 
-def build_fig6_table() -> PaperTable:
+def build_fig6_table(n: int) -> PaperTable:
     """Describe Fig. 6, in which patches are replaced by fog in the deletion orders of Fig. 3."""
 
     def score_under_fog(source: Source) -> Source:
         """Return the rows of the same orders under fog."""
-        run = replace(source.run, overrides=(*source.run.overrides, "masking@curve_masking=fog"))
+        overrides = (*source.run.overrides, "masking@curve_masking=fog")
+        run = replace(source.run, overrides=overrides, n=n)
         return Source(run, source.method, {"curve_masking": "corruption(kind=fog)"})
 
     measure = replace(ACCURACIES["deletion"], name="accuracy, 10% in fog")
     moxi = score_under_fog(VIT_TINY.build_moxi_sources()["deletion"])
-    lines = [
+    lines = [Line("MoXI", measure, moxi, part="moxi")]
+    lines += [
         Line(label, measure, score_under_fog(source), moxi, Claim("higher", low=0))
         for label, source in VIT_TINY.build_baseline_sources().items()
     ]
@@ -279,6 +281,6 @@ TABLES = {
     "moxi_fig3_vit_base": build_fig3_table(VIT_BASE),
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
     "moxi_deletion_check": build_deletion_check(n=20),
-    "moxi_fig6": build_fig6_table(),
+    "moxi_fig6": build_fig6_table(n=40),
     "moxi_fig7": build_fig7_table(),
 }

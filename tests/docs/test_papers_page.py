@@ -1,0 +1,72 @@
+"""The manual's commands for CUB and CelebA lead from the publishers' layouts to curves in W&B."""
+
+import json
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from pipeline.core.storage import RunDir
+from pipeline.studies.evaluate.rows import CURVES
+from tests.docs.test_docs import DOCS, compose_settings, read_commands
+from tests.support import layouts
+from tests.support.inline_workers import use_inline_workers
+from tests.support.wandb_files import read_wandb_run
+
+TINY_MODEL = ("model.name=test_resnet", "model.weights=random")
+SMALL_SETTINGS = {
+    "pack": ("images=raw",),
+    "prototypes": TINY_MODEL,
+    "evaluate": (*TINY_MODEL, "players.grid=2"),
+    "aggregate": ("gallery=0", "grid=5"),
+}
+"""The settings that are added to each documented command, in the order of the commands."""
+
+
+def read_experiment_commands(name: str) -> list[list[str]]:
+    markers = {f"dataset={name}", f"experiment={name}", f"out=runs/{name}"}
+    commands = [words for words in read_commands(DOCS / "papers.md") if markers & set(words)]
+    assert [words[0] for words in commands] == list(SMALL_SETTINGS)
+    return commands
+
+
+def write_partial_celeba(root: Path) -> None:
+    """Write eight of nine listed faces. As in CelebA, no person is in two splits."""
+    names = list(enumerate(f"{number:06}.jpg" for number in range(1, 10)))
+    signs = "".join(f"{name} {(-1) ** i:2}\r\n" for i, name in names)
+    lists = {
+        "identity_CelebA.txt": "".join(f"{name} {i // 2 + 1}\n" for i, name in names),
+        "list_attr_celeba.txt": f"9\r\nSmiling \r\n{signs}",
+        "list_eval_partition.txt": "".join(f"{name} {0 if i < 4 else 2}\n" for i, name in names),
+    }
+    images = {f"img_align_celeba/{name}": layouts.make_jpeg(i) for i, name in names[:-1]}
+    layouts.write_files(root, {**lists, **images})
+
+
+@pytest.mark.parametrize("name", ["cub", "celeba"])
+def test_the_head_is_trained_for_the_evaluated_model_on_other_images(name):
+    _, training, evaluation, _ = map(compose_settings, read_experiment_commands(name))
+    assert training["model"] == evaluation["model"]
+    assert (training["dataset"]["split"], evaluation["dataset"]["split"]) == ("train", "test")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("name", "write_layout", "labels"),
+    [("cub", layouts.write_cub, [0, 1, 2]), ("celeba", write_partial_celeba, [0, 0, 1, 1])],
+)
+def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    write_layout(tmp_path / "raw")
+    for job, *arguments in read_experiment_commands(name):
+        main = import_module(f"jobs.{job}").main
+        main.job(main.settings([*arguments, *SMALL_SETTINGS[job]]))
+    rows = RunDir(f"runs/{name}", CURVES).read().to_pylist()
+    assert {row["status"] for row in rows} == {"ok"}
+    assert sorted({row["key"]: row["target"] for row in rows}.values()) == labels
+    runs = map(read_wandb_run, tmp_path.glob(f"runs/{name}/wandb/offline-run-*"))
+    history = json.dumps([run.get("history") for run in runs])
+    for objective in ("insertion", "deletion"):
+        for method in (f"moxi_{objective}", "smdl", "gradcam", "random_0"):
+            assert f"curve/{objective}/{method}/probability" in history
