@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -224,6 +225,17 @@ def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
     logging.getLogger().setLevel(logging.WARNING)
     for package in ("pipeline", "jobs", "pixel_quorum"):
         logging.getLogger(package).setLevel(logging.INFO)
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(partial(_should_log, set()))
+
+
+def _should_log(seen: set[str], record: logging.LogRecord) -> bool:
+    """Let each warning about a list of images pass once, because a command reads it repeatedly."""
+    if record.levelno != logging.WARNING or not record.name.startswith("pixel_quorum.data.packers"):
+        return True
+    is_new = record.getMessage() not in seen
+    seen.add(record.getMessage())
+    return is_new
 
 
 def _format_config(config: DictConfig, flags: Mapping[str, str]) -> str:
