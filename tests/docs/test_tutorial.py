@@ -27,7 +27,7 @@ def read_json(path):
 
 
 def test_the_commands_find_the_stamp_repair_it_and_catch_its_return():
-    _, audit, repair, check, promote, later_check = read_commands(TUTORIAL)
+    _, audit, repair, check, later_check = read_commands(TUTORIAL)
     assert run_job_inline(*audit) == 0
     verdict = read_json("runs/v1/report/verdict.json")
     (finding,) = verdict["findings"]
@@ -38,7 +38,6 @@ def test_the_commands_find_the_stamp_repair_it_and_catch_its_return():
     assert pixel_quorum.load_repair("runs/v1").decision == "accepted"
     assert run_job_inline(*check) == 0
     assert read_json("runs/nightly/verdict.json")["verdict"] == "pass"
-    assert run_job_inline(*promote) == 0
     assert run_job_inline(*later_check) == 3
 
 

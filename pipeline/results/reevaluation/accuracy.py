@@ -11,6 +11,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ...analysis.statistics.duplicates import Duplicates
+from ...analysis.statistics.paired_proportions import compute_score
 from ...core.system.counts import format_count
 from ...studies.findings.wording import quote_class_name
 from .image_groups import ImageGroups
@@ -20,6 +21,8 @@ from .verdicts import MIN_IMAGES, REGRESSION, DecisionRule, Quantity, decide_qua
 ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY = "accuracy", "class_accuracy", "group_accuracy"
 MIN_SUBSET_IMAGES = 4
 """A smaller class is not tested alone, because even the loss of all its images may be chance."""
+MIN_IMPROVEMENT_SCORE = 1.96
+"""The standard normal score of McNemar's test from which a gain in accuracy counts as clear."""
 MIN_KEPT_SHARE = 0.5
 """A checkpoint that keeps a smaller share of the baseline's predictions of a class is broken."""
 
@@ -87,11 +90,17 @@ class PredictionTests:
     def check(self, pairs: PairedPredictions, *, has_same_weights: bool = False) -> PredictionCheck:
         """Collect the quantities of a checkpoint, and describe its gains and losses."""
         subsets = list(self._iter_subsets(pairs))
+        has_improved = self._has_improved(subsets)
         quantities = [
-            *self._iter_flip_quantities(pairs, has_same_weights),
+            *self._iter_flip_quantities(pairs, has_same_weights, has_improved),
             *self._iter_accuracy_quantities(subsets, has_same_weights),
         ]
         notes = [] if subsets else ["The accuracy is not tested, because no image has a label."]
+        if has_improved and self.tolerance["flips"] is not None:
+            notes.append(
+                "The accuracy has clearly risen, so only images without a label count towards "
+                "flips, the fraction of changed predictions."
+            )
         if n_missing := int((~pairs.is_compared_n).sum()):
             notes.append(
                 f"warning: {n_missing} of the baseline's {len(pairs.names)} images could not be "
@@ -119,14 +128,22 @@ class PredictionTests:
         quantities = list(self._iter_accuracy_quantities(list(self._iter_subsets(pairs)), False))
         return all(verdict.word != REGRESSION for verdict in decide_quantities(quantities, rule))
 
+    def _has_improved(self, subsets: list[_Subset]) -> bool:
+        """Return whether the overall accuracy is tested, and has risen beyond chance."""
+        if self.tolerance[ACCURACY] is None or not subsets or subsets[0].loss_m.sum() >= 0:
+            return False
+        return compute_score(subsets[0].loss_m, 0) < -MIN_IMPROVEMENT_SCORE
+
     def _iter_flip_quantities(
-        self, pairs: PairedPredictions, has_same_weights: bool
+        self, pairs: PairedPredictions, has_same_weights: bool, has_improved: bool
     ) -> Iterator[Quantity]:
         """Yield the changed predictions. If the accuracy is tested, a correction is no flip."""
         if (tolerance := self.tolerance["flips"]) is None:
             return
         is_flipped_n = pairs.now_n != pairs.before_n
-        if self.tolerance[ACCURACY] is not None:
+        if has_improved:  # A much better model also makes some new mistakes.
+            is_flipped_n &= ~pairs.is_labelled_n
+        elif self.tolerance[ACCURACY] is not None:
             is_flipped_n &= pairs.was_right_n | ~pairs.is_right_n
         yield Quantity(
             kind="flips",

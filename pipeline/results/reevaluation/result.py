@@ -107,6 +107,8 @@ class NightlyResult:
             for verdict in self._select_listed_verdicts()
             if verdict.word != PASS
         ]
+        if any(verdict.kind == "flips" and verdict.word != PASS for verdict in self.verdicts):
+            lines.append("Flips are changed predictions. tolerance.flips=null allows any number.")
         if self.verdict == INCONCLUSIVE:
             lines.append(f"warning: The result is inconclusive. {self._format_advice()}")
         if self.verdict == REGRESSION and self.changed:

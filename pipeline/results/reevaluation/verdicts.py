@@ -285,7 +285,7 @@ def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdi
     if mean > tolerance and low > 0:
         return REGRESSION, "the shortcut has returned or grown by more than the tolerance"
     if mean > tolerance:
-        return INCONCLUSIVE, "the shortcut has grown, but this may be chance"
+        return INCONCLUSIVE, "the shortcut has returned or grown, but this may be chance"
     return PASS, "the shortcut has not grown by more than the tolerance"
 
 

@@ -88,6 +88,13 @@ def test_a_repair_that_trades_a_point_for_its_worst_group_passes_and_says_so():
     assert list_objections(undone) == {"group_accuracy: group-1": "regression"}
 
 
+def test_new_mistakes_are_flips_unless_the_accuracy_has_clearly_risen():
+    now = misclassify(range(1, 1000, 10))
+    assert judge(misclassify(range(0, 1000, 4)), now).verdict == "pass"
+    barely_worse = misclassify([*range(0, 1000, 10), 2, 3])
+    assert list_objections(judge(barely_worse, now)) == {"flips": "regression"}
+
+
 def test_corrected_mistakes_are_flips_only_if_the_accuracy_is_not_tested():
     before = misclassify(range(200))
     assert judge(before, LABELS).verdict == "pass"
