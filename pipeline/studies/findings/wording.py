@@ -139,7 +139,7 @@ def describe_impact(finding: Finding | Concept, class_name: str) -> str:
         f"The {noun} is in {impact.present} of {images}. Removing the {noun} corrects "
         f"{impact.corrected} of them, and {control} corrects {impact.corrected_control}."
     )
-    return text if impact.caused else f"{risk}. {text}"
+    return f"{text} It is a cause of mistakes." if impact.caused else f"{risk}. {text}"
 
 
 def format_name(concept: Concept) -> str:

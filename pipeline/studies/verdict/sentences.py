@@ -189,6 +189,8 @@ def _state_failure_groups(verdict: Verdict) -> list[Statement]:
         f"were sought by {attributes}, among {format_count(n_mistakes, 'mistakes')}. A group needs "
         "about six mistakes to be confirmed."
     )
+    if any(finding.impact and finding.impact.caused for finding in verdict.findings):
+        text = f"It fails on images that have a shortcut of another class, as shown below. {text}"
     return [Statement(text)]
 
 
@@ -225,6 +227,9 @@ def _state_advice(verdict: Verdict) -> list[Statement]:
         these = "the group" if len(groups) == 1 else "the groups"
         advice.append(Statement(f"Add training images like those in {these} above, and retrain."))
     causes = [entry for entry in verdict.findings if entry.impact and entry.impact.caused]
+    if causes and not groups:
+        text = "For the next training, give the shortcut to all classes equally, or remove it."
+        advice.append(Statement(text))
     if chosen := causes[:MAX_LISTED_ENTRIES] or verdict.findings[:1]:
         text = "To weaken the shortcut without retraining, refit the last layer:"
         if not causes:

@@ -121,7 +121,11 @@ class ObjectSearch:
             for setting in ("image_text_model", "detector"):
                 load_network(setting, getattr(self.options, setting))
         except UsageError as error:
-            return str(error)
+            return (
+                f"{error} This test of the backgrounds needs both {self.options.image_text_model} "
+                f"and {self.options.detector}, whose settings in an audit are "
+                "findings.image_text_model and findings.detector."
+            )
         return None
 
     def _choose_phrases(
