@@ -219,6 +219,7 @@ def _skip_final_garbage_collection() -> None:
 
 def _configure_logging(config: DictConfig, overrides: Sequence[str]) -> None:
     """Log our own progress and only the warnings of other libraries, unless the user chooses."""
+    config.hydra.runtime.output_dir = os.getcwd()  # Hydra's file handlers write there.
     configure_log(config.hydra.job_logging, config.hydra.verbose)
     if config.hydra.verbose or "hydra/job_logging=" in " ".join(overrides):
         return

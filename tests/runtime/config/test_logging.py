@@ -1,13 +1,30 @@
 """What a command prints through the logging system."""
 
+import pytest
 from PIL import Image
 
+from tests.support.colour_network import SETTINGS
 from tests.support.processes import run_job
 
+pytestmark = pytest.mark.thorough
+WARNING = "kept as attributes: camera"
 
-def test_a_warning_about_a_list_is_printed_once(tmp_path):
-    Image.new("RGB", (32, 32)).save(tmp_path / "a.png")
+
+@pytest.fixture
+def image_list(tmp_path):
+    Image.new("RGB", (32, 32), "red").save(tmp_path / "a.png")
     (tmp_path / "images.csv").write_text("path,label,camera\na.png,0,left\n")
-    model = ["model=timm", "model.name=resnet18", "model.weights=random"]
-    process = run_job("check", "dataset=images.csv", *model, "methods=[random_0]", cwd=tmp_path)
-    assert (process.stdout + process.stderr).count("kept as attributes: camera") == 1
+    return tmp_path / "images.csv"
+
+
+def test_an_audit_prints_a_warning_about_its_list_once(image_list, tmp_path):
+    settings = [*SETTINGS, "findings.enabled=false", "engine.ranking=fp32", f"out={tmp_path}/run"]
+    process = run_job("audit", str(image_list), *settings)
+    assert (process.stdout + process.stderr).count(WARNING) == 1
+
+
+def test_hydras_default_logging_writes_a_file_into_the_working_directory(image_list, tmp_path):
+    settings = [f"dataset={image_list}", *SETTINGS, "methods=[random_0]"]
+    run_job("check", *settings, "hydra/job_logging=default", cwd=tmp_path)
+    (log,) = tmp_path.glob("*.log")
+    assert WARNING in log.read_text()
