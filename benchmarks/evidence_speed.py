@@ -5,6 +5,7 @@
 Each checkout gets a process with one thread, which computes the rows as a worker does. The cases
 take turns on groups of images, so a busy machine affects all of them equally. The times cover the
 evidence, the removal sets and the controls. The preparation of a fast copy is listed apart.
+The library is imported by its earlier module names, which work in both checkouts.
 """
 
 import argparse
@@ -37,14 +38,19 @@ def use_checkout(checkout: Path) -> None:
 @cache
 def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
     """Return a worker's computation, and the CPU seconds of choosing and loading its fast copy."""
+    from pipeline.run.placement import plan_actor_layout
+    from pipeline.run.ranking import settle_ranking
+    from pipeline.storage import RunDir
+
     from jobs import audit
-    from pipeline.core.storage import RunDir
-    from pipeline.runtime.run.placement import plan_actor_layout
-    from pipeline.runtime.run.ranking import settle_ranking
-    from pipeline.studies.base import registry
+
+    try:
+        from pipeline.studies.base.registry import build_work
+    except ModuleNotFoundError:  # This internal module has no alias.
+        from pipeline.studies.registry import build_work
 
     settings = audit.main.settings(list(overrides))
-    work: Any = registry.build_work("audit", settings)
+    work: Any = build_work("audit", settings)
     settings["masking"] = {"_target_": work.masking.component_id}
     model = work.model.with_packed_convolutions()
     layout = plan_actor_layout(settings["cluster"], {"CPU": 2.0})
@@ -54,7 +60,7 @@ def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
     if choice.message:
         print(choice.message, flush=True)
     settings["engine"]["ranking"] = choice.precision
-    work = registry.build_work("audit", settings, model=model)
+    work = build_work("audit", settings, model=model)
     if work.model.fast_copy:
         work.model.fast_copy.load()
     return work, time.process_time() - started_at
@@ -63,8 +69,7 @@ def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
 def search_images(overrides: tuple[str, ...], positions: range) -> list[Row]:
     """Return the rows of some images of a fixed random order, with their mean time as `cpu_s`."""
     import numpy as np
-
-    from pipeline.inference.engine import Engine
+    from pipeline.engine import Engine
 
     work, preparation_s = prepare_work(overrides)
     refs = sorted(work.data.index(), key=lambda ref: ref.key)
