@@ -1,14 +1,20 @@
 """Divide the images of a run into folds, and decide which pairs are built from each."""
 
+import json
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple
 
+import pyarrow as pa
+
+from ...analysis.statistics.duplicates import ImageName
 from ...errors import UsageError
 from ..findings.concepts.verdicts import Concept
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import has_context, shuffle_images
+from ..verdict.group_kinds import format_cell
 from ..verdict.results import Verdict
 from .groups import Grouping
 from .options import RepairOptions
@@ -112,7 +118,7 @@ def plan_images(
 ) -> list[PlannedImage]:
     """Choose the images of a repair, in a random order that depends only on their names.
 
-    Every class and every group is spread evenly over the folds.
+    Every class and every group is spread evenly over the folds, as far as the identities allow.
     """
     chosen_ids = {finding.id for finding in chosen}
     others = [finding for finding in stored.findings if finding.id not in chosen_ids]
@@ -140,7 +146,7 @@ def plan_images(
             [grouping.numbers.get(image[:2], 0) for grouping in groupings],
         )
     )
-    folds = dict(zip(free, cycle(range(N_FOLDS)), strict=False))
+    folds = assign_folds(free, read_identities(stored.evidence))
     plan = [
         PlannedImage(image, folds.get(image, NO_FOLD), image in sampled, []) for image in images
     ]
@@ -155,6 +161,33 @@ def plan_images(
                 if is_chosen or edit.is_tested:
                     plan[index].edits.append(edit)
     return plan
+
+
+def read_identities(evidence: pa.Table) -> dict[ImageName, str]:
+    """Return the person or other source of each image that has a value in the column `identity`.
+
+    The result is empty if the sources cannot fill the folds, or if they are what the model tells
+    apart, because a fold would then hold a whole class.
+    """
+    identities: dict[ImageName, str] = {}
+    sources_by_label = defaultdict[int | None, set[object]](set)
+    if "attributes" not in evidence.column_names:
+        return {}
+    for row in evidence.select(["shard", "key", "label", "attributes"]).to_pylist():
+        name = (row["shard"], row["key"])
+        if identity := format_cell(json.loads(row["attributes"] or "{}").get("identity")):
+            identities[name] = identity
+        sources_by_label[row["label"]].add(identity or name)
+    is_divisible = any(len(sources) >= N_FOLDS for sources in sources_by_label.values())
+    return identities if is_divisible else {}
+
+
+def assign_folds(
+    images: Sequence[ImageRecord], identities: Mapping[ImageName, str]
+) -> dict[ImageRecord, int]:
+    """Deal images to the folds in turn. All images of one identity follow its first image."""
+    fold_by_source = defaultdict[object, int](cycle(range(N_FOLDS)).__next__)
+    return {image: fold_by_source[identities.get(image[:2], image)] for image in images}
 
 
 def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:

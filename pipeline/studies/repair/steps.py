@@ -31,7 +31,15 @@ from .guard import decide
 from .invariant_fit import InvariantSearch
 from .measure import ShortcutComparison
 from .options import RepairOptions
-from .plan import NO_FOLD, PlannedImage, get_class, has_label, plan_images, select_findings
+from .plan import (
+    NO_FOLD,
+    PlannedImage,
+    get_class,
+    has_label,
+    plan_images,
+    read_identities,
+    select_findings,
+)
 from .result import REPAIRS_DIRECTORY, RepairResult
 from .rows import ROWS_VERSION
 from .source import FindingsSource, compute_step
@@ -256,6 +264,7 @@ class _Repair:
         effects = [effect for assessment in assessments for effect in assessment.effects]
         decision = decide(gains, effects, self.options.tolerance)
         outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
+        outcomes += self._describe_folds(len(images.names) - len(held_out.names))
         regularisation = fit.candidate._asdict()
         return replace(
             self.draft,
@@ -269,6 +278,22 @@ class _Repair:
             summary=[decision.headline, *gains.summary, *decision.reasons, *outcomes],
             topics=[topic for part in (gains, *assessments) for topic in part.topics],
         )
+
+    def _describe_folds(self, n_unjudged: int) -> list[str]:
+        """Return sentences on what the cross-validation leaves out, and on what it assumes."""
+        sentences = []
+        if n_unjudged:
+            sentences.append(
+                f"The figures leave out the {n_unjudged} images from which a cue was estimated, so "
+                "they can differ from those of the verdict."
+            )
+        if read_identities(self.source.stored.evidence):
+            return [*sentences, "Each identity was judged by a layer that has not seen it."]
+        return [
+            *sentences,
+            "If several images show the same person, patient or site, these gains can be far too "
+            "high. In that case, audit a list that names them in a column called identity.",
+        ]
 
     def _check_pair_counts(self, images: ImageFeatures) -> None:
         """Raise UsageError if too few images can test a chosen finding."""
