@@ -96,6 +96,15 @@ def embed_images(network: torch.nn.Module, paths: Sequence[Path]) -> np.ndarray:
     return torch.cat(features).numpy()
 
 
+def save_with_head(network: torch.nn.Module, fit: LogisticRegression, file: Path) -> None:
+    """Make a logistic regression the head of a timm network with two outputs, and save it."""
+    halves = torch.tensor([-0.5, 0.5])
+    head = network.get_classifier()
+    head.weight.data = halves[:, None] * torch.tensor(fit.coef_).float()
+    head.bias.data = halves * float(fit.intercept_[0])
+    save_file(network.state_dict(), file)
+
+
 def _train_last_layers(
     out: Path, model: str, files: Sequence[Path], rng: np.random.Generator
 ) -> None:
@@ -106,13 +115,9 @@ def _train_last_layers(
     rows += read_split(out, "test") if len(files) > 1 else []
     features = embed_images(network, [out / row["path"] for row in rows])
     labels = np.array([row["class_name"] for row in rows])
-    halves = torch.tensor([-0.5, 0.5])
     for file in files:
         fit = LogisticRegression(max_iter=2000).fit(features[chosen], labels[chosen])
-        head = network.get_classifier()
-        head.weight.data = halves[:, None] * torch.tensor(fit.coef_).float()
-        head.bias.data = halves * float(fit.intercept_[0])
-        save_file(network.state_dict(), file)
+        save_with_head(network, fit, file)
         chosen = rng.choice(len(rows), len(chosen), replace=False)
 
 
