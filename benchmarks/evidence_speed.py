@@ -141,6 +141,8 @@ def main() -> None:
         for name in reversed(cases) if turn % 2 else cases:
             checkout, own = cases[name]
             rows[name] += processes[checkout].submit(search_images, shared + own, group).result()
+    for process in processes.values():
+        process.shutdown()
     for name in cases:
         print(format_case(name, rows[name]))
 
