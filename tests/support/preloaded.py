@@ -3,6 +3,7 @@
 from tests.support import gc_thresholds  # noqa: F401
 
 # isort: split
+import atexit
 import gc
 from contextlib import suppress
 from importlib import import_module
@@ -25,3 +26,4 @@ for name in (*JOB_MODULES, *WORKER_MODULES):
 # This caches the defaults of components, which are read from their source files.
 import_module("jobs.evaluate").main.settings(["dataset=demo"], here=False)
 gc.freeze()  # Otherwise garbage collection in a fork would copy the shared memory.
+atexit.register(gc.unfreeze)  # Otherwise Triton prints a long leak report when the server ends.
