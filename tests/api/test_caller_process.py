@@ -129,6 +129,11 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     def repair():
         assert pixel_quorum.repair(out, plugins=["torch"]).model is not None
 
+    def reevaluate():
+        torch.save(biased.state_dict(), weights := tmp_path / "same.pth")
+        check = pixel_quorum.reevaluate(out, weights, out=tmp_path / "night", plugins=["torch"])
+        assert check["verdict"] == "pass"
+
     def explain_on_gpu():
         with use_computing_gpus(), torch.random.fork_rng(devices=[]):
             explain(build_network().to("cuda"), image, grid=2)
@@ -149,6 +154,7 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         "value_function": lambda: pixel_quorum.value_function(network, image, grid=2)(np.eye(4)),
         "audit": audit,
         "repair": repair,
+        "reevaluate": reevaluate,
         "load_findings": lambda: fail(lambda: pixel_quorum.load_findings(tmp_path)),
         "load_repair": lambda: fail(lambda: pixel_quorum.load_repair(tmp_path)),
     }
