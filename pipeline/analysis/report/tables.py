@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ...core.system.csv_text import format_csv
+from ...core.system.markdown_text import escape_markdown
 
 MAX_DECIMALS = 6
 LATEX_ESCAPES = {
@@ -107,7 +108,7 @@ class Table:
         """Return the table in GitHub's Markdown, below its title in bold."""
         rows = [self.heads, ["---"] * len(self.heads), *self.rows]
         body = "".join(map(_format_markdown_row, rows))
-        return f"**{self.title}**\n\n{body}" if self.title else body
+        return f"**{escape_markdown(self.title)}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
         """Return a LaTeX `table` environment, which needs the booktabs package."""
@@ -140,7 +141,7 @@ class Table:
 
 def _format_markdown_row(cells: Sequence[str]) -> str:
     """Return one line of a Markdown table, including its line break."""
-    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |\n"
+    return "| " + " | ".join(map(escape_markdown, cells)) + " |\n"
 
 
 def _format_latex_row(cells: Sequence[str]) -> str:

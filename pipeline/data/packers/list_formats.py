@@ -1,7 +1,5 @@
 """Convert every format of image list to CSV, so that one reader decides what the columns mean."""
 
-import csv
-import io
 import json
 import re
 from collections.abc import Iterable, Mapping
@@ -10,6 +8,7 @@ from typing import Any
 
 import pyarrow.parquet as pq
 
+from ...core.system.csv_text import format_csv
 from ...core.system.error_messages import translate_errors
 from ..classes.labels import format_cell
 from ..file_types import IMAGE_EXTENSIONS
@@ -90,15 +89,10 @@ def _parse_json(path: Path, line_number: int, text: str, required_type: type, ex
 
 def _format_as_csv(records: Iterable[Mapping[str, Any]]) -> str:
     """Write records as CSV with a column for every field. Nested values are written as JSON."""
-    rows = list(records)
-    columns = list(dict.fromkeys(name for row in rows for name in row))
-    text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(columns)
-    for row in rows:
-        values = (row.get(name) for name in columns)
-        writer.writerow(
-            json.dumps(value, default=str) if isinstance(value, dict | list) else format_cell(value)
-            for value in values
-        )
-    return text.getvalue()
+    rows = [{name: _format_value(value) for name, value in row.items()} for row in records]
+    return format_csv(list(dict.fromkeys(name for row in rows for name in row)), rows)
+
+
+def _format_value(value: Any) -> str:
+    """Return the cell for one field of a record."""
+    return json.dumps(value, default=str) if isinstance(value, dict | list) else format_cell(value)

@@ -8,6 +8,7 @@ from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
 
+from ...core.system.csv_text import restore_cell
 from ...errors import UsageError
 from ..parsing.strings import normalize_name, strip_quotes
 from .lines import build_line_error
@@ -81,6 +82,8 @@ class _Header(NamedTuple):
 def iter_csv_rows(path: Path, text: str, separator: str) -> Iterator[Row]:
     """Split delimited text into rows. A quoted field may contain line breaks.
 
+    The apostrophe that keeps a spreadsheet from computing a cell such as `+ve` is removed.
+
     Yields:
         The line number and the fields of every row that is not empty.
     """
@@ -88,7 +91,7 @@ def iter_csv_rows(path: Path, text: str, separator: str) -> Iterator[Row]:
     n_lines_read = 0
     try:
         for raw_fields in reader:
-            fields = [strip_quotes(raw_field) for raw_field in raw_fields]
+            fields = [restore_cell(strip_quotes(raw_field)) for raw_field in raw_fields]
             if any(fields):
                 yield n_lines_read + 1, fields
             n_lines_read = reader.line_num

@@ -10,6 +10,7 @@ import numpy as np
 from ...analysis.report.tables import Table, format_interval
 from ...analysis.statistics.intervals import Estimate, estimate_mean
 from ...core.storage import Storage
+from ...core.system.markdown_text import escape_markdown
 from .measurements import Measurements
 from .race import Comparison, estimate_gain, list_worthwhile_methods
 
@@ -146,5 +147,7 @@ def save_recommendation(out: str, recommendation: Recommendation) -> None:
     run = Storage(out)
     table = recommendation.build_table()
     run.write(run.path("recommendation.csv"), table.to_csv().encode())
-    bullets = "".join(f"- {line}\n" for line in recommendation.format_advice().splitlines())
+    bullets = "".join(
+        f"- {escape_markdown(line)}\n" for line in recommendation.format_advice().splitlines()
+    )
     run.write(run.path("recommendation.md"), f"{bullets}\n{table.to_markdown()}".encode())

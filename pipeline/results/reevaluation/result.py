@@ -9,6 +9,7 @@ from xml.etree import ElementTree
 
 from ...analysis.report.tables import Table, format_number
 from ...core.storage import Storage
+from ...core.system.markdown_text import escape_markdown
 from .accuracy import CLASS_ACCURACY
 from .baselines import Baseline
 from .verdicts import (
@@ -150,8 +151,12 @@ class NightlyResult:
     def to_markdown(self) -> str:
         """Return the verdict, the table and the notes as Markdown, for a CI job's summary."""
         headline, *reasons = self.format_summary()
-        bullets = [f"- {line}" for line in (*self.changes, *reasons, *self.format_notes())]
-        return "\n".join([f"# {headline}", "", self.build_table().to_markdown(), *bullets, ""])
+        bullets = [
+            f"- {escape_markdown(line)}" for line in (*self.changes, *reasons, *self.format_notes())
+        ]
+        return "\n".join(
+            [f"# {escape_markdown(headline)}", "", self.build_table().to_markdown(), *bullets, ""]
+        )
 
     def to_junit(self) -> bytes:
         """Format the result as a JUnit report with one test case for each quantity.
@@ -190,7 +195,10 @@ def save_untested_verdict(run: Storage, reason: str) -> None:
     ElementTree.SubElement(case, "error", message=reason)
     run.write(run.path("verdict.json"), f"{json.dumps(record, indent=1)}\n".encode())
     run.write(run.path("verdict.xml"), ElementTree.tostring(suite, "utf-8", xml_declaration=True))
-    run.write(run.path("verdict.md"), f"# {INCONCLUSIVE}: not tested\n\n{reason}\n".encode())
+    run.write(
+        run.path("verdict.md"),
+        f"# {INCONCLUSIVE}: not tested\n\n{escape_markdown(reason)}\n".encode(),
+    )
 
 
 def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:

@@ -6,6 +6,7 @@ It is measured from the baseline, or from an earlier checkpoint in which the sho
 A broken checkpoint does not count, because a model that recognises nothing has no shortcut either.
 """
 
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
@@ -69,7 +70,7 @@ def check_shortcuts(
             if len(now) != len(before):
                 check.notes.append(
                     f"warning: {finding.id} was not tested, because its images have changed. Run "
-                    f"`pixel-quorum findings out={source.run.out}` again."
+                    f"`pixel-quorum findings out={shlex.quote(source.run.out)}` again."
                 )
                 check.quantities.append(_build_quantity(finding.id, test, np.zeros(0), tolerance))
                 continue

@@ -69,13 +69,20 @@ def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
 
 
 def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> str:
-    """Hash the run directory, the settings and the summary rows into a content ID."""
+    """Hash the run directory, the settings, the weights and the results into a content ID."""
     other_settings = omit_later_defaults({key: settings[key] for key in settings if key != "out"})
-    rows = [list(map(dict, summary.rows)) for summary in summaries]
-    plain_rows = json.loads(json.dumps(rows, default=str))
+    results = [
+        [
+            list(map(dict, summary.rows)),
+            dict(summary.numbers),
+            dict(summary.texts),
+            sorted({str(stored.get("weights_hash")) for stored in summary.run.read_all_metadata()}),
+        ]
+        for summary in summaries
+    ]
     location = resolve_location(settings["out"])
     return compute_fingerprint(
-        {"out": location, "settings": other_settings, "found": repr(plain_rows)}
+        {"out": location, "settings": other_settings, "found": json.dumps(results, default=str)}
     )
 
 

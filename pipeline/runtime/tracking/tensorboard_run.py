@@ -10,6 +10,7 @@ from torch.utils import tensorboard
 
 from ...analysis.statistics import fill_missing_columns
 from ...core.storage import Storage
+from ...core.system.markdown_text import escape_markdown
 from ...studies.base import Chart, StudySummary
 from .metadata import flatten_settings, format_value
 from .options import TrackingOptions
@@ -84,6 +85,6 @@ def _format_markdown(headers: Sequence[str], rows: Sequence[Sequence[Any]]) -> s
     """Return a Markdown table of arbitrary values."""
     lines = []
     for row in [headers, ["---"] * len(headers), *rows]:
-        cells = [format_value(value).replace("|", "\\|") for value in row]
+        cells = [escape_markdown(format_value(value)) for value in row]
         lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines)

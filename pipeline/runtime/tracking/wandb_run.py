@@ -5,6 +5,7 @@ import os
 import shutil
 import sys
 import tempfile
+import textwrap
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -27,6 +28,7 @@ from .options import TrackingOptions
 
 logger = logging.getLogger(__name__)
 
+MAX_ALERT_TITLE_LENGTH = 63
 PATIENCE_S = 30
 """The timeout for starting a run. The upload at the end may take four times as long. Data that is
 not uploaded in time stays on disk for `pixel-quorum sync`."""
@@ -132,6 +134,9 @@ class WandbRun:
 
     def send_alert(self, title: str, text: str, level: str) -> None:
         """Raise a W&B alert, which W&B delivers by email or chat."""
+        if len(title) > MAX_ALERT_TITLE_LENGTH:
+            text = f"{title}\n{text}"
+            title = textwrap.shorten(title, MAX_ALERT_TITLE_LENGTH, placeholder=" ...")
         self.run.alert(title=title, text=text, level=level)
 
     def close(self, *, failed: bool = False) -> None:

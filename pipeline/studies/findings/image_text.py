@@ -35,6 +35,7 @@ MODEL_TYPES = {"detector": "owlvit", "image_text_model": "siglip"}
 DETECTOR_SIDE = 384
 """Half of the side at which OWL-ViT was trained, which makes it four times as fast."""
 
+DETECTOR_PROMPT = "a photo of a {}"
 TEXTS_PER_BATCH = 16
 
 _results = ArrayCache("image-text", max_bytes=1 << 29)
@@ -70,6 +71,12 @@ def load_network(setting: str, name: str, device: torch.device | str = "cpu") ->
 
 
 _get_network = lru_cache(maxsize=1)(load_network)
+
+
+def count_excess_tokens(detector: Network, phrase: str) -> int:
+    """Count the tokens at the end of a phrase that the detector would not read."""
+    tokens = detector.tokenizer(DETECTOR_PROMPT.format(phrase), verbose=False)["input_ids"]
+    return max(0, len(tokens) - detector.tokenizer.model_max_length)
 
 
 def detect_objects(name: str, image: Image.Image, phrase: str) -> EngineCoroutine[np.ndarray]:
@@ -125,7 +132,7 @@ class _DetectionProgram(SmallBatchProgram):
         network = _get_network("detector", self.name, model.device)
         module = network.module
         images, phrases = zip(*(row for piece in pieces for row in piece), strict=True)
-        queries_BD = _embed_texts(self.name, network, [f"a photo of a {text}" for text in phrases])
+        queries_BD = _embed_texts(self.name, network, list(map(DETECTOR_PROMPT.format, phrases)))
         pixels_BCHW = _normalise(images, OPENAI_CLIP_MEAN, OPENAI_CLIP_STD, model.device)
         features_BhwD, _ = module.image_embedder(pixels_BCHW, interpolate_pos_encoding=True)
         features_BND = features_BhwD.flatten(1, 2)

@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
@@ -46,7 +47,8 @@ class FindingsSource:
         if not stored.manifest:
             raise UsageError(
                 f"out={out}: This directory has no finished search for shortcuts. Run "
-                f"`pixel-quorum audit` into it, or `{EVIDENCE.job} out={out}` if it has results."
+                f"`pixel-quorum audit` into it, or `{EVIDENCE.job} out={shlex.quote(out)}` if it "
+                "has results."
             )
         provenance = run.index_provenance()[stored.manifest["evidence"]]
         settings = dict(provenance["config"]) | {"plugins": list(plugins)}

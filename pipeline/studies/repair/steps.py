@@ -101,7 +101,8 @@ def repair_model(
     if model.weights_hash != source.weights_hash:
         raise UsageError(
             f"out={command['out']}: The model's weights have changed since the search for "
-            f"shortcuts. Restore them, or run `pixel-quorum findings out={command['out']}` again."
+            "shortcuts. Restore them, or run "
+            f"`pixel-quorum findings out={shlex.quote(command['out'])}` again."
         )
     draft = RepairResult(
         status="refused",

@@ -5,15 +5,17 @@ unsure" would be confirmed every time, and would tell its owner nothing.
 """
 
 import json
+import logging
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
-from ...data.parsing.number_parsing import detect_decimal_mark, is_missing_value, parse_number
+from ...data.parsing.ordered_columns import format_date, parse_ordered_column
+from ...models.recorded_options import log_once
 from ..findings.concepts.verdicts import Concept
 from ..findings.results import StoredFindings
 from ..findings.wording import format_name, quote_class_name
@@ -109,9 +111,13 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
                 condition=condition,
                 is_member_n=code_n == codes[text],
             )
-    if len(counts) > MAX_DISCRETE_NUMBERS and (numbers := _parse_numbers(counts)):
-        value_n = np.array([numbers.get(text, math.nan) for text in texts], float)
-        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):
+    if len(counts) > MAX_DISCRETE_NUMBERS:
+        column = parse_ordered_column(counts)
+        if column.doubt:
+            log_once(logging.WARNING, f"The column {name}: {column.doubt}")
+        value_n = np.array([column.numbers.get(text, math.nan) for text in texts], float)
+        format_bound = format_date if column.has_dates else _format_bound
+        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n, format_bound):
             yield Split(
                 kind="column",
                 attribute=name,
@@ -121,21 +127,13 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
             )
 
 
-def _parse_numbers(texts: Iterable[str]) -> dict[str, float]:
-    """Return the number that each cell holds, or an empty dictionary if the column is not numeric.
-
-    Placeholders such as `n/a` are left out, but -1 is an ordinary number here.
-    """
-    cells = [text for text in texts if text.startswith("-1") or not is_missing_value(text)]
-    try:
-        mark = detect_decimal_mark(cells, points=True)
-        return {text: parse_number(text, mark) for text in cells}
-    except ValueError:
-        return {}
+def _format_bound(value: float) -> str:
+    """Write the number at which an attribute is cut."""
+    return f"{value:,.0f}" if abs(value) >= 1000 else f"{value:.3g}"
 
 
 def _iter_quantile_tails(
-    name: str, value_n: np.ndarray
+    name: str, value_n: np.ndarray, format_bound: Callable[[float], str] = _format_bound
 ) -> Iterator[tuple[str, np.ndarray, np.ndarray]]:
     """Yield the condition, the member mask and the scores of each tail. NaN is in no tail."""
     known_n = value_n[np.isfinite(value_n)]
@@ -144,8 +142,7 @@ def _iter_quantile_tails(
         for cut in np.unique(np.quantile(sign * known_n, shares, method="higher")):
             is_member_n = sign * value_n >= cut
             if MIN_SPLIT_IMAGES <= is_member_n.sum() < len(known_n):
-                bound = f"{sign * cut:,.0f}" if abs(cut) >= 1000 else f"{sign * cut:.3g}"
-                yield f"{name} {words} {bound}", is_member_n, sign * value_n
+                yield f"{name} {words} {format_bound(sign * cut)}", is_member_n, sign * value_n
 
 
 def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:

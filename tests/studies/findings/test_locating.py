@@ -182,7 +182,7 @@ def test_a_class_whose_object_is_never_found_is_given_up_early(
 
     search = ObjectSearch(None, FindingsOptions())
     monkeypatch.setattr(search, "_detect", detect)
-    monkeypatch.setattr(search, "_find_loading_problem", lambda: None)
+    monkeypatch.setattr(search, "_prepare_networks", lambda: None)
     monkeypatch.setattr(search, "_check_phrases", lambda _: None)
     images = [SimpleNamespace(key=key, label=key % n_classes) for key in range(300)]
     search.locate_sample(images, ["cat", "dog", "bird"], SIDE)
@@ -243,9 +243,19 @@ def test_no_image_is_searched_twice_by_the_two_rounds_or_a_repeated_command(scen
         "pipeline.studies.findings.locating.detection.detect_objects", find_whole_image
     )
     monkeypatch.setattr("pipeline.studies.findings.locating.plan.N_PILOT_IMAGES", 4)
-    monkeypatch.setattr(ObjectSearch, "_find_loading_problem", lambda _: None)
+    monkeypatch.setattr(ObjectSearch, "_prepare_networks", lambda _: None)
     monkeypatch.setattr(ObjectSearch, "_check_phrases", lambda *_: None)
     for _ in range(2):
         audit()
         boxes = parse_csv(Path("run/located_boxes.csv").read_text())
         assert len(searched) == len(set(searched)) == len(boxes) == len(scenes)
+
+
+@pytest.mark.thorough
+def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, capsys):
+    search = ObjectSearch(None, FindingsOptions())
+    for label, n_adjectives in enumerate((9, 10)):
+        phrase = "small " * n_adjectives + "cat"
+        search.located["classes"][str(label)] = {"phrase": phrase, "problem": None}
+    assert search._prepare_networks() is None
+    assert list(search._phrases) == [0] and "Remove 1 of its words" in capsys.readouterr().out

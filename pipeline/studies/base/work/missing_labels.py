@@ -3,18 +3,22 @@
 import json
 from collections.abc import Iterable
 
+import numpy as np
+
 from ....core.system.error_messages import format_one_line
 from ....data import SampleRef
 from ....data.members import read_sample_members
 from ....data.shards import Shards
 from ....errors import UsageError
 
+MAX_SEARCHED_SHARDS = 4
+
 
 def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
     """Read samples until one of them has a label.
 
-    If none has, a `UsageError` lists what they contain instead. Samples that could not be indexed
-    are skipped.
+    If neither they nor other samples of the first shards have one, a `UsageError` lists what they
+    contain instead. Samples that could not be indexed are skipped.
     """
     readable_refs = [ref for ref in refs if ref.error is None]
     if not readable_refs:
@@ -30,6 +34,9 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
             detail = format_one_line(error).rstrip(".")
         if labels_are_in_json and "json" in ref.members:
             detail = f"the JSON fields are {', '.join(_list_json_fields(ref)) or 'none'}"
+    shards = data.sample_labels(MAX_SEARCHED_SHARDS, np.random.default_rng(0))
+    if any((labels >= 0).any() for _, _, labels in shards):
+        return
     raise UsageError(
         f"dataset.label={data.label}: The first {len(readable_refs)} samples have no label there "
         f"({detail}). Set dataset.label to 'cls' or 'json.<field>' to match the samples, or to "

@@ -17,7 +17,7 @@ from typing import Any
 from ....errors import UsageError
 from ....inference.players.bounding_boxes import find_model_classes
 from ..concepts.plan import MIN_CONTEXT_IMAGES
-from ..image_text import load_network
+from ..image_text import Network, count_excess_tokens, load_network
 from ..options import FindingsOptions
 from ..rows import ImageRecord, format_image_id
 from ..step_runner import StepRunner
@@ -68,7 +68,7 @@ class ObjectSearch:
             return
         self._choose_phrases(samples, class_names)
         if self._has_two_classes():
-            self.located["problem"] = self._find_loading_problem()
+            self.located["problem"] = self._prepare_networks()
         if self.located["problem"]:
             return
         if self._has_two_classes():
@@ -115,11 +115,11 @@ class ObjectSearch:
             return f"The images have less than {MIN_IMAGE_SIDE} pixels a side."
         return None
 
-    def _find_loading_problem(self) -> str | None:
-        """Download both networks, and return the reason if that fails."""
+    def _prepare_networks(self) -> str | None:
+        """Download both networks and check the phrases' length, or return why a download fails."""
         try:
-            for setting in ("image_text_model", "detector"):
-                load_network(setting, getattr(self.options, setting))
+            load_network("image_text_model", str(self.options.image_text_model))
+            self._reject_long_phrases(load_network("detector", str(self.options.detector)))
         except UsageError as error:
             return (
                 f"{error} This test of the backgrounds needs both {self.options.image_text_model} "
@@ -127,6 +127,14 @@ class ObjectSearch:
                 "findings.image_text_model and findings.detector."
             )
         return None
+
+    def _reject_long_phrases(self, detector: Network) -> None:
+        """Reject the classes whose phrase would be cut, because its noun usually comes last."""
+        for label, phrase in self._phrases.items():
+            if n_tokens := count_excess_tokens(detector, phrase):
+                problem = f"The phrase {phrase!r} is too long for the detector."
+                print(f"warning: {problem} Remove {n_tokens} of its words with findings.phrases.")
+                self._reject_class(label, problem)
 
     def _choose_phrases(
         self, samples: Mapping[int, Sequence[ImageRecord]], class_names: Sequence[str]
