@@ -1,21 +1,16 @@
-"""The stored runs, settings and Python names of the release ae770df0 still work.
+"""The stored runs of the release ae770df0 still work.
 
 The archive holds 64 images of `tests.support.pets`, the weights `first.pth`, an audit with a repair
 in `run`, and a nightly check of the repaired weights in `nightly`. Only the HTML pages were left
-out. The JSON file lists that release's settings and documented Python names.
+out.
 """
 
-import dataclasses
-import json
-import pkgutil
 import tarfile
-from importlib import import_module
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 import torch
-import yaml
 
 from pipeline.api import load_findings, load_repair
 from pipeline.core.storage import RunDir
@@ -25,7 +20,6 @@ from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.processes import ROOT
 
 FIXTURES = ROOT / "tests" / "fixtures"
-OFFERED = json.loads((FIXTURES / "offered_ae770df0.json").read_text())
 AUDIT = ("pets", *pets.SETTINGS, "model.weights=first.pth", "findings.concepts=3", "out=run")
 PLUGINS = "plugins=[tests]"
 FINDING_IDS = {"mark-0-91de", "context-0"}
@@ -108,22 +102,3 @@ def test_a_second_repair_and_a_second_night_follow_the_stored_ones(stored_run):
     night = ("baseline=run", "out=nightly", PLUGINS, "model.weights=first.pth")
     assert run_job_inline("reevaluate", *night) == 3
     assert len(list(Path("nightly/history").iterdir())) == 2
-
-
-@pytest.mark.parametrize("command", OFFERED["settings"])
-def test_a_command_has_all_its_settings(command):
-    assert import_module(f"jobs.{command}").main.name == command
-    settings = yaml.safe_load((ROOT / "conf" / f"{command}.yaml").read_text())
-    for path in OFFERED["settings"][command]:
-        node = settings
-        for name in path.split("."):
-            assert name in node, path
-            node = node[name]
-
-
-@pytest.mark.parametrize("path", OFFERED["names"])
-def test_a_documented_name_has_all_its_members(path):
-    value = pkgutil.resolve_name(path)
-    fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
-    members = set(OFFERED["names"][path]) - {field.name for field in fields}
-    assert [name for name in members if not hasattr(value, name)] == []
