@@ -1,0 +1,178 @@
+"""Describe the public data sets, and lay out their images as class folders of links."""
+
+import csv
+import random
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+Classes = Mapping[str, list[Path]]
+"""The image files of each class, in a fixed random order."""
+Parts = Mapping[str, Classes]
+"""The images that `train` a model, those to `audit`, and for some data sets a separate `test`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RealSet:
+    """A public data set with a known flaw.
+
+    Attributes:
+        repository: The GitHub repository that holds a copy.
+        commit: The commit that was measured.
+        folder: The data set's folder in the repository.
+        known: What a good verdict should say.
+        divide: Takes that folder, and returns its parts. Without a part `audit`, the folder is
+            audited as it is published.
+        settings: Further settings of the audit.
+    """
+
+    repository: str
+    commit: str
+    folder: str = ""
+    known: str
+    divide: Callable[[Path], Parts]
+    settings: tuple[str, ...] = ()
+
+    def locate(self, sources: Path) -> Path:
+        """Return the data set's folder, below a folder with clones of the repositories."""
+        folder = sources / self.repository.partition("/")[2] / self.folder
+        if not folder.is_dir():
+            raise SystemExit(
+                f"{folder} is missing. Clone https://github.com/{self.repository} into {sources}, "
+                f"and check out {self.commit}."
+            )
+        return folder.resolve()
+
+    def lay_out(self, sources: Path, work: Path) -> None:
+        """Link the images of each part as `<work>/<part>/<class>/<file>`."""
+        for part, classes in self.divide(self.locate(sources)).items():
+            for name, files in classes.items():
+                (work / part / name).mkdir(parents=True, exist_ok=True)
+                for file in files:
+                    if not (link := work / part / name / file.name).is_symlink():
+                        link.symlink_to(file)
+
+
+def _group(files: Iterable[Path], read_class: Callable[[Path], str]) -> Classes:
+    """Shuffle files, and sort them into classes."""
+    shuffled = sorted(files)
+    random.Random(0).shuffle(shuffled)
+    classes: dict[str, list[Path]] = {}
+    for file in shuffled:
+        classes.setdefault(read_class(file), []).append(file)
+    return classes
+
+
+def _read_folders(root: Path, *names: str) -> Classes:
+    """Read the named class folders, or else all of them."""
+    files = (file for name in names or ["*"] for file in root.glob(f"{name}/*.[jJpP]*[gG]"))
+    return _group(files, lambda file: file.parent.name)
+
+
+def _take_images(classes: Classes, start: int, stop: int | None) -> Classes:
+    """Keep the same positions of each class."""
+    return {name: files[start:stop] for name, files in classes.items()}
+
+
+def _take_share(classes: Classes, start: float, stop: float) -> Classes:
+    """Keep the same share of each class."""
+    return {
+        name: files[round(start * len(files)) : round(stop * len(files))]
+        for name, files in classes.items()
+    }
+
+
+def _divide_actions(root: Path) -> Parts:
+    usual, unusual = (
+        _group(root.glob(f"{split}/*.jpg"), lambda file: file.name.rpartition("_")[0])
+        for split in ("train", "test")
+    )
+    train, audit = _take_share(usual, 0, 0.6), _take_share(usual, 0.6, 0.85)
+    return {"train": train, "audit": audit, "test": unusual}
+
+
+def _divide_covid(root: Path) -> Parts:
+    classes = _read_folders(root, "Covid-19", "No_findings")
+    return {"train": _take_share(classes, 0, 0.5), "audit": _take_share(classes, 0.5, 1)}
+
+
+def _divide_pneumonia(root: Path) -> Parts:
+    train = _take_share(_read_folders(root / "train"), 0, 0.15)
+    return {"train": train, "audit": _read_folders(root / "test")}
+
+
+def _divide_bones(root: Path) -> Parts:
+    with (root / "train" / "_classes.csv").open(encoding="utf-8") as file:
+        rows = list(csv.DictReader(file, skipinitialspace=True))
+    labels = {
+        root / "train" / row["filename"]: "cancer" if row["cancer"] == "1" else "normal"
+        for row in rows
+    }
+    return {"train": _take_images(_group(labels, labels.__getitem__), 0, 600)}
+
+
+def _divide_leaves(root: Path) -> Parts:
+    classes = _read_folders(root)
+    return {"train": _take_images(classes, 0, 200), "audit": _take_images(classes, 200, 300)}
+
+
+def _divide_malaria(root: Path) -> Parts:
+    return {"train": _take_images(_read_folders(root / "train"), 0, 400)}
+
+
+def _divide_styles(root: Path) -> Parts:
+    animals = ("dog", "elephant", "horse")
+    photos, paintings = (_read_folders(root / kind, *animals) for kind in ("photo", "art_painting"))
+    audit = {name: photos[name][:99] + paintings[name][:20] for name in animals}
+    return {"train": _take_images(photos, 99, None), "audit": audit}
+
+
+SETS = {
+    "covid": RealSet(
+        repository="muhammedtalo/COVID-19",
+        commit="ee3e2cff",
+        folder="X-Ray Image DataSet",
+        known="The classes come from different sources, and the model follows the edge.",
+        divide=_divide_covid,
+    ),
+    "leaves": RealSet(
+        repository="RidwanSiddique/TomatoLeafDiseaseIdentifier",
+        commit="dfa9ea27",
+        folder="training/PlantVillage",
+        known="The background gives the class away.",
+        divide=_divide_leaves,
+    ),
+    "styles": RealSet(
+        repository="MachineLearning2020/Homework3-PACS",
+        commit="d586a6cf",
+        folder="PACS",
+        known="The model has seen only photographs, and fails on paintings.",
+        divide=_divide_styles,
+    ),
+    "actions": RealSet(
+        repository="alinlab/BAR",
+        commit="1364b0a7",
+        known="Each of the six actions has a usual place.",
+        divide=_divide_actions,
+    ),
+    "pneumonia": RealSet(
+        repository="waliatushar/ai-pneumonia-detection",
+        commit="362d6d1b",
+        folder="dataset",
+        known="The test split is shifted, so the threshold is wrong.",
+        divide=_divide_pneumonia,
+    ),
+    "malaria": RealSet(
+        repository="JenFaith/malaria-detection",
+        commit="7072a9e0",
+        folder="cell_images",
+        known="The file names hold the slide, and all slides are in both splits.",
+        divide=_divide_malaria,
+    ),
+    "bones": RealSet(
+        repository="ethanhunt009/bone-cancer",
+        commit="344a25b0",
+        known="At least half of the test images are copies of training images.",
+        divide=_divide_bones,
+    ),
+}
