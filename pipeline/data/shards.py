@@ -163,6 +163,10 @@ class Shards:
     # clip takes them as its pixels. With null, such an image fails.
     box_fit: Literal["stretch", "clip"] | None = setting(None, later=True)
     only_with_boxes: bool = setting(False, later=True)  # Use only the images that have a box.
+    # The subject of each image, such as a patient: a column, a folder level (-1 is the image's own
+    # folder), or a regular expression for the file name, such as '^(.+)_IMG'. null recognises the
+    # usual columns, such as patient_id, and none does not.
+    identity: str | None = setting(None, later=True)
     _has_columns: ClassVar[bool] = False
     """Whether `label` may name columns."""
     _model_class_names: ClassVar[Sequence[str]] = ()
@@ -379,6 +383,11 @@ class Shards:
         """Yield a reference to each chosen sample, shard by shard and in the order of the tar."""
         for index, positions in self.select_samples():
             yield from index.iter_refs(positions)
+
+    def read_labels(self) -> np.ndarray:
+        """Return the dataset's own class index of each sample of `index`, or -1 if it has none."""
+        labels = [self._read_labels(index, positions) for index, positions in self.select_samples()]
+        return np.concatenate([np.empty(0, np.int64), *labels])
 
     def read(
         self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()

@@ -8,6 +8,9 @@ Reading and writing:
     summary_files: Writes summaries as Parquet and CSV files with stable column types.
 
 Inference:
+    units: Which images are independent, and rates over dependent images.
+    classifications: The labels, scores and decisions of a classifier on some images.
+    class_metrics: Their table of metrics, overall and by class.
     bootstrap: Means with confidence intervals, by the Bayesian bootstrap.
     intervals: The intervals of means and proportions, and the rule for a significant difference.
     value_ranges: The bounds of each quantity, to which intervals are clipped.

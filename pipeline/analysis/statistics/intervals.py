@@ -286,9 +286,13 @@ def has_too_few_samples(difference: Estimate, confidence: float) -> bool:
 
 
 def compute_difference_interval(
-    difference_n: np.ndarray, *, confidence: float, within: Range = UNBOUNDED
+    difference_n: np.ndarray,
+    unit_n: np.ndarray | None = None,
+    *,
+    confidence: float,
+    within: Range = UNBOUNDED,
 ) -> Range:
-    """Compute the confidence interval of a mean difference over independent images.
+    """Compute the confidence interval of a mean difference over images in optional units.
 
     Returns:
         The lower and the upper bound. If all differences are equal, both bounds are that value.
@@ -296,10 +300,11 @@ def compute_difference_interval(
     """
     if len(difference_n) and np.ptp(difference_n) == 0:
         value = float(difference_n[0])
-        if value != 0 and len(difference_n) < get_min_sample_size(confidence):
+        n_units = len(difference_n if unit_n is None else np.unique(unit_n))
+        if value != 0 and n_units < get_min_sample_size(confidence):
             return math.nan, math.nan
         return value, value
-    estimate = estimate_mean(difference_n, confidence=confidence, within=within)
+    estimate = estimate_mean(difference_n, unit_n, confidence=confidence, within=within)
     return estimate.low, estimate.high
 
 

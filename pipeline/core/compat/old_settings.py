@@ -94,6 +94,7 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "dataset.class_in_name": [False],
     "dataset.class_level": [None],
     "dataset.class_outputs": [None],
+    "dataset.identity": [None],
     "dataset.image_root": [None],
     "dataset.label_separator": [None],
     "dataset.only_with_boxes": [False],
@@ -107,6 +108,8 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "label_check": ["stop", "warn", "skip"],  # The check changes no row.
     "pipeline.data.shards.Shards.labels": [None],
     "rows": ["current"],
+    "threshold": [None],
+    "train": [None],
 }
 """The settings that earlier releases lack, each with the values that continue their commands.
 

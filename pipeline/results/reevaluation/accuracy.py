@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.duplicates import Duplicates
 from ...analysis.statistics.paired_proportions import compute_score
+from ...analysis.statistics.units import Units
 from ...core.system.counts import format_count
 from ...studies.findings.wording import quote_class_name
 from .image_groups import ImageGroups
@@ -175,14 +175,14 @@ class PredictionTests:
 
     def _iter_subsets(self, pairs: PairedPredictions) -> Iterator[_Subset]:
         """Yield all labelled images, each failure group and each class."""
-        duplicates = Duplicates(self.groups.duplicates or ())
+        duplicates = Units(self.groups.duplicates or ())
         is_compared_n, is_labelled_n = pairs.is_compared_n, pairs.is_labelled_n
 
         def select(kind: str, subject: str, title: str, is_member_n: np.ndarray) -> _Subset:
             """Keep the first member of each group of near-duplicates."""
             first_members = {}
             for index in np.flatnonzero(is_member_n & is_labelled_n).tolist():
-                first_members.setdefault(duplicates.get_original(*pairs.names[index]), index)
+                first_members.setdefault(duplicates.get_representative(*pairs.names[index]), index)
             kept = [index for index in first_members.values() if is_compared_n[index]]
             outcomes = (pairs.was_right_n[kept], pairs.is_right_n[kept])
             return _Subset(kind, subject, title, *outcomes, len(first_members) - len(kept))

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.duplicates import ImageName
+from ...analysis.statistics.units import ImageName
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...studies.base import AggregationOptions

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.duplicates import ImageName
+from ...analysis.statistics.units import ImageName
 from ...core.storage import RunDir
 from ...data.content import IMAGE_INPUT, have_different_inputs
 from ...studies.repair.retests import Checkpoint, Reference, open_retests

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from ...analysis.report import GroupName
 from ...analysis.statistics import IMAGE_COLUMNS, compute_bootstrap_intervals, group_rows
 from ...analysis.statistics.attributes import select_subset
-from ...analysis.statistics.duplicates import Duplicates, estimate_grouped_proportion
+from ...analysis.statistics.units import Units, estimate_rate
 from ...core.storage import RunDir
 from ..base import AggregationOptions
 from ..base.titles import build_group_names
@@ -52,17 +52,17 @@ def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggre
         fingerprint: _read_shares(metadata["config"]["evidence"])
         for fingerprint, metadata in run.index_provenance().items()
     }
-    duplicates = Duplicates.load(run)
+    units = Units.load(run)
     summaries = [
         {"title": names[key["fingerprint"]].title, **key, **shares[key["fingerprint"]]}
-        | summarize_group(group, key["masking"], duplicates, options)
+        | summarize_group(group, key["masking"], units, options)
         for key, group in zip(keys, groups, strict=True)
     ]
     return AuditAggregate(summaries=summaries, names=names, rows=rows)
 
 
 def summarize_group(
-    all_rows: pa.Table, masking: str, duplicates: Duplicates, options: AggregationOptions
+    all_rows: pa.Table, masking: str, units: Units, options: AggregationOptions
 ) -> Summary:
     """Compute the statistics of the rows with one fingerprint.
 
@@ -92,13 +92,12 @@ def summarize_group(
         "removal_rate": rows["removal"].is_valid(),
         "wrong_class_rate": rows["wrong_class_found"],
     }
-    numbers: dict[tuple[str, str], int] = {}
-    originals = map(duplicates.get_original, rows["shard"].to_pylist(), rows["key"].to_pylist())
-    picture_n = np.array([numbers.setdefault(image, len(numbers)) for image in originals], int)
+    names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
+    unit_n = units.number_images(names)
     for name, flags in rates.items():
-        summary |= _summarize_rate(name, flags, picture_n, options.confidence)
+        summary |= _summarize_rate(name, flags, unit_n, options.confidence)
     for name in ("evidence", "removal"):
-        sets = rows[name].take(pa.array(np.unique(picture_n, return_index=True)[1]))
+        sets = rows[name].take(pa.array(np.unique(unit_n, return_index=True)[1]))
         summary |= _summarize_sizes(f"{name}_size", pc.list_value_length(sets), options)
     return summary | {"seconds": pc.mean(rows["seconds"]).as_py() or np.nan}
 
@@ -118,16 +117,16 @@ def _compute_median(column: pa.ChunkedArray) -> float:
 
 
 def _summarize_rate(
-    name: str, column: pa.ChunkedArray, picture_n: np.ndarray, confidence: float
+    name: str, column: pa.ChunkedArray, unit_n: np.ndarray, confidence: float
 ) -> Summary:
     """Return the fraction of true flags with its interval, and the counts behind it.
 
-    Null flags are left out. Near-duplicates have the same number in `picture_n`.
+    Null flags are left out.
     """
     flags = column.drop_null().to_pylist()
-    pictures = picture_n[np.asarray(column.is_valid(), bool)].tolist()
+    unit_n = unit_n[np.asarray(column.is_valid(), bool)]
     count = sum(flags)
-    estimate = estimate_grouped_proportion(flags, pictures, confidence) if flags else (np.nan,) * 3
+    estimate = estimate_rate(np.array(flags), unit_n, confidence) if flags else (np.nan,) * 3
     columns = dict(zip((name, f"{name}_low", f"{name}_high"), estimate, strict=True))
     return columns | {f"{name}_count": count, f"{name}_n": len(flags)}
 

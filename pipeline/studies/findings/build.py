@@ -22,7 +22,7 @@ from .locating.detection import DetectionWork
 from .locating.phrases import PhraseWork
 from .map_store import MapStore
 from .objects import ObjectLocator
-from .rows import EVIDENCE, METHOD, ROWS_VERSION, ImageRecord, encode_cells
+from .rows import DESCRIPTION_COLUMNS, EVIDENCE, METHOD, ROWS_VERSION, ImageRecord, encode_cells
 from .trial_images import TrialImageLoader
 from .trials import TrialWork
 from .work import StepWork
@@ -56,6 +56,8 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     options = read_options(StepOptions, settings)
     model = model or load_configured_model(settings, device)
     version = {"findings": ROWS_VERSION, **model.feature_identity}
+    if options.step == "survey":
+        version["columns"] = list(DESCRIPTION_COLUMNS)
     arguments = build_work_arguments(settings, options, model, version)
     first_pass = options.first_pass or arguments["fingerprints"][METHOD]
     arguments["maps"] = MapStore(

@@ -11,8 +11,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from scipy.stats import binom
 
-from ...analysis.statistics.duplicates import Duplicates
 from ...analysis.statistics.intervals import estimate_mean, estimate_proportion
+from ...analysis.statistics.units import Units
+from ...core.compat.old_members import serve_old_members
 from ...core.components import compute_fingerprint
 from .cue_groups import MIN_GROUP_SIZE
 from .cues import CUE_TYPES
@@ -56,6 +57,7 @@ _LOCATION_NAMES = (
 )
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Finding:
     """A cue of a group that makes the model predict the group's class.
@@ -69,7 +71,7 @@ class Finding:
         confidence: The confidence level of the intervals in `summary`.
         images: The census rows of the images that have the cue, in a reproducible random order.
         cures: The rows of the misclassified images among them for which a cure was searched.
-        duplicates: The near-duplicates of the dataset.
+        units: The copies and the subjects of the dataset.
         has_labels: Whether any image of the dataset has a label.
     """
 
@@ -80,7 +82,7 @@ class Finding:
     confidence: float
     images: Sequence[Row] = ()
     cures: Sequence[Row] = ()
-    duplicates: Duplicates = field(default_factory=Duplicates, repr=False)
+    units: Units = field(default_factory=Units, repr=False)
     has_labels: bool = True
 
     @property
@@ -170,8 +172,8 @@ class Finding:
         have no control for that test.
         """
         outcomes = {name: self.row[name] for name in OUTCOME_COLUMNS}
-        get_original = self.duplicates.get_original
-        distinct = {get_original(row["shard"], row["key"]): row for row in self.images[::-1]}
+        get_representative = self.units.get_representative
+        distinct = {get_representative(row["shard"], row["key"]): row for row in self.images[::-1]}
         for name, column in (("covered", "without"), ("covered_control", "without_control")):
             predictions = [row[column] for row in distinct.values() if row[column] is not None]
             outcomes[name] = [prediction == self.target for prediction in predictions]

@@ -7,10 +7,14 @@ that different objects in front of the same backdrop stay different images.
 from collections.abc import Sequence
 
 import numpy as np
+import pyarrow as pa
 from PIL import Image
 from scipy import fft, ndimage
 from scipy.cluster.hierarchy import DisjointSet
 from scipy.spatial import KDTree
+
+from ...analysis.report.image_reader import RunImageReader
+from ...analysis.statistics.units import ImageName, group_images
 
 THUMBNAIL_SIDE = 16
 
@@ -40,6 +44,18 @@ def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
     """Return the uint8 colours (side, side, 3) by which an RGB image is compared with others."""
     size = (THUMBNAIL_SIDE, THUMBNAIL_SIDE)
     return Image.fromarray(pixels_HWC).resize(size, Image.Resampling.BILINEAR).tobytes()
+
+
+def find_copies(rows: pa.Table, reader: RunImageReader) -> list[list[ImageName]]:
+    """Group the copies among rows with a `thumbnail`. Images with different labels stay apart."""
+    names = list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
+    thumbnails = dict(zip(names, rows["thumbnail"].to_pylist(), strict=True))
+    labels = dict(zip(names, map(str, rows["label"].to_pylist()), strict=True))
+    return [
+        [members[index] for index in group]
+        for members in group_images(labels)
+        for group in group_duplicates([thumbnails[name] for name in members])
+    ]
 
 
 def group_duplicates(thumbnails: Sequence[bytes]) -> list[list[int]]:

@@ -16,6 +16,7 @@ from ...inference.players import View
 from ..base.work import Row
 from .cells import pool_to_cells, upsample_grid
 from .class_probe import ClassProbe, compute_log_odds
+from .class_scores import describe_scores
 from .features import InspectionProgram, coarsen_maps, has_feature_map
 from .image_properties import describe_image, reduce_features
 from .sampling import draw_sort_key
@@ -85,7 +86,7 @@ class EvidenceWork(StepWork):
         }
         row["box_bounds"] = self.objects.measure_bounds(image)
         region = self.describe_region(image, evidence.build_mask(size), prediction)
-        description = describe_image(image)
+        description = describe_image(image) | describe_scores(self, image, evidence.logits_K)
         description["embedding"] = reduce_features(evidence.features[1]).half().numpy()
         return [row | region | description | evidence.cost]
 

@@ -1,7 +1,6 @@
 """Describe an image by what a failure group may have in common: light, blur, size and columns."""
 
 import json
-from collections.abc import Mapping
 from typing import Any
 
 import numpy as np
@@ -9,16 +8,13 @@ from scipy import ndimage
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool1d
 
-from ...data import Sample
-from ...data.decoding.images import read_image_size
+from ...data.decoding.images import open_image, read_image_size
+from ...data.sample_columns import parse_columns
 from ...inference.players import View
 from ..base.work import Row
 from .duplicates import make_thumbnail
 
 MAX_EMBEDDING_SIZE = 2048
-
-RESERVED_FIELDS = frozenset({"label", "labels", "cls", "class_name", "box_error"})
-"""The fields of a sample's JSON that are not the user's own columns."""
 
 
 def describe_image(view: View) -> Row:
@@ -31,12 +27,15 @@ def describe_image(view: View) -> Row:
     pixels_HWC = view.pixels_HWC
     grey_HW = pixels_HWC.mean(2, dtype=np.float32) / 255
     height, width = read_image_size(view.sample.encoded, channels=len(view.image_CHW))
+    columns = parse_columns(view.sample.members.get("json", b"{}"))
+    size = {"width": width, "height": height, "bytes": len(view.sample.encoded)}
     return {
+        "header": json.dumps(size | _read_header(view.sample.encoded)),
         "thumbnail": make_thumbnail(pixels_HWC),
         "brightness": float(grey_HW.mean()),
         "sharpness": float(np.std(ndimage.laplace(grey_HW)) / max(float(grey_HW.std()), 1e-3)),
         "pixels": height * width,
-        "attributes": json.dumps(read_attributes(view.sample), ensure_ascii=False),
+        "attributes": json.dumps(columns, ensure_ascii=False),
     }
 
 
@@ -46,18 +45,12 @@ def reduce_features(features_D: Tensor) -> Tensor:
     return adaptive_avg_pool1d(features_D[None].float(), size)[0]
 
 
-def read_attributes(sample: Sample) -> dict[str, Any]:
-    """Return the single values in a sample's JSON and in its field `attributes`, by name."""
+def _read_header(encoded: bytes) -> dict[str, Any]:
+    """Return a file's format and colour mode, and for a JPEG its mean step of quantisation."""
     try:
-        record = json.loads(sample.members.get("json", b"{}"))
-    except ValueError:  # The reader of boxes reports a damaged member.
-        return {}
-    if not isinstance(record, Mapping):
-        return {}
-    nested = record.get("attributes")
-    fields = {**record, **(nested if isinstance(nested, Mapping) else {})}
-    return {
-        name: value
-        for name, value in fields.items()
-        if isinstance(value, str | int | float) and name not in RESERVED_FIELDS
-    }
+        image = open_image(encoded)
+    except ValueError:  # The image has been decoded, so it is in a format that Pillow lacks.
+        return {"format": "array"}
+    tables = getattr(image, "quantization", None)
+    step = round(float(np.mean(next(iter(tables.values())))), 1) if tables else None
+    return {"format": image.format, "mode": image.mode, "quantisation": step}

@@ -10,7 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.duplicates import Duplicates
+from ...analysis.statistics.units import Units
+from ...core.compat.old_members import serve_old_members
 from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
@@ -31,6 +32,7 @@ AnyFinding = Finding | Concept
 MAX_SUSPECTS = 5
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class StoredFindings:
     """The results of a search for shortcuts. `print` shows them as sentences.
@@ -45,7 +47,7 @@ class StoredFindings:
         evidence: The row of each image, from `read_images`.
         image_reader: The reader of the run's images and class names, or None without a result.
         untested_contexts: Why the context of a class was not tested, by class.
-        duplicates: The near-duplicates of the dataset.
+        units: The copies and the subjects of the dataset.
     """
 
     verdict: str
@@ -56,7 +58,7 @@ class StoredFindings:
     evidence: pa.Table = field(default_factory=EVIDENCE.schema.empty_table, repr=False)
     image_reader: RunImageReader | None = field(default=None, repr=False)
     untested_contexts: Mapping[int, str] = field(default_factory=dict, repr=False)
-    duplicates: Duplicates = field(default_factory=Duplicates, repr=False)
+    units: Units = field(default_factory=Units, repr=False)
 
     def __str__(self) -> str:
         sentences = [f"{finding.id}: {self.describe(finding)}" for finding in self.findings]
@@ -143,15 +145,15 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
     significant = cue_findings.select_significant_cues(
         manifest["groups"], trials, manifest.get("classes", 0), options.confidence
     )
-    duplicates = Duplicates.load(run)
+    units = Units.load(run)
     has_labels = evidence["label"].null_count < len(evidence)
-    n_mistakes = _count_mistakes(evidence, duplicates)
+    n_mistakes = _count_mistakes(evidence, units)
     concepts = [
         replace(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)
         for concept in load_concepts(run, manifest, options.confidence)
     ]
     cues = [
-        replace(cue, duplicates=duplicates, has_labels=has_labels)
+        replace(cue, units=units, has_labels=has_labels)
         for cue in cue_findings.attach_images(significant, census, cures)
     ]
     findings: list[AnyFinding] = [*cues, *select_concept_findings(concepts)]
@@ -169,7 +171,7 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
         evidence=evidence,
         image_reader=reader,
         untested_contexts=untested_contexts,
-        duplicates=duplicates,
+        units=units,
     )
 
 
@@ -194,14 +196,14 @@ def read_images(run: RunDir, manifest: Mapping[str, Any]) -> pa.Table:
     return rows
 
 
-def _count_mistakes(evidence: pa.Table, duplicates: Duplicates) -> Counter[int]:
-    """Count the false positives of each class, without near-duplicates."""
+def _count_mistakes(evidence: pa.Table, units: Units) -> Counter[int]:
+    """Count the false positives of each class, and those of one unit only once."""
     mistakes = evidence.select(["shard", "key", "prediction"]).filter(is_misclassified(evidence))
-    return Counter(
-        row["prediction"]
+    distinct = {
+        (row["prediction"], units.get_representative(row["shard"], row["key"]))
         for row in mistakes.to_pylist()
-        if not duplicates.is_copy(row["shard"], row["key"])
-    )
+    }
+    return Counter(prediction for prediction, _ in distinct)
 
 
 def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -> list[Concept]:

@@ -103,7 +103,16 @@ MISTAKE_TYPE = pa.struct(
 """Whether a misclassified image has a concept or a context, and whether it gets its label once that
 is removed, and after the control edit."""
 
+SCORE_COLUMNS = {
+    "class_log_odds": pa.list_(pa.float32()),
+    # For a model with independent labels: 1 or 0 for each output, or -1 if the truth is unknown.
+    "truth": pa.list_(pa.int8()),
+}
+"""The columns from which the metrics beyond the accuracy are computed."""
+
 DESCRIPTION_COLUMNS = {
+    **SCORE_COLUMNS,
+    "header": pa.string(),  # The file's size, format, colour mode and compression, as JSON.
     "embedding": pa.list_(pa.float16()),  # The features that the classifier head reads.
     "thumbnail": pa.binary(),  # See `duplicates.make_thumbnail`.
     "brightness": pa.float32(),
@@ -111,7 +120,7 @@ DESCRIPTION_COLUMNS = {
     "pixels": pa.int64(),  # The size of the image before it is resized for the model.
     "attributes": pa.string(),  # The user's own columns, as a JSON object.
 }
-"""The columns of the evidence step from which near-duplicates and failure groups are found."""
+"""The columns of the evidence step from which the verdict is computed."""
 
 SCHEMA = pa.schema(
     [

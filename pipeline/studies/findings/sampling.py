@@ -5,6 +5,7 @@ from collections.abc import Iterable, Sequence
 from itertools import islice
 
 from ...analysis.statistics.bootstrap import hash_unit
+from ...analysis.statistics.units import Units
 from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7
@@ -41,6 +42,14 @@ def shuffle_images(images: Iterable[ImageRecord], dataset: str | None = None) ->
         The images in an order of which every prefix is a simple random sample.
     """
     return sorted(images, key=lambda image: draw_sort_key(dataset, image.shard, image.key))
+
+
+def select_independent(images: Iterable[ImageRecord], units: Units) -> list[ImageRecord]:
+    """Keep the first image of each unit in each class."""
+    firsts: dict[object, ImageRecord] = {}
+    for image in images:
+        firsts.setdefault((units.get_representative(image.shard, image.key), image.label), image)
+    return list(firsts.values())
 
 
 def has_context(image: ImageRecord) -> bool:

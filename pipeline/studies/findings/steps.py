@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.duplicates import Duplicates
+from ...analysis.statistics.units import COPIES_PATH, Units, save_groups
 from ...core.components.options import read_options
 from ...core.storage import RunDir, rewrite
 from ...data import build_dataset
@@ -24,7 +24,7 @@ from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_
 from .concepts.verdicts import Concept, select_concept_findings
 from .cue_findings import attach_images, select_significant_cues
 from .cue_groups import build_groups
-from .duplicates import group_duplicates
+from .duplicates import find_copies
 from .features import DEFAULT_ENCODER, load_encoder
 from .image_text import load_network
 from .locating.phrases import convert_to_phrase, names_an_object
@@ -43,7 +43,7 @@ from .rows import (
     encode_cells,
     format_image_id,
 )
-from .sampling import build_pool, find_stray_classes, shuffle_images
+from .sampling import build_pool, find_stray_classes, select_independent, shuffle_images
 from .step_runner import Session, StepRunner
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
@@ -93,7 +93,7 @@ def compute_findings(
     manifest["options"] = _select_changed_options(options)
 
     search = _Search(runner, options, _survey_images(runner))
-    search.set_copies_aside()
+    search.keep_independent_images()
     if "stray_classes" in previous or not previous:  # An earlier release's search keeps its rows.
         search.set_stray_classes_aside()
     search.locate_objects()
@@ -121,7 +121,7 @@ class _Search:
     Attributes:
         evidence: The rows of the first pass, in a fixed order.
         images: The record of each of these rows.
-        shuffled: The records in random order, with only one image of each group of near-duplicates.
+        shuffled: The records in random order, with only one image of each unit and class.
     """
 
     def __init__(self, runner: StepRunner, options: FindingsOptions, evidence: pa.Table):
@@ -132,7 +132,8 @@ class _Search:
         self.images = _build_image_records(evidence)
         dataset = evidence["dataset"][0].as_py() if self.images else None
         self.shuffled = shuffle_images(self.images, dataset)
-        self._duplicates = Duplicates()
+        self._all_shuffled = self.shuffled
+        self._units = Units()
         self._stray_classes = set[int]()
         self._object_search = ObjectSearch(runner, options)
         self._located = self._object_search.located
@@ -141,18 +142,11 @@ class _Search:
             self.manifest["evidence"], provenance, runner.settings.get("plugins", ())
         )
 
-    def set_copies_aside(self) -> None:
-        """Group the near-duplicates, and keep the first image of each group for the tests."""
-        if not self.options.duplicates:
-            return
-        ranks = {image: rank for rank, image in enumerate(self.shuffled)}
-        groups = (
-            sorted((self.images[index] for index in group), key=ranks.__getitem__)
-            for group in group_duplicates(self.evidence["thumbnail"].to_pylist())
-        )
-        self._duplicates = Duplicates([image[:2] for image in group] for group in groups)
-        is_copy = self._duplicates.is_copy
-        self.shuffled = [image for image in self.shuffled if not is_copy(image.shard, image.key)]
+    def keep_independent_images(self) -> None:
+        """Group the copies, and keep the first image of each unit and class for the tests."""
+        copies = find_copies(self.evidence, self._reader) if self.options.duplicates else ()
+        self._units = Units(copies, Units.load(self.runner.run).subjects)
+        self.shuffled = select_independent(self.shuffled, self._units)
 
     def set_stray_classes_aside(self) -> None:
         """Leave rare predictions outside the dataset's classes out of the later searches."""
@@ -205,8 +199,8 @@ class _Search:
 
     def test_cues(self) -> None:
         """Run the trials, and then the census and the cures of those cues that are findings."""
-        runner, is_copy = self.runner, self._duplicates.is_copy
-        is_distinct = [not is_copy(image.shard, image.key) for image in self.images]
+        runner, independent = self.runner, {image[:2] for image in self.shuffled}
+        is_distinct = [image[:2] in independent for image in self.images]
         distinct = list(compress(self.images, is_distinct))
         # The trials do not use located objects, so their rows stay valid when a phrase changes.
         records = {image[:2]: image for image in distinct}
@@ -320,7 +314,7 @@ class _Search:
     def save(self) -> None:
         """Write the near-duplicates, the table of located boxes and, last, the manifest."""
         run = self.runner.run
-        self._duplicates.save(run)
+        save_groups(run, COPIES_PATH, self._units.copies)
         if "located" in self.manifest:
             save_box_table(run, self._located, self._reader.class_names)
         run.write(run.path(MANIFEST_PATH), json.dumps(self.manifest).encode())
@@ -333,9 +327,15 @@ class _Search:
     def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
         """Return a random sample of the images that wrongly get each class, with their objects."""
         mistakes = defaultdict[int, list[ImageRecord]](list)
-        for image in self.shuffled:
-            is_mistake = image.prediction in targets and image.label not in (None, image.prediction)
-            if is_mistake and len(mistakes[image.prediction]) < MAX_EXAMINED_MISTAKES:
+        wrong = (
+            image
+            for image in self._all_shuffled
+            if image.prediction in targets and image.label not in (None, image.prediction)
+        )
+        independent = select_independent(wrong, self._units)
+        independent = drop_objects(independent, self.manifest.get("object_problems", {}))
+        for image in attach_objects(independent, self._located["objects"]):
+            if len(mistakes[image.prediction]) < MAX_EXAMINED_MISTAKES:
                 mistakes[image.prediction].append(image)
         if self._located["objects"]:
             self._object_search.locate_mistakes(list(chain.from_iterable(mistakes.values())))
@@ -383,9 +383,9 @@ def _survey_images(runner: StepRunner) -> pa.Table:
     stored = set(format_image_ids(runner.run.read(["shard", "key"])).to_pylist())
     runner.manifest["gone"] = sorted(stored - current)
     evidence = read_images(runner.run, runner.manifest)
-    if evidence["thumbnail"].null_count:
+    if evidence["header"].null_count:
         runner.run_on_dataset("survey")
-        evidence = read_images(runner.run, runner.manifest).filter(pc.field("thumbnail").is_valid())
+        evidence = read_images(runner.run, runner.manifest).filter(pc.field("header").is_valid())
     return evidence
 
 

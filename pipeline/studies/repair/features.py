@@ -11,7 +11,7 @@ import pyarrow as pa
 import torch
 from torch import Tensor
 
-from ...analysis.statistics.duplicates import ImageName
+from ...analysis.statistics.units import ImageName
 from .groups import Grouping
 from .plan import PlannedImage, get_class, has_label
 

@@ -83,7 +83,7 @@ class AccuracyComparison:
         masks = [mask_N for *_, mask_N in groups if mask_N.sum() >= MIN_GROUP_IMAGES]
         if len(masks) > 1:
             worst_group, group_mean = compare_groups(
-                self._is_right_2N, np.stack(masks), self.verdict.confidence
+                self._is_right_2N, np.stack(masks), self.verdict.confidence, self._unit_N
             )
             summary.append(worst_group.describe())
             topics.append(self._build_group_topic([worst_group, group_mean], groups))
@@ -116,10 +116,15 @@ class AccuracyComparison:
         images = self.images
         return (self.fit.predict(images.views_NVD[:, 0], images.fold_N) == images.class_N).numpy()
 
+    @cached_property
+    def _unit_N(self) -> np.ndarray:
+        return self.verdict.units.number_images(self.images.names)
+
     def _compare(self, subset: _Subset) -> Measurement:
         """Return the accuracy of some images."""
         hit_2B = self._is_right_2N[:, subset.is_member_N]
-        return compare_rates(subset.name, subset.title, hit_2B, self.verdict.confidence)
+        unit_B = self._unit_N[subset.is_member_N]
+        return compare_rates(subset.name, subset.title, hit_2B, self.verdict.confidence, unit_B)
 
     def _count_mistakes(self) -> dict[str, int]:
         """Count the mistakes in the labelled images of the random sample, if there are any."""

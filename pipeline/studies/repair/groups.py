@@ -4,17 +4,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...analysis.statistics.duplicates import ImageName
+from ...analysis.statistics.units import ImageName
 from ...errors import UsageError
 from ..verdict.accuracy import LabelledImages
 from ..verdict.group_kinds import (
     MAX_DISCRETE_NUMBERS,
-    MIN_SPLIT_IMAGES,
     format_cell,
     read_metadata_columns,
-    split_by_concepts,
 )
 from ..verdict.results import Verdict
+from ..verdict.shortcut_splits import split_by_concepts
+from ..verdict.split import MIN_SPLIT_IMAGES
 
 MIN_GROUP_IMAGES = MIN_SPLIT_IMAGES
 """The accuracy of a smaller group says too little to make it the worst group."""
@@ -42,7 +42,7 @@ def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str])
     These are the attributes of all failure groups, and the contexts and concepts among `ids`.
     """
     stored = verdict.stored
-    images = LabelledImages.select(stored.evidence, stored.duplicates, verdict.confidence)
+    images = LabelledImages.select(stored.evidence, stored.units, verdict.confidence)
     values = read_metadata_columns(images)
     if columns:
         names = sorted({_find_column(name, values) for name in columns})

@@ -1,27 +1,19 @@
-"""Divide the images of a run into folds, and decide which pairs are built from each."""
+"""Choose the images of a repair, and decide which pairs are built from each."""
 
-import json
-from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple
 
-import pyarrow as pa
-
-from ...analysis.statistics.duplicates import ImageName
 from ...errors import UsageError
 from ..findings.concepts.verdicts import Concept
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
-from ..findings.sampling import has_context, shuffle_images
-from ..verdict.group_kinds import format_cell
+from ..findings.sampling import has_context, select_independent, shuffle_images
 from ..verdict.results import Verdict
+from .folds import N_FOLDS, NO_FOLD, divide_into_folds
 from .groups import Grouping
 from .options import RepairOptions
 
-N_FOLDS = 4
-NO_FOLD = -1
-"""The fold of an image that every fit uses, and that therefore measures nothing."""
 MAX_CLASS_IMAGES = 240
 """This many images of a finding's class are used, even if the random sample has fewer."""
 MAX_TESTS = 256
@@ -118,11 +110,11 @@ def plan_images(
 ) -> list[PlannedImage]:
     """Choose the images of a repair, in a random order that depends only on their names.
 
-    Every class and every group is spread evenly over the folds, as far as the identities allow.
+    Every class and every group is spread evenly over the folds, as far as the units allow.
     """
     chosen_ids = {finding.id for finding in chosen}
     others = [finding for finding in stored.findings if finding.id not in chosen_ids]
-    shuffled = _list_distinct_images(stored)
+    shuffled = _list_images(stored)
     sampled = set(shuffled[:n_images])
     selected = set(sampled)
     for finding in [*chosen, *(other for other in others if isinstance(other, Concept))]:
@@ -132,24 +124,23 @@ def plan_images(
 
     # A cue is estimated from these images, so the counter-examples contain their pixels.
     cue_sources = {
-        ImageRecord(*values).content.split()[0]
+        ImageRecord(*values)
         for finding in chosen
         if not isinstance(finding, Concept)
         for values in finding.group["tried"]
     }
-    free = [image for image in images if image.content.split()[0] not in cue_sources]
-    free.sort(
+    stratified = sorted(
+        images,
         key=lambda image: (
             has_label(image),
             get_class(image),
             has_context(image),
             [grouping.numbers.get(image[:2], 0) for grouping in groupings],
-        )
+        ),
     )
-    folds = assign_folds(free, read_identities(stored.evidence))
-    plan = [
-        PlannedImage(image, folds.get(image, NO_FOLD), image in sampled, []) for image in images
-    ]
+    folds = divide_into_folds(stratified, stored.units, cue_sources)
+    independent = set(select_independent(images, stored.units))
+    plan = [PlannedImage(image, folds[image], image in sampled, []) for image in images]
     for finding in [*chosen, *others]:
         is_chosen = finding.id in chosen_ids
         n_tests = (MAX_TESTS if is_chosen else MAX_TESTS_OF_OTHER_FINDINGS) // N_FOLDS
@@ -158,48 +149,18 @@ def plan_images(
                 index: image.record for index, image in enumerate(plan) if image.fold == fold
             }
             for index, edit in _iter_edits(members, finding, 0 if fold == NO_FOLD else n_tests):
-                if is_chosen or edit.is_tested:
-                    plan[index].edits.append(edit)
+                is_tested = edit.is_tested and members[index] in independent
+                if is_chosen or is_tested:
+                    plan[index].edits.append(edit._replace(is_tested=is_tested))
     return plan
 
 
-def read_identities(evidence: pa.Table) -> dict[ImageName, str]:
-    """Return the person or other source of each image that has a value in the column `identity`.
-
-    The result is empty if the sources cannot fill the folds, or if they are what the model tells
-    apart, because a fold would then hold a whole class.
-    """
-    identities: dict[ImageName, str] = {}
-    sources_by_label = defaultdict[int | None, set[object]](set)
-    if "attributes" not in evidence.column_names:
-        return {}
-    for row in evidence.select(["shard", "key", "label", "attributes"]).to_pylist():
-        name = (row["shard"], row["key"])
-        if identity := format_cell(json.loads(row["attributes"] or "{}").get("identity")):
-            identities[name] = identity
-        sources_by_label[row["label"]].add(identity or name)
-    is_divisible = any(len(sources) >= N_FOLDS for sources in sources_by_label.values())
-    return identities if is_divisible else {}
-
-
-def assign_folds(
-    images: Sequence[ImageRecord], identities: Mapping[ImageName, str]
-) -> dict[ImageRecord, int]:
-    """Deal images to the folds in turn. All images of one identity follow its first image."""
-    fold_by_source = defaultdict[object, int](cycle(range(N_FOLDS)).__next__)
-    return {image: fold_by_source[identities.get(image[:2], image)] for image in images}
-
-
-def _list_distinct_images(stored: StoredFindings) -> list[ImageRecord]:
-    """Return the run's images in random order. Copies are left out, so no two folds share one."""
+def _list_images(stored: StoredFindings) -> list[ImageRecord]:
+    """Return the run's images in random order."""
     columns = [name for name in ImageRecord._fields if name != "cells"]
     rows = stored.evidence.select(columns).to_pylist()
-    distinct: dict[str, ImageRecord] = {}
     dataset = stored.evidence["dataset"][0].as_py()
-    for image in shuffle_images((ImageRecord(**row, cells="") for row in rows), dataset):
-        if not stored.duplicates.is_copy(image.shard, image.key):
-            distinct.setdefault(image.content.split()[0], image)  # The other words are annotations.
-    return list(distinct.values())
+    return shuffle_images((ImageRecord(**row, cells="") for row in rows), dataset)
 
 
 def _iter_edits(

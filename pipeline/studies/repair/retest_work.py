@@ -12,6 +12,7 @@ from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
 from ..base.work import Row
 from ..findings.class_probe import ClassProbe
+from ..findings.class_scores import describe_scores
 from ..findings.replay import FindingReplay
 from ..findings.rows import METHOD
 from ..findings.work import StepWork
@@ -51,9 +52,10 @@ class PredictionWork(StepWork):
     kind: ClassVar[RowKind] = REPAIR
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Record the top class."""
+        """Record the top class, and the scores of all classes."""
         probe = ClassProbe(self.model, 0)
         logits_1K = yield from probe.run_model(image.image_CHW[None])
         if not logits_1K.isfinite().all():
             raise ValueError(NON_FINITE_LOGITS_MESSAGE)
-        return [{"prediction": int(logits_1K.argmax()), **probe.cost}]
+        scores = describe_scores(self, image, logits_1K[0])
+        return [{"prediction": int(logits_1K.argmax()), **scores, **probe.cost}]

@@ -6,6 +6,7 @@ The rows are intermediate results. They live in a run directory of their own ins
 import pyarrow as pa
 
 from ...core.storage import RowKind
+from ..findings.rows import SCORE_COLUMNS
 
 ROWS_VERSION = 2
 """This is part of every fingerprint. Raise it when a change alters the values of any row."""
@@ -25,6 +26,7 @@ SCHEMA = pa.schema(
         # In the row of a retest, `objective` is the ID of the finding.
         *((name, pa.string()) for name in ("method", "objective", "fingerprint", "content")),
         *((name, pa.int32()) for name in ("label", "prediction")),
+        *SCORE_COLUMNS.items(),
         ("has_cue", pa.bool_()),  # Whether the image has the cue of a finding that is repaired.
         # The input of the last layer for each view, followed by that for each edited image.
         ("features", pa.list_(pa.list_(pa.float32()))),

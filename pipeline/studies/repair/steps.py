@@ -25,6 +25,7 @@ from .cross_fitting import CrossFit, LayerSearch, cross_fit
 from .edits import UNUSED_EDITS
 from .export import export_training_images
 from .features import ImageFeatures, list_image_names
+from .folds import NO_FOLD, check_subject_count, describe_folds
 from .gains import AccuracyComparison
 from .groups import MIN_GROUP_IMAGES, Grouping, list_groupings
 from .guard import decide
@@ -32,12 +33,10 @@ from .invariant_fit import InvariantSearch
 from .measure import ShortcutComparison
 from .options import RepairOptions
 from .plan import (
-    NO_FOLD,
     PlannedImage,
     get_class,
     has_label,
     plan_images,
-    read_identities,
     select_findings,
 )
 from .result import REPAIRS_DIRECTORY, RepairResult
@@ -149,6 +148,8 @@ class _Repair:
 
     def refit(self, network: RefittableNetwork) -> RepairResult:
         """Fit and measure a new last layer, and save it if the guard allows that."""
+        judged = [image.record for image in self.plan if image.fold != NO_FOLD]
+        check_subject_count(judged, self.verdict.units)
         search, n_views = self._choose_search(network)
         print("Computing the features of clean images and of counter-examples ...", flush=True)
         rows = self._compute("features", views=n_views)
@@ -265,7 +266,7 @@ class _Repair:
         effects = [effect for assessment in assessments for effect in assessment.effects]
         decision = decide(gains, effects, self.options.tolerance)
         outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
-        outcomes += self._describe_folds(len(images.names) - len(held_out.names))
+        outcomes += describe_folds(self.verdict.units, len(images.names) - len(held_out.names))
         regularisation = fit.candidate._asdict()
         return replace(
             self.draft,
@@ -279,22 +280,6 @@ class _Repair:
             summary=[decision.headline, *gains.summary, *decision.reasons, *outcomes],
             topics=[topic for part in (gains, *assessments) for topic in part.topics],
         )
-
-    def _describe_folds(self, n_unjudged: int) -> list[str]:
-        """Return sentences on what the cross-validation leaves out, and on what it assumes."""
-        sentences = []
-        if n_unjudged:
-            sentences.append(
-                f"The figures leave out the {n_unjudged} images from which a cue was estimated, so "
-                "they can differ from those of the verdict."
-            )
-        if read_identities(self.source.stored.evidence):
-            return [*sentences, "Each identity was judged by a layer that has not seen it."]
-        return [
-            *sentences,
-            "If several images show the same person, patient or site, these gains can be far too "
-            "high. In that case, audit a list that names them in a column called identity.",
-        ]
 
     def _check_pair_counts(self, images: ImageFeatures) -> None:
         """Raise UsageError if too few images can test a chosen finding."""

@@ -8,7 +8,8 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics.duplicates import Duplicates, ImageName, estimate_grouped_proportion
+from ...analysis.statistics.units import ImageName, Units, assign_folds, estimate_rate
+from ..findings.sampling import draw_sort_key
 
 
 class RateEstimate(NamedTuple):
@@ -38,7 +39,7 @@ class LabelledImages:
         names: The shard and key of each image.
         label_n: Their labels.
         prediction_n: Their predictions.
-        original_n: The index of the image that stands for each image and its near-duplicates.
+        unit_n: The number of the unit of each image.
         confidence: The confidence level of the intervals.
     """
 
@@ -46,25 +47,20 @@ class LabelledImages:
     names: Sequence[ImageName]
     label_n: np.ndarray
     prediction_n: np.ndarray
-    original_n: np.ndarray
+    unit_n: np.ndarray
     confidence: float
 
     @classmethod
-    def select(cls, rows: pa.Table, duplicates: Duplicates, confidence: float) -> "LabelledImages":
+    def select(cls, rows: pa.Table, units: Units, confidence: float) -> "LabelledImages":
         """Keep the rows that have a label."""
         rows = rows.filter(rows["label"].is_valid())
         names = list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
-        first_indices: dict[ImageName, int] = {}
-        originals = [
-            first_indices.setdefault(duplicates.get_original(*name), index)
-            for index, name in enumerate(names)
-        ]
         return cls(
             rows=rows,
             names=names,
             label_n=np.array(rows["label"].to_pylist(), int),
             prediction_n=np.array(rows["prediction"].to_pylist(), int),
-            original_n=np.array(originals, int),
+            unit_n=units.number_images(names),
             confidence=confidence,
         )
 
@@ -73,17 +69,23 @@ class LabelledImages:
         """Whether each image is misclassified."""
         return self.label_n != self.prediction_n
 
+    def draw_folds(self, n_folds: int, *strata_n: np.ndarray) -> np.ndarray:
+        """Give each unit a random fold, stratified by the class and by any further values."""
+        dataset = self.rows["dataset"][0].as_py()
+        rank_n = np.array([draw_sort_key(dataset, *name) for name in self.names], np.uint64)
+        order_n = np.lexsort((rank_n, self.label_n, *strata_n))
+        return assign_folds(self.unit_n[order_n], n_folds)[order_n.argsort()]
+
     def estimate_rate(
         self, flag_n: np.ndarray, selected: np.ndarray | slice = slice(None)
     ) -> RateEstimate:
         """Return the mean of a boolean per image, such as `is_wrong_n`, with a confidence interval.
 
-        The interval allows for near-duplicates. `selected` is a non-empty mask, slice or index.
+        The interval goes by units. `selected` is a non-empty mask, slice or index.
         """
-        flags = flag_n[selected].tolist()
-        groups = self.original_n[selected].tolist()
-        estimate = estimate_grouped_proportion(flags, groups, self.confidence)
-        return RateEstimate(*estimate, sum(flags), len(flags))
+        flag_m = flag_n[selected]
+        estimate = estimate_rate(flag_m, self.unit_n[selected], self.confidence)
+        return RateEstimate(*estimate, int(flag_m.sum()), len(flag_m))
 
 
 class Confusion(NamedTuple):

@@ -1,11 +1,12 @@
 """Find the groups of images on which a model fails clearly more often than on the rest of a class.
 
-The images are divided into two halves. A few groups are chosen on one half and tested on the other,
+The units are divided into two halves. A few groups are chosen on one half and tested on the other,
 and then the halves swap their roles (cross-screening: Zhao, Small and Rosenbaum, JASA 2018). Each
 direction gets half of `FAMILYWISE_ALPHA`, and Holm's correction covers the groups that it tests.
 
 The test is Fisher's exact test, stratified by class, so a split is never confirmed merely because
-it holds many images of a difficult class. Of near-duplicates, only one image takes part.
+it holds many images of a difficult class. Where images share units, its normal score is divided by
+the root of the design effect, so a few difficult patients do not make their scanner a group.
 """
 
 import heapq
@@ -14,15 +15,15 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import numpy as np
+from scipy.special import ndtr, ndtri
 from scipy.stats import hypergeom
 
-from ...analysis.statistics.duplicates import ImageName
 from ...analysis.statistics.paired import apply_holm_correction
+from ...analysis.statistics.units import ImageName
 from ...core.components import compute_fingerprint
 from ..findings.rows import FAMILYWISE_ALPHA, ID_DIGITS
-from ..findings.sampling import draw_sort_key
 from .accuracy import LabelledImages, RateEstimate
-from .group_kinds import Split
+from .split import Split
 
 MAX_CHOICE_P = 0.05
 """A group is chosen if it has this p-value without the images of the groups chosen before it."""
@@ -81,6 +82,8 @@ class _StratifiedTest:
         self._is_included_n = is_included_n
         self.labels, self._class_m = np.unique(images.label_n[is_included_n], return_inverse=True)
         self._is_wrong_m = images.is_wrong_n[is_included_n]
+        self._unit_m = images.unit_n[is_included_n]
+        self._is_independent = len(np.unique(self._unit_m)) == len(self._unit_m)
         self._size_K, self._wrong_K = self._count(np.ones(len(self._class_m), bool))
 
     def exclude(self, candidate: _Candidate) -> "_StratifiedTest":
@@ -91,7 +94,8 @@ class _StratifiedTest:
 
     def compute_p_value(self, split: Split, label: int | None) -> float:
         """Return the chance of as many mistakes in the split, if they fall at random in a class."""
-        members_K, wrong_members_K = self._count(split.is_member_n[self._is_included_n])
+        is_member_m = split.is_member_n[self._is_included_n]
+        members_K, wrong_members_K = self._count(is_member_m)
         is_informative_K = (members_K > 0) & (self._wrong_K > 0)
         if label is not None:
             is_informative_K &= self.labels == label
@@ -100,7 +104,17 @@ class _StratifiedTest:
             counts = np.arange(min(members_K[k], self._wrong_K[k]) + 1)
             log_pmf = hypergeom.logpmf(counts, self._size_K[k], self._wrong_K[k], members_K[k])
             distribution = np.convolve(distribution, np.exp(log_pmf))
-        return min(1.0, float(distribution[wrong_members_K[is_informative_K].sum() :].sum()))
+        p_value = min(1.0, float(distribution[wrong_members_K[is_informative_K].sum() :].sum()))
+        if self._is_independent or p_value >= 0.5:
+            return p_value
+        score_m = (
+            (is_member_m - (members_K / self._size_K)[self._class_m])
+            * (self._is_wrong_m - (self._wrong_K / self._size_K)[self._class_m])
+            * is_informative_K[self._class_m]
+        )
+        design_effect = (np.bincount(self._unit_m, score_m) ** 2).sum() / (score_m**2).sum()
+        z = ndtri(max(p_value, np.finfo(float).tiny))
+        return float(ndtr(z / np.sqrt(max(1.0, design_effect))))
 
     def screen(self, split: Split) -> Iterator[_Candidate]:
         """Yield the parts of a split whose p-value is at most `MAX_CHOICE_P`."""
@@ -130,13 +144,9 @@ def find_failure_groups(
     """
     if not images.is_wrong_n.any():
         return []
-    is_distinct_n = images.original_n == np.arange(len(images.names))
-    is_first_half_n = _draw_stratified_half(images, is_distinct_n)
-    whole_test = _StratifiedTest(images, is_distinct_n)
-    halves = [
-        _StratifiedTest(images, is_distinct_n & side)
-        for side in (is_first_half_n, ~is_first_half_n)
-    ]
+    is_first_half_n = _draw_stratified_half(images)
+    whole_test = _StratifiedTest(images, np.ones(len(images.names), bool))
+    halves = [_StratifiedTest(images, side) for side in (is_first_half_n, ~is_first_half_n)]
     shortlists: list[list[_Candidate]] = [[], []]
     for split in splits:
         for half, shortlist in zip(halves, shortlists, strict=True):
@@ -160,14 +170,11 @@ def find_failure_groups(
     return sorted((clear[id(entry)] for entry in kept), key=lambda group: -len(group.mistakes))
 
 
-def _draw_stratified_half(images: LabelledImages, is_distinct_n: np.ndarray) -> np.ndarray:
-    """Select a random half of the distinct images, stratified by class and correctness."""
-    dataset = images.rows["dataset"][0].as_py()
-    rank_n = np.array([draw_sort_key(dataset, *name) for name in images.names], np.uint64)
-    order_n = np.lexsort((rank_n, images.label_n, images.is_wrong_n))
-    is_first_half_n = np.zeros(len(order_n), bool)
-    is_first_half_n[order_n[is_distinct_n[order_n]][::2]] = True
-    return is_first_half_n
+def _draw_stratified_half(images: LabelledImages) -> np.ndarray:
+    """Select a random half of the units, stratified by their error rate and their class."""
+    unit_n = images.unit_n
+    error_rate_n = np.bincount(unit_n, images.is_wrong_n)[unit_n] / np.bincount(unit_n)[unit_n]
+    return images.draw_folds(2, error_rate_n) == 0
 
 
 def _keep_most_significant(candidates: Sequence[_Candidate]) -> list[_Candidate]:

@@ -9,19 +9,16 @@ import logging
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
 
 from ...data.parsing.ordered_columns import format_date, parse_ordered_column
 from ...models.recorded_options import log_once
-from ..findings.concepts.verdicts import Concept
 from ..findings.results import StoredFindings
-from ..findings.wording import format_name, quote_class_name
 from .accuracy import LabelledImages
-
-MIN_SPLIT_IMAGES = 8
+from .shortcut_splits import split_by_concepts
+from .split import MIN_SPLIT_IMAGES, Split
 
 MAX_DISCRETE_NUMBERS = 8
 """A numeric column with more values is cut at quantiles, besides being split by value."""
@@ -38,30 +35,6 @@ QUALITIES = {
     "pixels": ("size", "that are small", "that are large"),
 }
 """For each column of the rows, the name of the attribute and the words for its two ends."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class Split:
-    """A candidate failure group: the images that meet a condition on one attribute.
-
-    Attributes:
-        kind: `column`, `context`, `concept`, `brightness`, `sharpness` or `size`.
-        attribute: The name of the column or of the quality, or the ID of the context or concept.
-        condition: The words that follow "Images" to describe the picked images.
-        is_member_n: Whether each image is picked.
-        score_n: How typical of the split each image is, or None if all members are alike.
-        own_class: For a context or a concept, its class. The picked images of that class lack it,
-            while the picked images of other classes have it.
-        own_condition: The words for the picked images of `own_class`.
-    """
-
-    kind: str
-    attribute: str
-    condition: str
-    is_member_n: np.ndarray
-    score_n: np.ndarray | None = None
-    own_class: int | None = None
-    own_condition: str = ""
 
 
 def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
@@ -143,55 +116,3 @@ def _iter_quantile_tails(
             is_member_n = sign * value_n >= cut
             if MIN_SPLIT_IMAGES <= is_member_n.sum() < len(known_n):
                 yield f"{name} {words} {format_bound(sign * cut)}", is_member_n, sign * value_n
-
-
-def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
-    """Yield the images whose context is unusual for their class, for each context finding.
-
-    Every image is scored along the direction of the context, and has it if its score is nearer to
-    the median of the context's class than to that of the other classes. A concept that is a finding
-    is treated alike.
-    """
-    concepts = [
-        finding
-        for finding in stored.findings
-        if isinstance(finding, Concept) and finding.profile.get("direction")
-    ]
-    if not concepts:
-        return
-    directions_DQ = np.array([concept.profile["direction"] for concept in concepts], np.float32).T
-    scores_nQ = np.full((len(images.names), len(concepts)), np.nan)
-    start = 0
-    for chunk in images.rows["embedding"].chunks:
-        embeddings_nD = np.asarray(chunk.flatten(), np.float32).reshape(-1, len(directions_DQ))
-        scores_nQ[start + np.flatnonzero(chunk.is_valid())] = embeddings_nD @ directions_DQ
-        start += len(chunk)
-    for concept, score_n in zip(concepts, scores_nQ.T, strict=True):
-        is_own_n = images.label_n == concept.target
-        if is_own_n.all() or not is_own_n.any():
-            continue
-        own, other = np.nanmedian(score_n[is_own_n]), np.nanmedian(score_n[~is_own_n])
-        if own > other:
-            unusual_n = (score_n - (own + other) / 2) * np.where(is_own_n, -1, 1)
-            condition, own_condition = _describe_concept(concept, stored)
-            yield Split(
-                kind=concept.kind,
-                attribute=concept.id,
-                condition=condition,
-                is_member_n=unusual_n > 0,
-                score_n=unusual_n,
-                own_class=concept.target,
-                own_condition=own_condition,
-            )
-
-
-def _describe_concept(concept: Concept, stored: StoredFindings) -> tuple[str, str]:
-    """Return the words for the images that have a concept or a context, and those that lack it."""
-    name = format_name(concept)
-    if concept.kind == "concept":
-        return f"with {concept.id}{name}", f"without {concept.id}{name}"
-    class_name = quote_class_name(stored.format_class(concept.target))
-    return (
-        f"on the usual background of {class_name}{name}",
-        f"without their usual background{name and f' (not {concept.name}, model-labelled)'}",
-    )

@@ -15,7 +15,7 @@ from markupsafe import Markup
 from ...analysis.report import Section
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.report.templates import render_template
-from ...analysis.statistics.duplicates import Duplicates, ImageName
+from ...analysis.statistics.units import ImageName, Units
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..audit.statistics import AuditAggregate
@@ -24,7 +24,8 @@ from ..findings.results import StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
 from .records import build_group_record, build_tables
 from .results import Verdict, build_verdict
-from .sentences import Statement, format_verdict, list_answers, state_headline
+from .sentences import format_verdict, list_answers, state_headline
+from .statements import Statement
 
 MAX_PICTURES = 5
 N_UNFOLDED_STATEMENTS = 2
@@ -52,7 +53,7 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
     stored = StoredFindings(
         verdict=search.results.verdict if search else "Shortcuts were not looked for.",
         image_reader=RunImageReader(rows["fingerprint"][0].as_py(), provenance, options.plugins),
-        duplicates=Duplicates.load(audit.run),
+        units=Units.load(audit.run),
     )
     return build_verdict(audit.run.out, rows, stored, options)
 

@@ -9,7 +9,8 @@ from ...core.system.credentials import redact_secrets
 from .accuracy import RateEstimate
 from .failure_groups import FailureGroup
 from .results import Verdict
-from .sentences import describe_finding, describe_group, format_verdict, state_headline
+from .sentences import describe_group, format_verdict, state_headline
+from .shortcuts import describe_finding
 
 JSON_PATH = "report/verdict.json"
 """The file in a run directory. `<out>/verdict.json` belongs to `pixel-quorum reevaluate`."""
@@ -58,7 +59,7 @@ def build_json(verdict: Verdict) -> dict[str, Any]:
             {"class": verdict.name_class(target), "reason": reason}
             for target, reason in stored.untested_contexts.items()
         ],
-        "duplicates": verdict.duplicates.groups,
+        "duplicates": verdict.units.copies,
     }
 
 
@@ -107,7 +108,7 @@ def build_tables(verdict: Verdict) -> dict[str, Table]:
             ["group", "shard", "key"],
             [
                 [str(number), *image]
-                for number, group in enumerate(verdict.duplicates.groups, start=1)
+                for number, group in enumerate(verdict.units.copies, start=1)
                 for image in group
             ],
             "The groups of near-duplicates",

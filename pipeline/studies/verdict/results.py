@@ -5,7 +5,8 @@ from dataclasses import dataclass, field
 
 import pyarrow as pa
 
-from ...analysis.statistics.duplicates import Duplicates
+from ...analysis.statistics.units import Units
+from ...core.compat.old_members import serve_old_members
 from ..base import AggregationOptions
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
@@ -20,6 +21,7 @@ from .failure_groups import FailureGroup, find_failure_groups
 from .group_kinds import iter_splits, read_metadata_columns
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Verdict:
     """How good a model is on a dataset, where it fails, and why.
@@ -36,7 +38,7 @@ class Verdict:
         failure_groups: The groups of images on which the model fails, by their number of mistakes.
         columns: The user's columns among which groups were sought, or None if none were sought.
         stored: The search for shortcuts. If it has not run, it only gives the reason.
-        duplicates: The near-duplicates of the dataset.
+        units: The copies and the subjects of the dataset.
         plugins: The packages that a further command on the run directory must allow.
     """
 
@@ -51,7 +53,7 @@ class Verdict:
     failure_groups: Sequence[FailureGroup] = field(repr=False)
     columns: Sequence[str] | None = field(repr=False)
     stored: StoredFindings = field(repr=False)
-    duplicates: Duplicates = field(repr=False)
+    units: Units = field(repr=False)
     plugins: Sequence[str] = field(default=(), repr=False)
 
     @property
@@ -80,7 +82,7 @@ def build_verdict(
 
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
-    images = LabelledImages.select(rows, stored.duplicates, options.confidence)
+    images = LabelledImages.select(rows, stored.units, options.confidence)
     is_described = "thumbnail" in rows.column_names and len(rows["thumbnail"].drop_null()) > 0
     groups = []
     if is_described:
@@ -101,6 +103,6 @@ def build_verdict(
         failure_groups=groups,
         columns=list(read_metadata_columns(images)) if is_described else None,
         stored=stored,
-        duplicates=stored.duplicates,
+        units=stored.units,
         plugins=options.plugins,
     )

@@ -36,4 +36,5 @@ def test_a_documented_name_has_all_its_members(path, names):
     value = pkgutil.resolve_name(path)
     fields = dataclasses.fields(value) if dataclasses.is_dataclass(value) else ()
     members = set(names) - {field.name for field in fields}
+    members -= set(dir(value))  # The old name of a field has a value only on an instance.
     assert [name for name in members if not hasattr(value, name)] == []

@@ -7,7 +7,7 @@ import pytest
 import torch
 
 from jobs import audit
-from pipeline.analysis.statistics.duplicates import Duplicates
+from pipeline.analysis.statistics.units import Units
 from pipeline.attribution.methods.gradcam import GradCam
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
@@ -101,7 +101,7 @@ def test_the_results_give_the_cause_of_a_failed_heatmap_once(tmp_path, monkeypat
         monkeypatch.setattr(GradCam, "heatmaps", heatmaps)
         row = compute_row(tmp_path, {RED: RED_PATCHES})
         rows = pa.Table.from_pylist([row, row | {"key": "other"}], SCHEMA)
-        summary = summarize_group(rows, "zero", Duplicates(), registry.AggregationOptions())
+        summary = summarize_group(rows, "zero", Units(), registry.AggregationOptions())
         return str(list_results(row | summary | {"share": 0.5, "log_odds_share": 0.5}))
 
     assert describe_results(lambda *_: 1 / 0).count("failed for 2 images (ZeroDivisionError") == 1

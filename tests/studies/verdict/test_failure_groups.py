@@ -8,8 +8,8 @@ import pyarrow as pa
 import pytest
 from scipy.stats import fisher_exact
 
-from pipeline.analysis.statistics.duplicates import Duplicates
 from pipeline.analysis.statistics.intervals import estimate_proportion
+from pipeline.analysis.statistics.units import Units
 from pipeline.studies.findings.results import StoredFindings
 from pipeline.studies.verdict.accuracy import (
     LabelledImages,
@@ -41,7 +41,7 @@ def build_images(is_wrong, *, labels=LABELS, duplicates=None, brightness=None, *
             for index in range(n)
         ],
     }
-    return LabelledImages.select(pa.table(rows), duplicates or Duplicates(), 0.95)
+    return LabelledImages.select(pa.table(rows), duplicates or Units(), 0.95)
 
 
 def find_groups(images):
@@ -107,7 +107,7 @@ def test_copies_of_one_mistake_are_no_group_and_widen_the_interval():
     camera = np.where(is_wrong, "B", "A")
     assert find_groups(build_images(is_wrong, camera=camera))
 
-    copies = Duplicates([[("s", str(index)) for index in np.flatnonzero(is_wrong)]])
+    copies = Units([[("s", str(index)) for index in np.flatnonzero(is_wrong)]])
     images = build_images(is_wrong, camera=camera, duplicates=copies)
     assert find_groups(images) == []
     rate = images.estimate_rate(images.is_wrong_n, is_wrong)

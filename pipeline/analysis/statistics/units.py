@@ -1,0 +1,117 @@
+"""Say which images are independent, and how much evidence dependent images hold.
+
+A *unit* is a set of images that are copies of one picture or show one subject, such as a patient.
+Every image counts in a rate, but intervals, tests, samples and folds go by units.
+"""
+
+import json
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+from scipy.cluster.hierarchy import DisjointSet
+
+from ...core.compat.old_members import serve_old_members
+from ...core.storage import Storage
+from .intervals import Interval, estimate_mean, estimate_proportion
+
+COPIES_PATH = "findings/duplicates.json"
+SUBJECTS_PATH = "findings/subjects.json"
+"""The files in a run directory that list the shard and key of each image of each group."""
+
+ImageName = tuple[str, str]
+"""The shard and the key of an image."""
+ImageGroups = Iterable[Iterable[Sequence[str]]]
+
+
+@serve_old_members
+class Units:
+    """The units of a dataset. An image in no group is a unit of its own.
+
+    Attributes:
+        copies: The groups of copies of one picture.
+        subjects: The images of each subject. The subjects' names are not kept.
+    """
+
+    def __init__(self, copies: ImageGroups = (), subjects: ImageGroups = ()):
+        self.copies, self.subjects = (
+            [[(shard, key) for shard, key in group] for group in groups]
+            for groups in (copies, subjects)
+        )
+        groups = [*self.copies, *self.subjects]
+        sets = DisjointSet(image for group in groups for image in group)
+        for first, *others in groups:
+            for image in others:
+                sets.merge(first, image)
+        self._representatives = {image: sets[image] for image in sets}
+
+    @classmethod
+    def load(cls, run: Storage) -> "Units":
+        """Read the groups that the last audit or search has stored. There may be none."""
+        files: list[Any] = [
+            run.read_optional_json(path, dict) for path in (COPIES_PATH, SUBJECTS_PATH)
+        ]
+        return cls(*(content.get("groups", ()) for content in files))
+
+    def get_representative(self, shard: str, key: str) -> ImageName:
+        """Return the image that stands for the unit of an image."""
+        return self._representatives.get((shard, key), (shard, key))
+
+    def is_represented(self, shard: str, key: str) -> bool:
+        """Return whether another image stands for the unit of an image."""
+        return self.get_representative(shard, key) != (shard, key)
+
+    def number_images(self, images: Iterable[Sequence[Any]]) -> np.ndarray:
+        """Return the unit of each image, which begins with its shard and key, counted from 0."""
+        return number_values(self.get_representative(*image[:2]) for image in images)
+
+
+def save_groups(run: Storage, path: str, groups: ImageGroups) -> None:
+    """Replace the file `COPIES_PATH` or `SUBJECTS_PATH`."""
+    run.write(run.path(path), json.dumps({"groups": groups}).encode())
+
+
+def group_images(values: Mapping[ImageName, Hashable]) -> list[list[ImageName]]:
+    """Return the images that share each value, except for the value None."""
+    groups: dict[Hashable, list[ImageName]] = {}
+    for image, value in values.items():
+        if value is not None:
+            groups.setdefault(value, []).append(image)
+    return list(groups.values())
+
+
+def number_values(values: Iterable[Hashable]) -> np.ndarray:
+    """Replace each value by a number, counted from 0 in the order of first appearance."""
+    numbers: dict[Hashable, int] = {}
+    return np.array([numbers.setdefault(value, len(numbers)) for value in values], int)
+
+
+def estimate_design_effect(values_n: np.ndarray, unit_n: np.ndarray | None) -> float:
+    """Return how many images hold as much evidence about their mean as one independent image.
+
+    The measured ratio of variances (Korn and Graubard, Survey Methodology 1998) is unreliable when
+    few units deviate from the usual value, as with rare mistakes. It is therefore averaged with
+    Kish's ratio for images that agree within each unit, which has the weight of one deviating unit.
+    """
+    if unit_n is None or not len(unit_n):
+        return 1.0
+    size_u = np.unique(unit_n, return_counts=True)[1]
+    if size_u.max() == 1 or len(size_u) == 1:
+        return float(size_u.max())
+    values_n = np.asarray(values_n, float)
+    n_deviating = len(np.unique(unit_n[values_n != np.median(values_n)]))
+    measured = max(1.0, estimate_mean(values_n, unit_n).design_effect)
+    kish = (size_u**2).sum() / len(unit_n)
+    return float(min(size_u.max(), (n_deviating * measured + kish) / (n_deviating + 1)))
+
+
+def estimate_rate(flag_n: np.ndarray, unit_n: np.ndarray | None, confidence: float) -> Interval:
+    """Return the mean of one or more flags, with Wilson's bounds for their effective number."""
+    rate, n_effective = float(np.mean(flag_n)), len(flag_n) / estimate_design_effect(flag_n, unit_n)
+    _, low, high = estimate_proportion(rate * n_effective, n_effective, confidence)
+    return Interval(rate, low, high)
+
+
+def assign_folds(unit_n: np.ndarray, n_folds: int) -> np.ndarray:
+    """Deal the units to folds in turn. Images that are sorted by class give stratified folds."""
+    return number_values(unit_n.tolist()) % n_folds

@@ -1,0 +1,156 @@
+"""Read the subject that each image shows, such as a patient, as `dataset.identity` describes."""
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import NamedTuple
+
+from ..errors import UsageError
+from .description import join_examples
+from .folders.path_conventions import find_splits_in_names
+from .members import WholeFile
+from .parsing.number_parsing import is_missing_value
+from .sample_columns import read_columns
+from .samples import SampleRef
+from .shards import Shards
+
+NO_IDENTITY = "none"
+N_PROBED_SAMPLES = 200
+"""Columns are recognised in this many samples, which are spread over the dataset."""
+_USUAL_COLUMNS = (
+    "identity",
+    "(patient|subject|participant)(id|no|number)",
+    "patient|participant",
+    "(person|individual|animal|case|lesion|slide|specimen|study|video)id",
+    "studyinstanceuid",
+)
+"""The recognised columns without case or punctuation. The coarser grouping comes first."""
+
+
+class Identities(NamedTuple):
+    """The subjects of a dataset's images.
+
+    Attributes:
+        values: The subject by shard and key, for the images that have one.
+        setting: The value of `dataset.identity` that gives them, even if it was only recognised.
+        source: Where they come from, such as "the column patient_id".
+        warning: A sentence on images that are treated as independent after all.
+    """
+
+    values: Mapping[tuple[str, str], str]
+    setting: str = NO_IDENTITY
+    source: str = ""
+    warning: str = ""
+
+
+def read_identities(data: Shards) -> Identities:
+    """Read the subjects of the chosen images. A setting that fits no image raises UsageError."""
+    if data.identity == NO_IDENTITY:
+        return Identities({})
+    refs = list(data.index())
+    probed = read_columns(refs[:: max(1, len(refs) // N_PROBED_SAMPLES)])
+    columns = sorted({name for record in probed for name in record})
+    setting = _recognise_column(columns) if data.identity is None else str(data.identity)
+    if setting is None:
+        return Identities({})
+    source, subjects = _read_subjects(setting, refs, columns)
+    values = {(ref.shard, ref.key): name for ref, name in zip(refs, subjects, strict=True) if name}
+    if data.identity is None and _are_classes(data, subjects):
+        warning = (
+            f"Each class has one value of {source}, so the classes are taken to be the subjects. "
+            "The figures say nothing about other subjects."
+        )
+        return Identities({}, warning=warning)
+    if data.identity is not None and refs and not values:
+        raise UsageError(
+            f"dataset.identity={setting}: No image gets a subject from {source}. Give a column "
+            f"({join_examples(columns, 10) or 'there is none'}), a folder level such as 2, or a "
+            f"regular expression for file names such as {_get_file_name(refs[0])}."
+        )
+    warning = ""
+    if n_without := len(refs) - len(values):
+        warning = (
+            f"{n_without} of {len(refs)} images get no subject from {source}, and count as "
+            "independent. The intervals may be too narrow."
+        )
+    return Identities(values, setting, source, warning)
+
+
+def build_path_reader(setting: str) -> Callable[[str], str]:
+    """Return the function that finds the subject in a path, for a folder level or a pattern."""
+    if _is_folder_level(setting):
+        return lambda path: _read_folder(path, int(setting))
+    try:
+        pattern = re.compile(setting)
+    except re.error as error:
+        raise UsageError(
+            f"dataset.identity={setting}: This is no column, and no valid regular expression "
+            f"({error}). For the part of each file name before _IMG, write '^(.+)_IMG'."
+        ) from None
+
+    def search_file_name(path: str) -> str:
+        """Return the groups of the pattern, or else its whole match."""
+        match = pattern.search(path.rpartition("/")[2])
+        return "/".join(filter(None, match.groups() or [match[0]])) if match else ""
+
+    return search_file_name
+
+
+def _read_subjects(
+    setting: str, refs: Sequence[SampleRef], columns: Iterable[str]
+) -> tuple[str, list[str]]:
+    """Return the source in words, and the subject of each sample or an empty string."""
+    name = _simplify(setting.removeprefix("json."))
+    column = next((column for column in columns if _simplify(column) == name), None)
+    if column is None and re.fullmatch(r"[^\W\d][\w ]*", setting):
+        column = setting  # As a pattern, a plain word would give all its images one subject.
+    if column is not None and not _is_folder_level(setting):
+        cells = (str(record.get(column, "")).strip() for record in read_columns(refs))
+        subjects = ["" if is_missing_value(cell) else cell.removesuffix(".0") for cell in cells]
+        return f"the column {column}", subjects
+    read_path = build_path_reader(setting)
+    paths = (f"{ref.key.rpartition('/')[0]}/{_get_file_name(ref)}" for ref in refs)
+    source = "the folder names" if _is_folder_level(setting) else "the file names"
+    return source, list(map(read_path, paths))
+
+
+def _recognise_column(columns: Sequence[str]) -> str | None:
+    """Return the first of `_USUAL_COLUMNS` that the dataset has."""
+    matches = (
+        column
+        for pattern in _USUAL_COLUMNS
+        for column in columns
+        if re.fullmatch(pattern, _simplify(column))
+    )
+    return next(matches, None)
+
+
+def _are_classes(data: Shards, subjects: Sequence[str]) -> bool:
+    """Return whether subjects and labels correspond one to one, as in face recognition."""
+    labels = data.read_labels().tolist()
+    n_pairs = len(set(zip(labels, subjects, strict=True)))
+    return n_pairs == len(set(labels)) == len(set(subjects)) > 1
+
+
+def _read_folder(path: str, level: int) -> str:
+    """Return one folder of a path. The folder of a split has no level."""
+    folders = [name for name in path.split("/")[:-1] if name]
+    if level > 0 and folders and find_splits_in_names(folders[:1]):
+        folders = folders[1:]
+    return folders[level - (level > 0)] if 0 < abs(level) <= len(folders) else ""
+
+
+def _get_file_name(ref: SampleRef) -> str:
+    """Return the name of a sample's image. In a tar, its inner dots have become underscores."""
+    extension, location = next(iter(ref.members.items()), ("", None))
+    path = location.url if isinstance(location, WholeFile) else f"{ref.key}.{extension}"
+    return PurePosixPath(path).name
+
+
+def _is_folder_level(setting: str) -> bool:
+    return setting.removeprefix("-").isdecimal()
+
+
+def _simplify(name: str) -> str:
+    """Remove the case and the separators of a column's name."""
+    return re.sub(r"[ _.-]", "", name.casefold())

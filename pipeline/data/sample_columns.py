@@ -1,0 +1,45 @@
+"""Read the user's own columns, such as `camera`, from the JSON member of samples."""
+
+import json
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+from .members import read_sample_members
+from .samples import SampleRef
+
+RESERVED_FIELDS = frozenset({"label", "labels", "cls", "class_name", "box_error"})
+"""The fields of a sample's JSON that are not the user's own columns."""
+READER_THREADS = 16
+
+
+def parse_columns(member: bytes) -> dict[str, Any]:
+    """Return the single values in a sample's JSON and in its field `attributes`, by name."""
+    try:
+        record = json.loads(member)
+    except ValueError:  # The reader of boxes reports a damaged member.
+        return {}
+    if not isinstance(record, Mapping):
+        return {}
+    nested = record.get("attributes")
+    fields = {**record, **(nested if isinstance(nested, Mapping) else {})}
+    return {
+        name: value
+        for name, value in fields.items()
+        if isinstance(value, str | int | float) and name not in RESERVED_FIELDS
+    }
+
+
+def read_columns(refs: Sequence[SampleRef]) -> list[dict[str, Any]]:
+    """Read the columns of each sample without its image."""
+    with ThreadPoolExecutor(READER_THREADS, thread_name_prefix="columns") as pool:
+        return list(pool.map(_read_sample_columns, refs))
+
+
+def _read_sample_columns(ref: SampleRef) -> dict[str, Any]:
+    if ref.error or "json" not in ref.members:
+        return {}
+    try:
+        return parse_columns(read_sample_members(ref, ["json"])["json"])
+    except ValueError:  # The sample becomes a failed row when it is read.
+        return {}

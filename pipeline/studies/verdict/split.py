@@ -1,0 +1,31 @@
+"""The candidates for failure groups."""
+
+from dataclasses import dataclass
+
+import numpy as np
+
+MIN_SPLIT_IMAGES = 8
+
+
+@dataclass(frozen=True, kw_only=True)
+class Split:
+    """A candidate failure group: the images that meet a condition on one attribute.
+
+    Attributes:
+        kind: `column`, `context`, `concept`, `brightness`, `sharpness` or `size`.
+        attribute: The name of the column or of the quality, or the ID of the context or concept.
+        condition: The words that follow "Images" to describe the picked images.
+        is_member_n: Whether each image is picked.
+        score_n: How typical of the split each image is, or None if all members are alike.
+        own_class: For a context or a concept, its class. The picked images of that class lack it,
+            while the picked images of other classes have it.
+        own_condition: The words for the picked images of `own_class`.
+    """
+
+    kind: str
+    attribute: str
+    condition: str
+    is_member_n: np.ndarray
+    score_n: np.ndarray | None = None
+    own_class: int | None = None
+    own_condition: str = ""

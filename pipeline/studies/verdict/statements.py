@@ -1,0 +1,61 @@
+"""The parts from which the sentences of a verdict are built."""
+
+import shlex
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ...analysis.statistics.intervals import Interval
+from ...analysis.statistics.units import ImageName
+from ...core.system.credentials import redact_secrets
+from ..findings.results import AnyFinding
+from ..findings.wording import format_percent, quote_class_name
+from .accuracy import RateEstimate
+from .failure_groups import FailureGroup
+from .results import Verdict
+
+MAX_LISTED_ENTRIES = 8
+"""The number of failure groups, of findings, and of reasons for untested contexts."""
+
+
+class Statement(NamedTuple):
+    """One paragraph of a verdict, with its example images.
+
+    Attributes:
+        text: The sentences.
+        command: A command or a setting that follows them.
+        images: Images of the dataset.
+        tiles: Stored pictures, as data URIs.
+        caption: What the pictures show.
+    """
+
+    text: str
+    command: str = ""
+    images: Sequence[ImageName] = ()
+    tiles: Sequence[str] = ()
+    caption: str = ""
+
+
+def format_repair_command(verdict: Verdict, chosen: Sequence[AnyFinding | FailureGroup]) -> str:
+    """Return the command that repairs some findings or failure groups."""
+    ids = ",".join(entry.id for entry in chosen)
+    settings = [f"out={redact_secrets(verdict.out)}", f"findings=[{ids}]"]
+    if verdict.plugins:
+        settings.append(f"plugins=[{','.join(verdict.plugins)}]")
+    return f"pixel-quorum repair {shlex.join(settings)}"
+
+
+def truncate_statements(statements: list[Statement], file_name: str) -> list[Statement]:
+    """Shorten a long list, and say which file has the rest."""
+    if n_more := len(statements[MAX_LISTED_ENTRIES:]):
+        return [*statements[:MAX_LISTED_ENTRIES], Statement(f"{file_name} lists {n_more} more.")]
+    return statements
+
+
+def quote_class(verdict: Verdict, index: int) -> str:
+    """Return the name of a class in quotes."""
+    return quote_class_name(verdict.stored.format_class(index))
+
+
+def format_rate(rate: RateEstimate) -> str:
+    """Return a rate with its interval, as in "42% [29, 56]"."""
+    return format_percent(Interval(rate.value, rate.low, rate.high))
