@@ -98,9 +98,11 @@ def has_feature_map(model: Model) -> bool:
     return min(maps_1Dhw.shape[2:]) >= MIN_CELLS_PER_SIDE
 
 
-def load_encoder(name: str, device: torch.device | str = "cpu") -> nn.Module:
+def load_encoder(
+    name: str, device: torch.device | str = "cpu", side: int = ENCODER_SIDE_PIXELS
+) -> nn.Module:
     """Load a timm model with its released weights, to describe the regions of images."""
-    kwargs = {"img_size": ENCODER_SIDE_PIXELS} if name.startswith("vit_") else {}
+    kwargs = {"img_size": side} if name.startswith("vit_") else {}
     try:
         encoder: Any = create_network(name, "hub", match="name", kwargs=kwargs)
     except UsageError as error:
@@ -111,7 +113,7 @@ def load_encoder(name: str, device: torch.device | str = "cpu") -> nn.Module:
             f"{DEFAULT_ENCODER}."
         )
     if kwargs:
-        input_size = (3, ENCODER_SIDE_PIXELS, ENCODER_SIDE_PIXELS)
+        input_size = (3, side, side)
         encoder.pretrained_cfg = encoder.pretrained_cfg | {"input_size": input_size}
     return encoder.eval().requires_grad_(False).to(device)
 
