@@ -1,5 +1,7 @@
-"""Decide from its name whether a file is an image, clutter, or the output of a program."""
+"""Decide, mostly from its name, whether a file is an image, clutter, or the output of a program."""
 
+import os
+import re
 from collections.abc import Collection
 
 EXTENSIONS_BY_FORMAT = {
@@ -15,12 +17,13 @@ EXTENSIONS_BY_FORMAT = {
     "DIB": ("dib",),
     "PPM": ("ppm", "pgm", "pbm", "pnm", "pfm"),
     "GIF": ("gif",),
+    "DICOM": ("dcm", "dicom", "ima"),
     "NPY": ("npy",),
 }
 """The file extensions of each supported format, by Pillow's name for the format.
 
-Formats for which Pillow would start an external program are deliberately absent. NPY is NumPy's
-array format, which Pillow does not read.
+Formats for which Pillow would start an external program are deliberately absent. Pillow reads
+neither DICOM nor NPY, which is NumPy's array format.
 
 The order decides which member is the image if a sample has several. Camera formats come first,
 because a PNG beside a JPEG is usually a mask or a label map. Arrays come last, because an array
@@ -30,6 +33,12 @@ IMAGE_EXTENSIONS = tuple(
     extension for extensions in EXTENSIONS_BY_FORMAT.values() for extension in extensions
 )
 """All image extensions in order of preference, in lower case and without the dot."""
+VOLUME_SUFFIXES = (".nii", ".nii.gz", ".nrrd", ".mha", ".mhd")
+DICOM_PREFIX_BYTES = 132
+_DICOM_START = re.compile(
+    rb".{128}DICM|[\x02\x08]\0[\0-\x20]\0([A-Z]{2}|.\0\0\0)|\0\x08\0.[A-Z]{2}", re.DOTALL
+)
+"""Matches the preamble, or the first element of an old file that has no preamble."""
 JUNK_NAMES = frozenset(
     {
         "thumbs.db",
@@ -67,6 +76,23 @@ RUN_MARKERS = (
 _RUN_SUBDIRECTORIES = frozenset(
     {"results", "staging", "lock", "report", "maps", "figures", "shown", "evidence", "tensorboard"}
 )
+
+
+def is_dicom(encoded: bytes) -> bool:
+    """Check whether the content of a file starts like DICOM."""
+    return _DICOM_START.match(encoded) is not None
+
+
+def is_bare_dicom_file(path: str | os.PathLike[str]) -> bool:
+    """Check whether a local file is DICOM without a suffix, such as `IM0001` or `1.2.840.17`."""
+    stem, suffix = os.path.splitext(os.path.basename(path))
+    if (suffix and not suffix[1:].isdecimal()) or stem == "DICOMDIR" or not os.path.isfile(path):
+        return False
+    try:
+        with open(path, "rb") as file:
+            return is_dicom(file.read(DICOM_PREFIX_BYTES))
+    except OSError:
+        return False
 
 
 def is_junk(name: str) -> bool:

@@ -13,6 +13,7 @@ from ..errors import UsageError
 from .archive_names import is_pipe
 from .classes.class_matching import N_IMAGENET_CLASSES
 from .description import LeftOutFile, SourceDescription, join_examples
+from .dicom_summary import describe_dicom_windows
 from .locations import to_local_path
 from .packers.entries import count_entries
 from .packing import PackingPlan
@@ -46,6 +47,7 @@ def summarize_dataset(data: Shards, *, with_selection: bool = True) -> str:
         ("classes", _describe_classes(data, source, indexes, is_complete)),
         ("splits", _describe_splits(source)),
         ("boxes", _describe_boxes(source)),
+        *(("DICOM window", text) for text in describe_dicom_windows(data, indexes[0])),
         *(("unreadable", text) for text in _describe_errors(indexes)),
         *(("left out", text) for text in _describe_left_out(source.left_out)),
         *(("note", text) for text in source.notes),

@@ -35,6 +35,19 @@ class ClassOrders:
         labels = set(self._sample.label_N.tolist())
         return len(self.names) <= self._n_outputs and labels <= self.names.keys()
 
+    @property
+    def lacks_classes(self) -> bool:
+        """Whether the classes are matched by position, although the model has more outputs."""
+        model = self._sample.model
+        has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
+        is_by_position = self._sample.classes.model_indices is None and not has_names
+        return is_by_position and len(self.names) < self._n_outputs
+
+    def has_only_gaps(self, order: ClassMapping) -> bool:
+        """Return whether an order only skips the outputs of classes that the dataset lacks."""
+        outputs = [order.get(label, (label,)) for label in self.names]
+        return self.lacks_classes and outputs == sorted(set(outputs))
+
     def list_usual(self) -> Iterator[ClassMapping]:
         """Yield the orders in which trainers sort names: as text, without case, and by number."""
         for key in (str, str.casefold, _pad_numbers):

@@ -55,6 +55,8 @@ class Alternative:
         e_value: The evidence that the alternative is better; see `compute_sign_e_value`.
         is_far_better: Whether the gain is large.
         is_promising: Whether more images may show a large gain.
+        explains_spare_outputs: Whether it is the dataset's order with gaps for the classes that
+            the dataset lacks. Nothing supports the configured order then, so no test is needed.
         may_be_weakness: Whether a weak or biased model could show the same gain.
     """
 
@@ -66,12 +68,14 @@ class Alternative:
     e_value: float
     is_far_better: bool
     is_promising: bool
+    explains_spare_outputs: bool = False
     may_be_weakness: bool
 
     @property
     def is_conclusive(self) -> bool:
         """Whether a command should stop."""
-        return self.is_far_better and self.e_value >= E_VALUE_TO_STOP and not self.may_be_weakness
+        is_proven = self.e_value >= E_VALUE_TO_STOP or self.explains_spare_outputs
+        return self.is_far_better and is_proven and not self.may_be_weakness
 
     def describe(self) -> str:
         """Return the cause and the counts behind it."""
@@ -104,7 +108,7 @@ def find_better_setup(
             (
                 item
                 for item in alternatives
-                if item.is_far_better and item.e_value >= E_VALUE_TO_WARN
+                if item.is_conclusive or (item.is_far_better and item.e_value >= E_VALUE_TO_WARN)
             ),
             key=lambda item: (item.is_correct_N.sum(), not item.may_be_weakness),
             default=None,
@@ -115,9 +119,9 @@ def find_better_setup(
         if best and best.is_conclusive and best.is_correct_N.mean() >= GOOD_ACCURACY:
             is_open = needs_turns or len(sample) <= IMAGES_PER_STEP
         else:
-            is_poor = sample.mark_correct().mean() < 0.5
+            is_doubtful = sample.mark_correct().mean() < 0.5 or orders.lacks_classes
             may_be_chance = len(sample) < MAX_IMAGES_FOR_CHANCE and is_at_chance(sample)
-            is_open = bool(promising) or (is_poor and needs_turns) or may_be_chance
+            is_open = bool(promising) or (is_doubtful and needs_turns) or may_be_chance
         may_grow = len(sample) < MAX_IMAGES and not sample.is_out_of_time
         if not (is_open and may_grow and sample.grow(IMAGES_PER_STEP, variants)):
             return best
@@ -227,16 +231,23 @@ def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alter
         # A model that mistakes one class for another gains on that class alone.
         n_improved = (class_gains >= MIN_GAIN).sum()
         is_one_sided = n_improved < 2 or n_improved <= len(class_gains) / 2
+        has_gaps = is_clear_exchange and orders.has_only_gaps(order)
+        has_gaps &= bool(is_correct_N.mean() >= MIN_VARIANT_ACCURACY)
+        cause = (
+            f"The dataset seems to lack some of the model's {logits_NK.shape[1]:,} classes"
+            if has_gaps
+            else "The model's classes seem to be in another order than the labels"
+        )
         return Alternative(
-            cause=f"The model's classes seem to be in another order than the labels "
-            f"({orders.format_examples(order)}).",
+            cause=f"{cause} ({orders.format_examples(order)}).",
             fix=orders.format_fix(order),
             was_correct_N=was_correct_N,
             is_correct_N=is_correct_N,
             e_value=compute_sign_e_value(tested_gain_N),
             is_far_better=is_clear_exchange or bool(gain_N.mean() >= MIN_GAIN),
             is_promising=is_clear_exchange or _is_promising(gain_N),
-            may_be_weakness=bool(is_one_sided) or is_untrained,
+            explains_spare_outputs=has_gaps,
+            may_be_weakness=bool(is_one_sided and not has_gaps) or is_untrained,
         )
 
     alternatives = [compare(order) for order in orders.list_usual() if orders.list_moved(order)]

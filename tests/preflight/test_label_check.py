@@ -301,3 +301,11 @@ def test_invalid_settings_of_labels_are_refused(setting, message):
     save_weights(COLOURS[:4])
     with pytest.raises(UsageError, match=message):
         run_job_inline(*EVALUATE, setting)
+
+
+@pytest.mark.parametrize(("n_folders", "gap", "count"), [(3, 2, 3), (3, 0, 10), (40, 39, 3)])
+def test_a_class_that_the_folder_lacks_stops_with_the_outputs_of_the_others(n_folders, gap, count):
+    data = save_photos([f"kind{number:02}" for number in range(n_folders)], count)
+    model = build_model(np.insert(COLOURS[:n_folders], gap, COLOURS[-1], axis=0))
+    assert read_outputs(check(model, data)) == [n for n in range(n_folders + 1) if n != gap]
+    assert not check(build_model(COLOURS[: n_folders + 1]), data).stops

@@ -19,6 +19,13 @@ _HEADER_NAMES = frozenset(
 )
 """A first line with one of these words is a column header, not the name of class 0."""
 _NUMBERED_LINE = re.compile(r'"?([0-9]{1,9})"?\s*[,;:|\t]\s*(\S.*)')
+_LOOSELY_NUMBERED_LINES = (
+    re.compile(r"(?P<number>[0-9]{1,9})(?:[.)]|\s+[-=])?\s+(?P<name>[^\s,;:|].*)"),
+    re.compile(r"(?P<name>\D.*?)[\s,;:|=]+(?P<number>[0-9]{1,9})"),
+)
+"""Match `0 cat`, `1. cat` and `cat 0`, but also names such as `2 stars` and `grade 1`."""
+_MIN_DISTINCT_NAMES = 0.9
+"""If a smaller share of the names differ without their numbers, the numbers belong to the names."""
 
 
 def read_class_names(option: str, url: str, fix: str) -> list[str] | None:
@@ -27,7 +34,7 @@ def read_class_names(option: str, url: str, fix: str) -> list[str] | None:
     Returns:
         The names by class index, or None if the file is empty.
     """
-    text = read_required_text(option, url, fix)
+    text = _mark_line_numbers(read_required_text(option, url, fix))
     return parse_class_names(text, f"{option}={url}", is_json=url.lower().endswith(".json"))
 
 
@@ -41,7 +48,7 @@ def are_names_numbered_from_one(url: str) -> bool:
         text = read_required_text("dataset.class_names", url, CLASS_NAMES_ADVICE)
     except UsageError:  # `read_class_names` reports this.
         return False
-    lines = [line.strip(FIELD_PADDING) for line in text.split("\n")]
+    lines = [line.strip(FIELD_PADDING) for line in _mark_line_numbers(text).split("\n")]
     numbered = _parse_numbered_lines([line for line in lines if line.strip('"' + FIELD_PADDING)])
     return bool(numbered) and numbered[0][0] == 1
 
@@ -82,6 +89,24 @@ def parse_class_names(text: str, where: str, *, is_json: bool) -> list[str] | No
             "Remove the line, or give a JSON list."
         )
     return [flatten_whitespace(strip_quotes(line)) for line in lines]
+
+
+def _mark_line_numbers(text: str) -> str:
+    """Rewrite lines such as `0 cat` as `0,cat`, if the numbers count the classes from 0 or 1."""
+    lines = [strip_quotes(line.strip(FIELD_PADDING)) for line in text.strip().split("\n")]
+    for pattern in _LOOSELY_NUMBERED_LINES:
+        matches = list(filter(None, map(pattern.fullmatch, lines)))
+        numbers = [int(match["number"]) for match in matches]
+        first = int(0 not in numbers)
+        are_consecutive = sorted(numbers) == list(range(first, first + len(lines)))
+        are_distinct = len({match["name"] for match in matches}) > _MIN_DISTINCT_NAMES * len(lines)
+        # Sorted names of folders, such as `1 a`, `10 j`, `2 b`, are in the order of the outputs.
+        are_folders = (
+            lines[0][:1].isdigit() and lines == sorted(lines) and numbers != sorted(numbers)
+        )
+        if are_consecutive and are_distinct and not are_folders:
+            return "\n".join(f"{match['number']},{match['name']}" for match in matches)
+    return text
 
 
 def _parse_json_names(text: str, where: str) -> list[str]:

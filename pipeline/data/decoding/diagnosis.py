@@ -32,7 +32,6 @@ _MESSAGES_BY_SIGNATURE = {
     rb"%PDF|%!PS": "The file is PDF or PostScript. Save it as PNG.",
     rb"8BPS": "The file is a Photoshop document. Save it as PNG.",
     rb"v/1\x01": "The file is an OpenEXR image. Save it as PNG.",
-    rb".{128}DICM": "The file is a DICOM file. Save its image as PNG.",
 }
 """The error message for each unsupported file type, by a pattern for the file's first bytes."""
 

@@ -15,10 +15,11 @@ from typing import IO
 import numpy as np
 from PIL import ExifTags, Image, ImageOps, UnidentifiedImageError
 
-from ..file_types import EXTENSIONS_BY_FORMAT
+from ..file_types import EXTENSIONS_BY_FORMAT, is_dicom
 from ..samples import Sample
 from . import arrays
 from .diagnosis import HAS_HEIF_SUPPORT, describe_unreadable_file
+from .dicom import DicomImage
 from .exif import TRANSPOSING_ORIENTATIONS, UPRIGHT, read_orientation, turn_upright
 from .image_limits import MAX_PIXELS, PixelBudget, check_image_size
 from .pixel_conversion import (
@@ -67,6 +68,8 @@ def read_image(
     rgb_is_enough = window is None and channels in _GREY_OR_RGB
     if rgb_is_enough and not encoded.startswith(arrays.NPY_SIGNATURE):
         return decode_image(encoded, exif=exif)
+    if is_dicom(encoded):
+        return arrays.convert_channels(_render_dicom(encoded, window), channels)
     array = arrays.open_array(encoded, channels)
     if array is not None:
         return _read_array_image(array, channels, window)
@@ -91,6 +94,9 @@ def decode_image(encoded: bytes, *, exif: bool | None = False) -> Image.Image:
     Raises:
         ValueError: If the file is not a complete image or is too large.
     """
+    if is_dicom(encoded):
+        levels = (255 * _render_dicom(encoded, None)).round().astype(np.uint8)
+        return Image.fromarray(levels).convert("RGB")
     image = open_image(encoded)
     check_image_size(*image.size)
     with _decoding_budget.reserve(image.width * image.height):
@@ -129,6 +135,8 @@ def open_image(encoded: bytes) -> Image.Image:
     Raises:
         ValueError: If the file is not an image in a supported format.
     """
+    if is_dicom(encoded):  # Its preamble may look like a TIFF.
+        raise ValueError("A DICOM file can only be the image of a sample. Save this file as PNG.")
     try:
         return _open_with_pillow(io.BytesIO(encoded))
     except UnidentifiedImageError:
@@ -145,6 +153,9 @@ def read_image_size(
     Raises:
         ValueError: If the file is not an image.
     """
+    if is_dicom(encoded):
+        scan = DicomImage(encoded)
+        return scan.height, scan.width
     array = _open_non_pillow_array(encoded, channels)
     if array is not None:
         height, width, _ = arrays.infer_image_shape(array.shape, channels)
@@ -207,7 +218,7 @@ def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
         The map for the upright image, with the same data type. It is `map_HW` itself if the image
         needs no turning.
     """
-    if _open_non_pillow_array(encoded, channels=3) is not None:
+    if is_dicom(encoded) or _open_non_pillow_array(encoded, channels=3) is not None:
         return map_HW
     orientation = read_orientation(open_image(encoded), encoded)
     if orientation == UPRIGHT:
@@ -215,6 +226,14 @@ def orient_label_map(map_HW: np.ndarray, encoded: bytes) -> np.ndarray:
     map_image = Image.fromarray(map_HW.astype(np.int32))
     map_image.getexif()[ExifTags.Base.Orientation] = orientation
     return np.asarray(ImageOps.exif_transpose(map_image)).astype(map_HW.dtype)
+
+
+def _render_dicom(encoded: bytes, window: Sequence[float] | None) -> np.ndarray:
+    """Decode a DICOM file to (H, W) or (H, W, 3) from 0 to 1."""
+    scan = DicomImage(encoded)
+    # pydicom computes in 64 bits, so a pixel takes about three times the usual memory.
+    with _decoding_budget.reserve(min(3 * scan.width * scan.height, MAX_PIXELS)):
+        return scan.render(window)
 
 
 def _read_array_image(

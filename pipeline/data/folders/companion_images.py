@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from ..file_types import EXTENSIONS_BY_FORMAT
 from .path_conventions import Directory, is_split_name
+from .path_matching import get_image_extension
 
 MASK = "a mask or label map"
 THUMBNAIL = "a thumbnail"
@@ -56,8 +57,7 @@ def find_companion_images(paths: Collection[str]) -> dict[str, str]:
     files_by_directory: dict[Directory, list[_File]] = defaultdict(list)
     for path in paths:
         *directory, name = path.split("/")
-        stem, _, extension = name.rpartition(".")
-        file = _File(path, tuple(directory), stem, extension.lower())
+        file = _File(path, tuple(directory), _get_stem(name), get_image_extension(name))
         files_by_directory[file.directory].append(file)
     companions = dict(_find_in_own_directories(files_by_directory))
     for files in files_by_directory.values():
@@ -69,6 +69,23 @@ def find_companion_images(paths: Collection[str]) -> dict[str, str]:
         if file.path not in companions
     ]
     return companions | _find_png_copies(remaining) if remaining else {}
+
+
+def find_converted_dicoms(paths: Collection[str]) -> set[str]:
+    """Find the DICOM files with a namesake in another format that is no mask, if most have one."""
+    extensions = ("", *EXTENSIONS_BY_FORMAT["DICOM"])
+    dicoms = {path for path in paths if get_image_extension(path) in extensions}
+    if len(dicoms) in (0, len(paths)):
+        return set()
+    stems = set(map(_get_stem, set(paths) - dicoms - find_companion_images(paths).keys()))
+    converted = {path for path in dicoms if _get_stem(path) in stems}
+    return converted if 2 * len(converted) > len(dicoms) else set()
+
+
+def _get_stem(path: str) -> str:
+    """Return the name of an image without its extension. A DICOM file may have none."""
+    name = path.rpartition("/")[2]
+    return name.rpartition(".")[0] if get_image_extension(name) else name
 
 
 def _split_words(name: str) -> list[str]:

@@ -19,11 +19,12 @@ from ..file_types import (
     EXTENSIONS_BY_FORMAT,
     IMAGE_EXTENSIONS,
     JUNK_NAMES,
+    VOLUME_SUFFIXES,
     explain_skipped_directory,
     is_junk,
     is_run_directory,
 )
-from .companion_images import find_companion_images
+from .companion_images import find_companion_images, find_converted_dicoms
 from .path_conventions import (
     Directory,
     DirectoryRole,
@@ -36,6 +37,7 @@ from .path_conventions import (
 _IMAGE_EXTENSIONS = frozenset(IMAGE_EXTENSIONS)
 _REASONS_BY_SUFFIXES = {
     (*CHECKPOINT_TAR_SUFFIXES, ".pth", ".pt", ".ckpt", ".safetensors"): "a checkpoint",
+    VOLUME_SUFFIXES: "a volume",
     (".tar", ".tar.gz", ".tgz", ".zip"): "an archive, which is read only if it is named",
     (".parquet", ".arrow", ".csv", ".tsv", ".jsonl"): "a table, which is read only if it is named",
 }
@@ -86,6 +88,7 @@ class FolderLayout:
 
     Attributes:
         paths: The POSIX paths of all files below the root, including those that are not images.
+        bare_dicom_paths: Those of them that are DICOM files without a suffix.
         labels: How to interpret directory names that are numbers. See `index_class_directories`.
         class_level: Which of several nested directories is the class, counted from 1. Splits and
             directories such as `images` do not count. 0 gives no labels, and None the outermost.
@@ -97,6 +100,7 @@ class FolderLayout:
     """
 
     paths: Collection[str]
+    bare_dicom_paths: Collection[str] = ()
     labels: str | None = None
     class_level: int | None = None
     all_images: bool = False
@@ -115,7 +119,8 @@ class FolderLayout:
             else:
                 label = self._label_by_name.get(self._class_by_directory[directory])
             split = self._roles[directory].split
-            images.append(LayoutImage(path, derive_key(path), _get_extension(path), split, label))
+            extension = "dcm" if path in self.bare_dicom_paths else _get_extension(path)
+            images.append(LayoutImage(path, derive_key(path), extension, split, label))
         return images
 
     @property
@@ -220,15 +225,17 @@ class FolderLayout:
             paths = list(drop_skipped_files(paths, left_out))
         # Beside ordinary images, arrays are usually label maps or features.
         extensions = _IMAGE_EXTENSIONS.difference(EXTENSIONS_BY_FORMAT["NPY"])
-        if extensions.isdisjoint(map(_get_extension, paths)):
+        if extensions.isdisjoint(map(_get_extension, paths)) and not self.bare_dicom_paths:
             extensions = _IMAGE_EXTENSIONS
         images = []
         for path in paths:
-            if _get_extension(path) in extensions:
+            if _get_extension(path) in extensions or path in self.bare_dicom_paths:
                 images.append(path)
             else:
                 left_out.append(LeftOutFile(path, _explain_other_file(path)))
-        return images, left_out
+        originals = find_converted_dicoms(images)
+        left_out += [LeftOutFile(path, "DICOM with a converted copy") for path in sorted(originals)]
+        return [path for path in images if path not in originals], left_out
 
     @cached_property
     def _companions(self) -> dict[str, str]:

@@ -323,7 +323,8 @@ def derive_key(path: str | PurePosixPath) -> str:
         underscores, because a WebDataset key ends at the first dot.
     """
     file = PurePosixPath(path)
-    return str(file.with_name(file.stem.replace(".", "_")))
+    stem = file.name if file.suffix[1:].isdecimal() else file.stem  # A DICOM UID ends in a number.
+    return str(file.with_name(stem.replace(".", "_")))
 
 
 def find_splits_in_names(paths: Iterable[str]) -> dict[str, None]:

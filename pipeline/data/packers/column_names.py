@@ -15,6 +15,7 @@ UNCERTAIN_PATH_COLUMN_NAMES = (
     ("img", "imgfilename", "imgname", "imgpath", "imagefilename", "imageindex", "fname"),
     ("imageid", "imgid", "isicid", "idcode"),
     ("id",),
+    ("dicomid", "sopinstanceuid"),
 )
 """The names that stand for `path` in a list without a likelier column, in groups by likelihood."""
 CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname")

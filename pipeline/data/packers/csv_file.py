@@ -19,7 +19,7 @@ from .directories import require_directory
 from .entries import Entry, build_unrestricted_entry, derive_key
 from .image_locator import ImageLocator
 from .lines import build_line_error
-from .list_labels import ListLabels, read_list_labels
+from .list_labels import ListLabels, advise_on_label_columns, read_list_labels
 from .list_tables import OPTIONAL_COLUMNS, read_list_table
 from .table import SourceTable
 
@@ -186,7 +186,7 @@ class CsvFile:
         columns = {name: i for name, i in table.other_columns.items() if i not in used}
         if columns:
             absent = [name for name in OPTIONAL_COLUMNS if name not in table.known_columns]
-            advice = f" Set {self._settings_group}.label=<column> if a column holds the labels."
+            group = self._settings_group
             logger.warning(
                 "%s: These columns are kept as attributes: %s. These known columns are absent: "
                 "%s.%s",
@@ -194,7 +194,7 @@ class CsvFile:
                 ", ".join(columns),
                 ", ".join(absent[1:] if self._labels.columns and "label" in absent else absent)
                 or "none",
-                "" if self._labels.columns else advice,
+                "" if self._labels.columns else f" {advise_on_label_columns(table, group)}",
             )
         if not all(table.header):
             logger.warning("%s: The column without a name is left out.", table.path)

@@ -8,7 +8,13 @@ from ...core.system.error_messages import translate_errors
 from ...errors import UsageError
 from ..decoding.images import read_image_size
 from ..description import LeftOutFile
-from ..file_types import EXTENSIONS_BY_FORMAT, IMAGE_EXTENSIONS, RUN_MARKERS, is_junk
+from ..file_types import (
+    EXTENSIONS_BY_FORMAT,
+    IMAGE_EXTENSIONS,
+    RUN_MARKERS,
+    is_bare_dicom_file,
+    is_junk,
+)
 from ..folders.directory_walk import CHECK_PERMISSIONS, walk_files
 
 _IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
@@ -71,7 +77,7 @@ def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator
     arrays: list[str] = []
     has_ordinary_images = False
     for name in walk_files(root, directories):
-        if not name.lower().endswith(_IMAGE_SUFFIXES):
+        if not (name.lower().endswith(_IMAGE_SUFFIXES) or is_bare_dicom_file(root / name)):
             others.append(name)
         elif left_out is not None and (reason := _explain_unreadable(root / name)):
             others.append(f"{name}: {reason}")

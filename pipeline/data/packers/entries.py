@@ -8,6 +8,7 @@ from pathlib import Path, PurePosixPath
 from typing import Any, Protocol, Self
 
 from ..description import SourceDescription
+from ..file_types import is_bare_dicom_file
 from ..folders.path_conventions import derive_key as derive_key  # Readers import it from here.
 
 Box = tuple[float, float, float, float]
@@ -52,7 +53,8 @@ class Entry:
     @classmethod
     def of_file(cls, path: Path, key: str, **annotations: Any) -> Self:
         """Build the entry of an image file, taking the extension from its path."""
-        return cls(key=key, image=str(path), extension=path.suffix[1:].lower(), **annotations)
+        extension = "dcm" if is_bare_dicom_file(path) else path.suffix[1:].lower()
+        return cls(key=key, image=str(path), extension=extension, **annotations)
 
     @property
     def all_labels(self) -> tuple[int, ...]:

@@ -13,10 +13,12 @@ import fsspec
 from ...errors import UsageError
 from ..archive_names import is_archive
 from ..byte_ranges import get_file_stamp
+from ..decoding.dicom import VOLUME_ADVICE
 from ..description import LeftOutFile, SourceDescription, join_examples
-from ..file_types import IMAGE_EXTENSIONS
+from ..file_types import IMAGE_EXTENSIONS, VOLUME_SUFFIXES, is_bare_dicom_file
 from ..folders.directory_walk import find_run_markers
 from ..folders.folder_layout import FolderLayout, drop_skipped_files
+from ..folders.path_matching import get_image_extension
 from ..locations import to_local_path, translate_storage_errors
 from ..patterns import escape_existing_prefix, is_glob_pattern
 from .directories import find_readable_files
@@ -88,8 +90,10 @@ class ImageFiles:
     @cached_property
     def layout(self) -> FolderLayout:
         """The meaning of the files' paths."""
+        files, _ = self._listing
         return FolderLayout(
-            paths=self._listing[0].keys(),
+            paths=files.keys(),
+            bare_dicom_paths={path for path, file in files.items() if is_bare_dicom_file(file.url)},
             labels=self.labels,
             class_level=self.class_level,
             all_images=self.all_images,
@@ -114,7 +118,10 @@ class ImageFiles:
         for pattern in self.patterns:
             skipped: list[LeftOutFile] = []
             matches = _list_matches(pattern, skipped)
-            if not any(name.rpartition(".")[2].lower() in IMAGE_EXTENSIONS for name in matches):
+            urls = [file.url for file in matches.values()]
+            if not (any(map(get_image_extension, matches)) or any(map(is_bare_dicom_file, urls))):
+                if volume := next((url for url in urls if url.endswith(VOLUME_SUFFIXES)), None):
+                    raise UsageError(f"dataset.path: {volume} is a volume. {VOLUME_ADVICE}")
                 raise UsageError(f"dataset.path: {_explain_no_images(pattern, skipped)}")
             base = PurePosixPath(_find_base_directory(pattern)).relative_to(self._root)
             prefix = "".join(f"{part}/" for part in base.parts)

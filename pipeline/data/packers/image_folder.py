@@ -10,6 +10,7 @@ from ..classes.labels import check_labels_setting, index_class_directories, list
 from ..description import SourceDescription
 from ..folders.folder_layout import FolderLayout
 from ..folders.path_conventions import are_split_directories
+from ..folders.path_matching import get_image_extension
 from .directories import (
     find_images_below,
     list_subdirectories,
@@ -99,6 +100,7 @@ class ImageFolder:
         """The images without their masks, as a command would read them without packing."""
         return FolderLayout(
             paths=self._places.keys(),
+            bare_dicom_paths={path for path in self._places if not get_image_extension(path)},
             labels=self.labels,
             class_level=self.class_level,
             all_images=self.all_images,

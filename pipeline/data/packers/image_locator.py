@@ -9,6 +9,8 @@ from pathlib import Path
 
 from ...errors import UsageError
 from ..description import join_examples
+from ..file_types import is_bare_dicom_file
+from ..folders.companion_images import find_converted_dicoms
 from ..folders.path_matching import (
     PathMatcher,
     find_split_in_path,
@@ -68,7 +70,11 @@ class ImageLocator:
         extension = get_image_extension(path)
         if not path or "://" in path or (self._paths_exist and extension):
             return path
+        if is_bare_dicom_file(self.root / path):
+            return path
         numbers = self._matcher.find_ending_in(path) or self._matcher.find_ends_of(path)
+        if not extension:
+            numbers = [n for n in numbers if self._files[n] not in self._converted_dicoms]
         numbers = self._matcher.narrow_by_split(numbers, find_split_in_path(self._file.name))
         files = [self._files[number] for number in numbers]
         files = [file for file in files if extension in ("", get_image_extension(file))]
@@ -123,6 +129,11 @@ class ImageLocator:
         except UsageError as error:
             logger.warning("%s: The search for the listed images failed. %s", self._file, error)
             return []
+
+    @cached_property
+    def _converted_dicoms(self) -> set[str]:
+        """The DICOM files whose ID stands for a copy in another format."""
+        return find_converted_dicoms(self._files)
 
     @cached_property
     def _matcher(self) -> PathMatcher:

@@ -13,7 +13,8 @@ from typing import Any
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
 from ..classes.label_sets import OTHER_LABELS_MEMBER
-from ..file_types import IMAGE_EXTENSIONS
+from ..decoding.dicom import VOLUME_ADVICE
+from ..file_types import IMAGE_EXTENSIONS, VOLUME_SUFFIXES
 from ..tar.tar_headers import TAR_BLOCK_BYTES, escape_member_name, pad_to_block
 from ..tar.tar_scan import split_member_name
 from .entries import Entry, Reader
@@ -162,6 +163,8 @@ def _check_member_name(entry: Entry) -> None:
     """
     source = _describe_source(entry)
     if entry.extension not in IMAGE_EXTENSIONS:
+        if str(entry.image).endswith(VOLUME_SUFFIXES):
+            raise UsageError(f"{source}: The file is a volume. {VOLUME_ADVICE}")
         raise UsageError(
             f"{source}: {entry.extension!r} is not an image extension. Use one of: "
             f"{', '.join(IMAGE_EXTENSIONS)}."

@@ -1,6 +1,8 @@
 """Read the labels of a list, from one column or from one column of zeros and ones per class."""
 
 import logging
+import re
+import shlex
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -16,6 +18,7 @@ from .table import SourceTable
 
 logger = logging.getLogger(__name__)
 
+ROBOFLOW_LIST_NAME = "_classes.csv"
 _PRESENT = frozenset({"1", "1.0", "1,0", "true"})
 _ABSENT = frozenset({"0", "0.0", "0,0", "false"})
 
@@ -48,7 +51,7 @@ def read_list_labels(
     Args:
         table: The list.
         label: The name of the label column, or the names of one column per class. None uses the
-            column `label` or `class_name`, or else recognises one-hot columns and CheXpert's.
+            column `label` or `class_name`, or else recognises the columns of classes.
         separator: The text between the labels in a cell. See `interpret_label_sets`.
         names_only: Whether every label is a class name, even a number.
         group: The group under which messages name the settings.
@@ -94,6 +97,20 @@ def read_list_labels(
     return ListLabels(lambda fields: labels_by_cell[fields[column]], names or [], [column])
 
 
+def advise_on_label_columns(table: SourceTable, group: str) -> str:
+    """Say how to name the labels of a list in which none were recognised."""
+    flags = dict(table.other_columns)
+    for _, fields in table:
+        flags = {name: i for name, i in flags.items() if _is_flag(fields[i].lower())}
+    advice = f"Set {group}.label=<column> if a column holds the labels"
+    if len(flags) < 2:
+        return f"{advice}."
+    names = ",".join(
+        name if re.fullmatch(r"[A-Za-z]\w*", name, re.A) else f'"{name}"' for name in flags
+    )
+    return f"{advice}, or {shlex.quote(f'{group}.label=[{names}]')} if each of these is a class."
+
+
 def _find_column(table: SourceTable, name: str, group: str) -> int:
     """Return the index of a column that the user has named, or raise UsageError."""
     normalized = [normalize_name(title) for title in table.header]
@@ -110,15 +127,17 @@ def _find_column(table: SourceTable, name: str, group: str) -> int:
 def _detect_class_columns(table: SourceTable) -> list[int]:
     """Return the columns that are certain to stand for one class each, or an empty list.
 
-    These are CheXpert's findings, which start at `No Finding`, or else all columns without a
-    meaning if every row has a 1 in exactly one of them, as in ISIC's ground truth.
+    These are CheXpert's findings, which start at `No Finding`, and the columns of Roboflow's list.
+    Otherwise they are all columns without a meaning if every row has a 1 in exactly one of them, as
+    in ISIC's ground truth.
     """
     columns = list(table.other_columns.values())
     is_chexpert = "No Finding" in table.other_columns
     if is_chexpert:
         columns = columns[columns.index(table.other_columns["No Finding"]) :]
     rows = ([fields[column].lower() for column in columns] for _, fields in table)
-    row_fits = (all(map(_is_flag, row)) if is_chexpert else _is_one_hot(row) for row in rows)
+    allows_several = is_chexpert or table.path.name == ROBOFLOW_LIST_NAME
+    row_fits = (all(map(_is_flag, row)) if allows_several else _is_one_hot(row) for row in rows)
     return columns if len(columns) > 1 and all(row_fits) else []
 
 

@@ -11,9 +11,16 @@ from pathlib import PurePosixPath
 from ...errors import UsageError
 from ..folders.path_conventions import find_split_directory
 from .entries import Entry, Reader
+from .list_labels import ROBOFLOW_LIST_NAME
 
-METADATA_FILE_NAMES = ("metadata.csv", "metadata.jsonl", "metadata.parquet", "images.csv")
-"""The names that the `datasets` library and `pixel-quorum pack` use for a list beside images."""
+METADATA_FILE_NAMES = (
+    "metadata.csv",
+    "metadata.jsonl",
+    "metadata.parquet",
+    "images.csv",
+    ROBOFLOW_LIST_NAME,
+)
+"""The names that `datasets`, `pixel-quorum pack` and Roboflow use for a list beside images."""
 
 
 def find_metadata_lists(root: str) -> dict[str, str]:

@@ -32,6 +32,8 @@ from ...core.components.options import read_options
 from ...core.storage import RunDir, Storage
 from ...core.system.counts import format_count
 from ...data import IMAGE_EXTENSIONS
+from ...data.decoding.images import decode_image
+from ...data.file_types import is_dicom
 from ...data.locations import to_local_path
 from ...data.members import WholeFile
 from ...studies.base.options import AggregationOptions
@@ -222,8 +224,13 @@ def _locate_or_copy_image(
     assert ref is not None and sample is not None
     extension = reader.data.image or next(name for name in IMAGE_EXTENSIONS if name in ref.members)
     location = ref.members[extension.lower()]
-    if isinstance(location, WholeFile) and (local_path := to_local_path(location.url)):
+    content = sample.encoded
+    if is_dicom(content):  # Its header names the patient.
+        buffer = io.BytesIO()
+        decode_image(content).save(buffer, "PNG")
+        content, extension = buffer.getvalue(), "png"
+    elif isinstance(location, WholeFile) and (local_path := to_local_path(location.url)):
         return local_path
     copy_path = f"images/{shard_to_name(shard)}/{key_to_path(key)}.{extension}"
-    destination.write(destination.path(copy_path), sample.encoded)
+    destination.write(destination.path(copy_path), content)
     return copy_path

@@ -20,6 +20,7 @@ OPTIONAL_MODULES = {
     "optuna": ("optuna", "sweep"),
     "peft": ("peft", "lora"),
     "pillow_heif": ("pillow-heif", "heic"),
+    "pydicom": ("pydicom", "dicom"),
     "segment_anything": ("segment-anything", "segment-anything"),
     "tifffile": ("tifffile", "tiff"),
     "tokenizers": ("transformers", "transformers"),

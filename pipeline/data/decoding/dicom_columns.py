@@ -1,0 +1,38 @@
+"""Read the few elements of a DICOM header that become columns. No other element is ever stored."""
+
+import hashlib
+import re
+from functools import lru_cache
+
+from ..file_types import is_dicom
+from .dicom import DicomError, DicomImage
+
+ELEMENTS_BY_COLUMN = {"manufacturer": "Manufacturer", "view": "ViewPosition"}
+_PLACEHOLDER_ID = re.compile(
+    rb"[-_*?x0 ]*|anon(ymous|ymi[sz]ed)?|de-?identified|removed|unknown|none|n/?a", re.IGNORECASE
+)
+"""Matches what anonymisers write for every patient."""
+_HASH_ITERATIONS = 20_000
+
+
+def read_dicom_columns(encoded: bytes) -> dict[str, str]:
+    """Return `manufacturer`, `view` and a pseudonym as `patient_id`, as far as a file has them."""
+    if not is_dicom(encoded):
+        return {}
+    try:
+        dataset = DicomImage(encoded).dataset
+    except DicomError:  # Decoding the image reports the cause.
+        return {}
+    columns = {column: str(dataset.get(name) or "") for column, name in ELEMENTS_BY_COLUMN.items()}
+    # The raw bytes are used, because pydicom would quote a malformed ID in a warning.
+    patient = (getattr(dataset.get_item("PatientID"), "value", None) or b"").strip(b" \0")
+    if not _PLACEHOLDER_ID.fullmatch(patient):
+        columns["patient_id"] = _derive_pseudonym(patient)
+    return {column: text for column, text in columns.items() if text}
+
+
+@lru_cache(maxsize=1 << 16)
+def _derive_pseudonym(patient: bytes) -> str:
+    """Hash an ID alike on every machine. The hash is slow, so that trying all IDs is expensive."""
+    digest = hashlib.pbkdf2_hmac("sha256", patient, b"pixel-quorum", _HASH_ITERATIONS, 8)
+    return f"patient-{digest.hex()}"

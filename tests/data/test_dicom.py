@@ -1,0 +1,170 @@
+"""DICOM files are rendered as in a viewer, and their headers give columns but no personal data."""
+
+import io
+import json
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+import pydicom
+import pytest
+from PIL import Image
+from pydicom import uid
+
+from pipeline.data.decoding import dicom
+from pipeline.data.decoding.dicom_columns import read_dicom_columns
+from pipeline.data.decoding.images import read_image
+from pipeline.data.packers.image_folder import ImageFolder
+from pipeline.data.summary import summarize_dataset
+from pipeline.data.unpacked import Images
+from pipeline.errors import UsageError
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+
+SAMPLES = Path(pydicom.__file__).parent / "data/test_files"
+RAMP = np.array([[900, 1000, 1020, 1100, 1500]], np.uint16)
+RESCALING = {"RescaleSlope": 2, "RescaleIntercept": -2000}
+WINDOW = {"WindowCenter": [100.5, 0], "WindowWidth": [201, 9]}
+
+
+def build_item(**elements) -> pydicom.Dataset:
+    item = pydicom.Dataset()
+    item.update(elements)
+    return item
+
+
+def encode(pixels=RAMP, syntax=uid.ExplicitVRLittleEndian, **elements) -> bytes:
+    dataset, file = build_item(SOPClassUID=uid.SecondaryCaptureImageStorage), io.BytesIO()
+    dataset.set_pixel_data(
+        pixels, "RGB" if pixels.ndim == 3 else "MONOCHROME2", 8 * pixels.itemsize
+    )
+    dataset.update(elements)
+    dataset.file_meta.TransferSyntaxUID = syntax
+    dataset.save_as(file, enforce_file_format=True)
+    return file.getvalue()
+
+
+def save(path: Path, content: bytes) -> None:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_bytes(content)
+
+
+TABLE = build_item(LUTDescriptor=[2, 1000, 12], LUTData=np.array([819, 4095], "<u2").tobytes())
+FRAME = build_item(
+    PixelValueTransformationSequence=[build_item(**RESCALING)],
+    FrameVOILUTSequence=[build_item(**WINDOW)],
+)
+
+
+@pytest.mark.parametrize(
+    ("elements", "levels"),
+    [
+        ({}, [0, 42.5, 51, 85, 255]),
+        (dict.fromkeys(RESCALING | WINDOW), [0, 42.5, 51, 85, 255]),
+        (RESCALING | WINDOW, [0, 0, 51, 255, 255]),
+        (RESCALING | WINDOW | {"PhotometricInterpretation": "MONOCHROME1"}, [255, 255, 204, 0, 0]),
+        (RESCALING | WINDOW | {"VOILUTFunction": "SIGMOID"}, [1, 30, 59, 224, 255]),
+        ({"SharedFunctionalGroupsSequence": [FRAME]}, [0, 0, 51, 255, 255]),
+        ({"VOILUTSequence": [TABLE]}, [51, 51, 255, 255, 255]),
+        ({"pixels": np.array([[70, 90]], np.uint8)}, [70, 90]),
+    ],
+)
+def test_grey_values_are_rescaled_windowed_and_inverted(elements, levels):
+    assert np.asarray(read_image(encode(**elements)))[0, :, 0] == pytest.approx(levels, abs=0.5)
+
+
+def test_the_window_of_the_settings_applies_to_rescaled_values():
+    pixels_HWC = read_image(encode(**RESCALING, **WINDOW), channels=1, window=[0, 400])
+    assert pixels_HWC.ravel() == pytest.approx([0, 0.5, 0.6, 1, 1])
+
+
+@pytest.mark.filterwarnings("ignore:End of file")
+@pytest.mark.parametrize(
+    "form", ["RLE", "bigendian", "implicit", "jp2klossless", "jpeg_ls_lossless"]
+)
+def test_every_encoding_gives_the_same_image_unless_it_is_cut(form):
+    encoded = (SAMPLES / f"MR_small_{form}.dcm").read_bytes()
+    assert read_image(encoded) == read_image((SAMPLES / "MR_small.dcm").read_bytes())
+    with pytest.raises(ValueError, match=r"cut off|less than expected"):
+        read_image(encoded[:-1000])
+
+
+def test_huge_images_are_refused_before_decoding(monkeypatch):
+    with pytest.raises(ValueError, match="65535 x 65535 exceeds"):
+        read_image(encode(Rows=65535, Columns=65535))
+    monkeypatch.setattr(dicom, "MAX_INFLATED_BYTES", 9999)
+    with pytest.raises(ValueError, match="when unpacked"):
+        read_image(encode(np.zeros((100, 100), np.uint8), uid.DeflatedExplicitVRLittleEndian))
+
+
+@pytest.mark.parametrize("name", ["head.dcm", "head.nii.gz"])
+def test_a_folder_of_volumes_is_refused(name, tmp_path):
+    save(tmp_path / name, encode(NumberOfFrames=40))
+    with pytest.raises(UsageError, match="is a volume"):
+        summarize_dataset(Images(name="scans", path=str(tmp_path)))
+
+
+def test_files_without_a_suffix_are_found_in_folders_and_lists(tmp_path):
+    for name in ("a/1.2.7", "a/1.2.8", "b/IM1", "b/x.DCM", "DICOMDIR"):
+        save(tmp_path / name, encode(**WINDOW))
+    save(tmp_path / "b/LICENSE", b"text")
+    save(tmp_path / "ids.csv", b"image_id,label\n1.2.7,a\n1.2.8,a\nb/IM1,b\nx,b\n")
+    expected = {"a/1_2_7": 0, "a/1_2_8": 0, "b/IM1": 1, "b/x": 1}
+    for path in (tmp_path, tmp_path / "ids.csv"):
+        data = Images(name="scans", path=str(path))
+        assert {ref.key: data.read(ref).label for ref in data.index()} == expected
+        assert "window (level 100.5, width 201) for 4 of 4" in summarize_dataset(data)
+    assert {item.key: item.label for item in ImageFolder(root=str(tmp_path)).entries()} == expected
+
+
+@pytest.mark.parametrize(("folder", "extension"), [("converted", "png"), ("masks", "dcm")])
+def test_a_converted_copy_replaces_its_original_but_a_mask_does_not(folder, extension, tmp_path):
+    save(tmp_path / "images/1.dcm", encode())
+    (tmp_path / folder).mkdir()
+    Image.new("L", (4, 4)).save(tmp_path / folder / "1.png")
+    (ref,) = Images(name="scans", path=str(tmp_path)).index()
+    assert extension in ref.members
+
+
+def test_only_equal_patients_share_a_pseudonym():
+    first, same, other, *unknown = (
+        read_dicom_columns(encode(PatientID=patient)).get("patient_id")
+        for patient in ("A17", " A17", "A18", "", "ANONYMOUS")
+    )
+    assert first == same != other and unknown == [None, None]
+
+
+@pytest.mark.thorough
+def test_an_audit_finds_the_failing_scanner_and_stores_no_personal_data(
+    tmp_path, monkeypatch, capsys
+):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    rng, names = np.random.default_rng(0), ("cat", "dog")
+    for number in range(121):
+        is_wrong = number < 30
+        content = encode(
+            np.asarray(pets.draw_pet(names[number % 2 ^ is_wrong], rng)[0]),
+            Manufacturer="Old" if is_wrong else "New",
+            PatientID=f"RECORD-{number}",
+            PatientName="Quill^Ada",
+            PatientBirthDate="19510317",
+        )
+        save(
+            Path("scans", names[number % 2], f"IM{number}"),
+            content[: -99 if number == 120 else None],
+        )
+    quick = ("evidence.enabled=false", "findings.concepts=0", "findings.groups=1")
+    assert run_job_inline("audit", "dataset=scans/", *pets.SETTINGS, *quick, "out=run") == 0
+    verdict = json.loads(Path("run/report/verdict.json").read_text())
+    assert (verdict["accuracy_count"], verdict["accuracy_n"]) == (90, 120)
+    assert verdict["failure_groups"][0]["attribute"] == "manufacturer"
+    texts = list(capsys.readouterr())
+    for file in filter(Path.is_file, Path("run").rglob("*")):
+        is_table = file.suffix == ".parquet"
+        texts.append(
+            str(pq.ParquetFile(file).read().to_pylist() if is_table else file.read_bytes())
+        )
+    output = "".join(texts)
+    assert "patient-" in output and "less than expected" in output
+    assert not any(secret in output for secret in ("RECORD-", "Quill^", "19510317"))
