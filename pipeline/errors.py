@@ -26,3 +26,7 @@ class RunError(RuntimeError):
 
     A command that raises it exits with status 1.
     """
+
+
+class MultilineUsageError(UsageError):
+    """A usage error with lines of code to copy, whose line breaks a command therefore keeps."""

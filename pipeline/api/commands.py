@@ -80,7 +80,7 @@ def run_command(
             print(process.communicate()[0], end="")
             raise
     if process.returncode not in accepted_statuses:
-        errors = [line.removeprefix("error: ") for line in last_lines if line.startswith("error: ")]
+        message = "".join(["\n", *last_lines]).rpartition("\nerror: ")[2]
         error_type = UsageError if process.returncode == 2 else RunError
-        raise error_type("".join(errors[-1:] or last_lines).strip())
+        raise error_type(message.strip())
     return report

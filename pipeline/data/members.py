@@ -80,6 +80,17 @@ def read_sample_members(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes
     }
 
 
+def read_member_start(ref: SampleRef, name: str, n_bytes: int) -> bytes:
+    """Read the first bytes of a member. A cell of a table is read whole."""
+    location = ref.members[name]
+    if type(location) is tuple:
+        return read_tar_members(ref.url, [(location[0], min(location[1], n_bytes))])[0]
+    if not isinstance(location, WholeFile):
+        return read_external_member(location)
+    fs, path = fsspec.core.url_to_fs(location.url)
+    return read_with_retries(partial(fs.cat_file, path, start=0, end=n_bytes), location.url)
+
+
 def read_tar_members(url: str, spans: list[tuple[int, int]]) -> list[bytes]:
     """Read members of a tar by their offsets, fetching neighbouring members in one request.
 

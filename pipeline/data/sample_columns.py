@@ -1,16 +1,19 @@
-"""Read the user's own columns, such as `camera`, from the JSON member of samples."""
+"""Read the user's own columns, such as `camera`, from the JSON and DICOM headers of samples."""
 
 import json
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from .members import read_sample_members
+from .decoding.dicom_columns import read_dicom_columns
+from .file_types import EXTENSIONS_BY_FORMAT
+from .members import read_member_start, read_sample_members
 from .samples import SampleRef
 
 RESERVED_FIELDS = frozenset({"label", "labels", "cls", "class_name", "box_error"})
 """The fields of a sample's JSON that are not the user's own columns."""
 READER_THREADS = 16
+USUAL_HEADER_BYTES = 1 << 16
 
 
 def parse_columns(member: bytes) -> dict[str, Any]:
@@ -37,9 +40,19 @@ def read_columns(refs: Sequence[SampleRef]) -> list[dict[str, Any]]:
 
 
 def _read_sample_columns(ref: SampleRef) -> dict[str, Any]:
-    if ref.error or "json" not in ref.members:
+    if ref.error:
         return {}
     try:
-        return parse_columns(read_sample_members(ref, ["json"])["json"])
-    except ValueError:  # The sample becomes a failed row when it is read.
+        member = read_sample_members(ref, ["json"]).get("json", b"{}")
+        return _read_header_columns(ref) | parse_columns(member)
+    except (ValueError, FileNotFoundError, PermissionError):  # The sample becomes a failed row.
         return {}
+
+
+def _read_header_columns(ref: SampleRef) -> dict[str, str]:
+    """Read the columns of a DICOM file, if possible from its first bytes alone."""
+    name = next(filter(ref.members.__contains__, EXTENSIONS_BY_FORMAT["DICOM"]), None)
+    if name is None:
+        return {}
+    columns = read_dicom_columns(read_member_start(ref, name, USUAL_HEADER_BYTES))
+    return columns or read_dicom_columns(read_sample_members(ref, [name])[name])

@@ -12,10 +12,10 @@ from torch import Tensor, nn
 
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
+from .export_metadata import interpret_export_metadata
 from .loading import prepare_model
 from .model import Model
 from .onnx_runtime import open_session, run_in_threads
-from .own_network import DEFAULT_PREPROCESSING
 from .saved_program import complete_preprocessing
 from .settings import Device, OutputKind, Plugins, check_model_settings
 
@@ -36,7 +36,7 @@ class OnnxFile:
     # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
     label: str | None = None
     # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # ImageNet's mean and std, at the size in the file or else at 224 x 224 pixels.
+    # what the file records, or else ImageNet's mean and std at 224 x 224 pixels.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.
@@ -58,15 +58,21 @@ class OnnxFile:
             )
         network = self.load_network()
         file_hash = _hash_files(Path(self.name).expanduser())
-        return prepare_model(
+        recorded = interpret_export_metadata(self.name, network.metadata)
+        model = prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
             weights_hash=file_hash,
-            preprocessing=complete_preprocessing(self.name, self.preprocessing, network.input_size),
+            preprocessing=complete_preprocessing(
+                self.name, self.preprocessing, network.input_size, recorded
+            ),
             device=device,
             precision=precision,
             output=self.output,
+            class_names=recorded.class_names,
         )
+        recorded.announce(model, {}, self.preprocessing)
+        return model
 
     def load_network(self) -> "OnnxNetwork":
         """Open the file as a module."""
@@ -92,7 +98,8 @@ class OnnxFile:
 class OnnxNetwork(nn.Module):
     """Runs an ONNX Runtime session on batches of any size. Its outputs have no gradients.
 
-    The session has one input, of the shape (B, C, H, W) or (B, H, W, C).
+    The session has one input, of the shape (B, C, H, W) or (B, H, W, C). `input_size` is (C, H, W),
+    with 0 for an axis of any length.
     """
 
     # The hash covers the computation, so the fingerprint need not depend on the file's path.
@@ -108,10 +115,8 @@ class OnnxNetwork(nn.Module):
         self._is_channels_last = sizes[2] in CHANNEL_COUNTS and sizes[0] not in CHANNEL_COUNTS
         if self._is_channels_last:
             sizes = [sizes[2], *sizes[:2]]
-        usual_sizes = DEFAULT_PREPROCESSING["input_size"]
-        self.input_size = tuple(
-            size or usual for size, usual in zip(sizes, usual_sizes, strict=True)
-        )
+        self.input_size = tuple(sizes)
+        self.metadata = session.get_modelmeta().custom_metadata_map
 
     def forward(self, x_BCHW: Tensor) -> Tensor | dict[str, Tensor]:
         """Run the ONNX graph on a batch of images with ONNX Runtime.

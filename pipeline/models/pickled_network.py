@@ -2,6 +2,7 @@
 
 import hashlib
 import io
+import sysconfig
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
@@ -27,6 +28,8 @@ from .weight_files.weight_matching import WeightsMismatchError
 
 CLASS_NAMES_ATTRIBUTE = "pixel_quorum_class_names"
 """The attribute of the saved copy that holds the names of its classes."""
+VERSION_SUFFIX = ".python-version"
+"""The suffix of the file that names the Python version whose bytecode a saved module contains."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,6 +64,7 @@ class PickledNetwork(OwnNetwork):
                 f"model.name={self.name!r}: A saved module can run code when it is opened. If you "
                 f"trust the file, allow it with plugins=[{PROGRAM_PLUGIN}]."
             )
+        _check_python_version(Path(self.name))
         with translate_errors(
             f"model.name={self.name!r} cannot be opened",
             "The packages that define the module must be importable.",
@@ -102,8 +106,21 @@ def save_module(copy: nn.Module, directory: Path, class_names: list[str], output
     identity = repr([hash_weights(copy), layers, class_names, outputs])
     file = directory / f"{hashlib.sha256(identity.encode()).hexdigest()[:16]}.pickle"
     directory.mkdir(parents=True, exist_ok=True)
-    write_atomically(str(file), _serialise(copy))
+    content = _serialise(copy)
+    write_atomically(str(file), content)
+    if b"cloudpickle" in content:  # Classes of installed packages are stored by name instead.
+        write_atomically(f"{file}{VERSION_SUFFIX}", sysconfig.get_python_version().encode())
     return file
+
+
+def _check_python_version(file: Path) -> None:
+    """Raise UsageError for the bytecode of another Python version, which can crash the process."""
+    record, running = Path(f"{file}{VERSION_SUFFIX}"), sysconfig.get_python_version()
+    if record.is_file() and (saved := record.read_text("utf8")) != running:
+        raise UsageError(
+            f"model.name={str(file)!r}: The module's code was saved by Python {saved}, and cannot "
+            f"run in Python {running}. Use Python {saved}, or call pixel_quorum.audit again."
+        )
 
 
 def _serialise(module: nn.Module) -> bytes:

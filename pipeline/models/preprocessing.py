@@ -6,6 +6,7 @@ comes from. A data config is a dictionary with the keys in `PREPROCESSING_KEYS`.
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, cast
 
 import numpy as np
@@ -13,11 +14,14 @@ import torch
 from PIL import Image
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD, create_transform
 from torch import Tensor
-from torchvision.transforms import Compose, Grayscale
+from torchvision.transforms import Compose, Grayscale, Resize
+from torchvision.transforms.functional import pil_to_tensor, resize
 
 from ..errors import UsageError
 
 PREPROCESSING_KEYS = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
+NO_ANTIALIAS = "bilinear_no_antialias"
+"""The interpolation of TensorFlow and OpenCV, which do not smooth an image that they shrink."""
 
 
 def build_resize_config(
@@ -129,4 +133,18 @@ def resize_label_map(labels_HW: np.ndarray, preprocessing: Mapping[str, Any]) ->
 
 def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
     """Return the steps of timm's evaluation transform for a data config."""
-    return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms
+    if preprocessing.get("interpolation") != NO_ANTIALIAS:
+        return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms
+    first, *others = _create_timm_steps({**preprocessing, "interpolation": "bilinear"})
+    if not isinstance(first, Resize):
+        raise UsageError(
+            f"model.preprocessing.interpolation={NO_ANTIALIAS}: Use it with the crop_mode squash, "
+            "or with center and a square input."
+        )
+    return [partial(_resize_without_antialias, size=first.size), *others]
+
+
+def _resize_without_antialias(image: Image.Image, size: Any) -> Image.Image:
+    """Resize an image as a tensor, because Pillow always smooths it."""
+    pixels_CHW = resize(pil_to_tensor(image), size, antialias=False)
+    return Image.fromarray(pixels_CHW.permute(1, 2, 0).squeeze(2).numpy())

@@ -12,21 +12,28 @@ from functools import cache, partial
 from pathlib import Path
 from typing import Any, Self
 
+from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
+
 from ..core.system.training_files import ARCHITECTURE_KEYS, read_options_beside, remove_hub_prefix
 from .image_processors import compute_crop_pct
 from .model import Model
+from .preprocessing import NO_ANTIALIAS
 from .transformers_utils import drop_placeholder_names
 from .weight_files.checkpoint_entries import is_readable, iter_sections, read_checkpoint_entries
 from .weight_files.weights import split_source
 
 logger = logging.getLogger(__name__)
 
-SIZE_KEYS = ("val_crop_size", "crop_size", "input_size", "img_size", "image_size", "imgsz")
+CROP_KEYS = ("val_crop_size", "crop_size")
+IMAGE_SIZE_KEYS = ("input_size", "img_size", "image_size", "imgsz")
+"""Beside a smaller crop, these keys give the size to which an image is resized first."""
+SIZE_KEYS = (*CROP_KEYS, *IMAGE_SIZE_KEYS)
+RESIZE_KEYS = ("val_resize_size", "resize_size")
 CHANNEL_KEYS = ("in_chans", "in_channels", "num_channels")
 NORMALISATION_PREFIXES = ("", "image_", "img_", "norm_", "normalize_")
 CLASS_INDEX_KEYS = ("class_to_idx", "idx_to_class", "id2label", "label2id", "label_to_idx")
 CLASS_LIST_KEYS = ("class_names", "classes", "label_names", "labels")
-INTERPOLATIONS = ("nearest", "bilinear", "bicubic", "box", "hamming", "lanczos")
+INTERPOLATIONS = ("nearest", "bilinear", "bicubic", "box", "hamming", "lanczos", NO_ANTIALIAS)
 CROP_MODES = ("center", "squash", "border")
 MAX_INPUT_SIDE = 640
 """A single larger `input_size` is more likely the number of features that a head reads."""
@@ -164,14 +171,22 @@ class RecordedOptions:
             "crop_pct": self.find(("crop_pct", "eval_crop_ratio"), _parse_positive_number),
             "crop_mode": self.find(["crop_mode"], partial(_parse_choice, CROP_MODES)),
         }
-        resize_side = self.find(("val_resize_size", "resize_size"), _parse_positive_number)
-        if resize_side and self.size and not config["crop_pct"]:
-            config["crop_pct"] = compute_crop_pct(self.size[-1], resize_side)
+        resize = self.find(RESIZE_KEYS, _parse_size)
+        if not resize and self.find(CROP_KEYS, _parse_size):
+            whole = self.find(IMAGE_SIZE_KEYS, _parse_size)
+            resize = whole if whole and whole[-1] > self.size[-1] else None
+        if resize and self.size and not config["crop_pct"]:
+            config["crop_pct"] = compute_crop_pct(self.size[-1], resize[-1])
         parse_channels = partial(_parse_channel_values, n_channels)
         mean, std = (
             self.find([prefix + key for prefix in NORMALISATION_PREFIXES], parse_channels)
             for key in ("mean", "std")
         )
+        # The scripts of BEiT and ConvNeXt choose between two normalisations with this flag.
+        is_imagenet = self.find_typed(["imagenet_default_mean_and_std"], bool)
+        if is_imagenet is not None:
+            mean = mean or parse_channels(IMAGENET_DEFAULT_MEAN if is_imagenet else [0.5])
+            std = std or parse_channels(IMAGENET_DEFAULT_STD if is_imagenet else [0.5])
         white = 255 if (std and max(std) > MAX_UNIT_STD) or (mean and max(mean) > 1) else 1
         for key, values in (("mean", mean), ("std", std)):
             config[key] = values and tuple(value / white for value in values)

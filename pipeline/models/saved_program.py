@@ -14,10 +14,12 @@ from torch.export.passes import move_to_device_pass
 from ..core.system.error_messages import translate_errors
 from ..core.system.torch_files import detect_torch_file_kind
 from ..errors import UsageError
+from .export_metadata import interpret_export_metadata, read_program_metadata
 from .exported import ExportedNetwork
 from .loading import prepare_model
 from .model import Model
 from .own_network import DEFAULT_PREPROCESSING
+from .recorded_options import RecordedOptions
 from .settings import Device, OutputKind, Plugins, check_model_settings
 
 logger = logging.getLogger(__name__)
@@ -39,7 +41,7 @@ class SavedProgram:
     # The model's name in rows and figures. null gives <file name>@<start of the file's hash>.
     label: str | None = None
     # Overrides of input_size, mean, std, crop_pct, crop_mode or interpolation. The default is
-    # ImageNet's mean and std, at the size of the export or else at 224 x 224 pixels.
+    # what the file records, or else ImageNet's mean and std at 224 x 224 pixels.
     preprocessing: dict[str, Any] = field(default_factory=dict)
     # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
     # (one number). null infers it from the outputs.
@@ -65,15 +67,21 @@ class SavedProgram:
         # The hash covers the computation, so the fingerprint need not depend on the file's path.
         network.pretrained_cfg = {"architecture": "saved program"}
         input_size = network.input_size if isinstance(network, ExportedNetwork) else None
-        return prepare_model(
+        recorded = interpret_export_metadata(self.name, read_program_metadata(self._path))
+        model = prepare_model(
             network,
             name=self.label or f"{Path(self.name).stem}@{file_hash[:8]}",
             weights_hash=file_hash,
-            preprocessing=complete_preprocessing(self.name, self.preprocessing, input_size),
+            preprocessing=complete_preprocessing(
+                self.name, self.preprocessing, input_size, recorded
+            ),
             device=device,
             precision=precision,
             output=self.output,
+            class_names=recorded.class_names,
         )
+        recorded.announce(model, {}, self.preprocessing)
+        return model
 
     def load_network(self, device: Device = "cpu") -> nn.Module:
         """Open the file, which the caller must trust."""
@@ -104,21 +112,28 @@ class SavedProgram:
 
 
 def complete_preprocessing(
-    path: str, overrides: dict[str, Any], input_size: tuple[int, ...] | None
+    path: str,
+    overrides: dict[str, Any],
+    input_size: tuple[int, ...] | None,
+    recorded: RecordedOptions,
 ) -> dict[str, Any]:
     """Complete the preprocessing of a saved network, and warn if its normalisation is assumed.
 
-    `input_size` is the size (C, H, W) that the file records, if any.
+    `input_size` is the size (C, H, W) of the graph's input, in which 0 stands for any length.
     """
-    preprocessing = dict(DEFAULT_PREPROCESSING)
-    if input_size is not None:
-        preprocessing["input_size"] = input_size
+    stated = (
+        recorded.n_channels or 3,
+        *(recorded.size or DEFAULT_PREPROCESSING["input_size"])[-2:],
+    )
+    size = tuple(fixed or side for fixed, side in zip(input_size or stated, stated, strict=True))
+    preprocessing = DEFAULT_PREPROCESSING | {"input_size": size}
     n_channels = overrides.get("input_size", preprocessing["input_size"])[0]
     if n_channels != 3:
         for key in ("mean", "std"):
             preprocessing[key] = (round(sum(preprocessing[key]) / 3, 6),) * n_channels
-    preprocessing |= overrides
-    if "mean" not in overrides:
+    known = recorded.update_preprocessing({"input_size": size}) | {"input_size": size} | overrides
+    preprocessing |= known
+    if "mean" not in known:
         logger.warning(
             "model=%s: The file does not record its preprocessing, so images are cropped to "
             "%d x %d pixels and normalised with ImageNet's mean and std. If the network was "

@@ -14,6 +14,7 @@ from pydicom import uid
 from pipeline.data.decoding import dicom
 from pipeline.data.decoding.dicom_columns import read_dicom_columns
 from pipeline.data.decoding.images import read_image
+from pipeline.data.identities import read_identities
 from pipeline.data.packers.image_folder import ImageFolder
 from pipeline.data.summary import summarize_dataset
 from pipeline.data.unpacked import Images
@@ -132,6 +133,14 @@ def test_only_equal_patients_share_a_pseudonym():
         for patient in ("A17", " A17", "A18", "", "ANONYMOUS")
     )
     assert first == same != other and unknown == [None, None]
+
+
+def test_the_patient_is_the_identity_even_after_a_long_header(tmp_path):
+    save(tmp_path / "a.dcm", encode(np.zeros((300, 300), np.uint8), PatientID="7"))
+    save(tmp_path / "b.dcm", encode(PatientID="7", LongCodeValue="x" * 100_000))
+    save(tmp_path / "c.dcm", encode(PatientID="8"))
+    first, same, other = read_identities(Images(name="a", path=str(tmp_path))).values.values()
+    assert first == same != other
 
 
 @pytest.mark.thorough

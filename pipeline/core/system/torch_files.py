@@ -61,6 +61,11 @@ def list_checkpoint_texts(path: str) -> list[str]:
     return texts
 
 
+def checkpoint_names_module(path: str, module: str) -> bool:
+    """Check whether a file of `torch.save` mentions a Python module, as its pickled objects do."""
+    return detect_torch_file_kind(path) == "checkpoint" and module.encode() in _read_pickles(path)
+
+
 def find_adapter_directory(path: str) -> Path | None:
     """Find the directory of a PEFT adapter, such as LoRA.
 

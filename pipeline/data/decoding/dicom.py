@@ -131,19 +131,25 @@ class DicomImage:
         return pixel_array(self.dataset, index=0)
 
 
+def read_dicom_header(encoded: bytes) -> Any:
+    """Parse the elements before the pixels, or raise `DicomError`."""
+    with _translate_errors():
+        return _read_dataset(encoded, stop_before_pixels=True)
+
+
 @cache
 def _has_pydicom() -> bool:
     """Return whether the extra is installed."""
     return find_spec("pydicom") is not None
 
 
-def _read_dataset(encoded: bytes) -> Any:
+def _read_dataset(encoded: bytes, *, stop_before_pixels: bool = False) -> Any:
     """Parse a file, also an old one that lacks the preamble and does not name its encoding."""
     from pydicom import dcmread, uid
 
     if _DEFLATED_SYNTAX in encoded[:1024]:
         _check_inflated_size(encoded)
-    dataset = dcmread(io.BytesIO(encoded), force=True)
+    dataset = dcmread(io.BytesIO(encoded), force=True, stop_before_pixels=stop_before_pixels)
     if not dataset.file_meta.get("TransferSyntaxUID"):
         _, is_little_endian = dataset.original_encoding
         syntax = uid.ImplicitVRLittleEndian if is_little_endian else uid.ExplicitVRBigEndian

@@ -5,7 +5,7 @@ import re
 from functools import lru_cache
 
 from ..file_types import is_dicom
-from .dicom import DicomError, DicomImage
+from .dicom import DicomError, read_dicom_header
 
 ELEMENTS_BY_COLUMN = {"manufacturer": "Manufacturer", "view": "ViewPosition"}
 _PLACEHOLDER_ID = re.compile(
@@ -20,8 +20,10 @@ def read_dicom_columns(encoded: bytes) -> dict[str, str]:
     if not is_dicom(encoded):
         return {}
     try:
-        dataset = DicomImage(encoded).dataset
+        dataset = read_dicom_header(encoded)
     except DicomError:  # Decoding the image reports the cause.
+        return {}
+    if "Rows" not in dataset:  # The header ends early, perhaps within one of the values.
         return {}
     columns = {column: str(dataset.get(name) or "") for column, name in ELEMENTS_BY_COLUMN.items()}
     # The raw bytes are used, because pydicom would quote a malformed ID in a warning.

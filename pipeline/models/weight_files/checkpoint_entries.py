@@ -74,7 +74,7 @@ def _make_plain(value: Any, depth: int = 0) -> Any:
         items = [_make_plain(item, depth + 1) for item in value]
         return tuple(items) if isinstance(value, tuple) else items
     if type(value) is dict or (isinstance(value, Mapping) and value):
-        return {key: _make_plain(item, depth + 1) for key, item in value.items()}
+        return {key: _make_plain(value[key], depth + 1) for key in value}
     attributes = getattr(value, "__dict__", {})
     if not attributes or "_parameters" in attributes:
         return UNREADABLE

@@ -14,8 +14,9 @@ from safetensors.torch import load_file
 from torch.serialization import get_unsafe_globals_in_checkpoint, safe_globals
 
 from ...core.system.error_messages import format_one_line
+from ...core.system.foreign_models import explain_trainer_file
 from ...core.system.torch_files import N_LEGACY_PICKLES, detect_torch_file_kind
-from ...errors import UsageError
+from ...errors import MultilineUsageError, UsageError
 
 INDEX_SUFFIX = ".index.json"
 
@@ -34,6 +35,8 @@ def load_checkpoint_file(path: str) -> Any:
     checkpoint. Objects that PyTorch does not trust are replaced by inert placeholders.
     """
     prefix = f"model.weights={path!r}"
+    if advice := explain_trainer_file(path):
+        raise MultilineUsageError(f"{prefix}: {advice}")
     try:
         if path.endswith(INDEX_SUFFIX):
             return _load_sharded_checkpoint(Path(path))

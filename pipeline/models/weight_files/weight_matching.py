@@ -15,6 +15,7 @@ import torch
 from torch import Tensor, nn
 
 from ...core.system.devices import is_out_of_memory
+from ...core.system.foreign_models import FASTAI_WEIGHTS_ADVICE, are_fastai_weights
 from ...errors import UsageError
 from ..classifier_head import find_classifier_path
 
@@ -265,6 +266,8 @@ def _describe_mismatch(
 
 def _suggest_other_fix(module: nn.Module, expected: StateDict, provided: StateDict) -> str:
     """Return advice for a file that no `model.kwargs` is known to make fit."""
+    if are_fastai_weights(provided) and not are_fastai_weights(expected):
+        return FASTAI_WEIGHTS_ADVICE
     if any(".lora_" in name for name in provided):
         return (
             "The file holds LoRA layers. Merge them with peft's merge_and_unload(), and save the "
@@ -313,29 +316,34 @@ def _suggest_kwargs(
 ) -> list[str]:
     """Return advice on each `model.kwargs` setting that the differing shapes point to.
 
-    Only the number of classes is recognised, and for timm also `in_chans` and `img_size`.
+    Only the classes and the channels are recognised, and for timm also `img_size`. The classes are
+    named only if no other shape differs, because loaders then read their number from the file.
     """
     advice = []
+    is_timm = hasattr(module, "default_cfg")
     head_weight_name = f"{find_classifier_path(module)}.weight"
     first_conv_name = next((name for name, tensor in expected.items() if tensor.ndim == 4), "")
     for name in reshaped:
         file_shape = provided[name].shape
         model_shape = expected[name].shape
-        if name == head_weight_name and file_shape[1:] == model_shape[1:]:
+        if name == head_weight_name and _compare_head_rows(expected, provided):
             setting = "num_labels" if hasattr(module, "config") else "num_classes"
             advice.append(
                 f"The file has {file_shape[0]:,} classes, but the model has {model_shape[0]:,}. "
                 f"If model.kwargs.{setting} or your own class sets that number, change it to "
                 f"{file_shape[0]}."
             )
-        elif not hasattr(module, "pretrained_cfg"):  # The remaining settings exist only in timm.
-            continue
         elif name == first_conv_name and len(file_shape) == 4 and file_shape[1] != model_shape[1]:
+            setting = f"Add +model.kwargs.in_chans={file_shape[1]}."
+            own_class = (
+                f"To change its first layer, {OWN_CLASS_ADVICE}. Also set the input_size, mean and "
+                "std of model.preprocessing."
+            )
             advice.append(
                 f"The file is for images with {file_shape[1]} channels, but the model reads "
-                f"{model_shape[1]}. Add +model.kwargs.in_chans={file_shape[1]}."
+                f"{model_shape[1]}. {setting if is_timm else own_class}"
             )
-        elif name == "pos_embed" and len(file_shape) == 3 and file_shape[2] == model_shape[2]:
+        elif is_timm and name == "pos_embed" and file_shape[2:] == model_shape[2:]:
             n_patches = max(0, file_shape[1] - getattr(module, "num_prefix_tokens", 0))
             side = round(n_patches**0.5) * module.patch_embed.patch_size[0]
             advice.append(

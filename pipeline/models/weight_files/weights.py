@@ -227,7 +227,8 @@ def _advise_on_saving(content: Any, path: str) -> str:
 
 def _list_items(content: Any) -> list[tuple[Any, Any]]:
     """Return the items of a mapping, or an empty list for any other object."""
-    return list(content.items()) if isinstance(content, Mapping) else []
+    # The placeholder of a pickled object can have an attribute `items`, which hides the method.
+    return [(key, content[key]) for key in content] if isinstance(content, Mapping) else []
 
 
 def _is_pickled_module(content: Any) -> bool:

@@ -25,7 +25,7 @@ from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
-from ...errors import RunError, UsageError
+from ...errors import MultilineUsageError, RunError, UsageError
 from ..sweep import Sweep
 from ..sweep.grid import iterate_combinations
 from . import history
@@ -265,7 +265,7 @@ def _exit_with_message(error: BaseException) -> NoReturn:
     """
     is_store_error = type(error).__module__.startswith(OBJECT_STORE_PACKAGES)
     if isinstance(error, UsageError | RunError):
-        message = format_one_line(error)
+        message = str(error) if isinstance(error, MultilineUsageError) else format_one_line(error)
         status = 2 if isinstance(error, UsageError) else 1
     elif isinstance(error, KeyboardInterrupt):
         message = "The command was interrupted. Finished work is kept; run it again to continue."

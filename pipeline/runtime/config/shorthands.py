@@ -12,6 +12,11 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...core.system.foreign_models import (
+    FASTAI_WEIGHTS_ADVICE,
+    are_fastai_weights,
+    explain_trainer_file,
+)
 from ...core.system.torch_files import (
     detect_torch_file_kind,
     find_adapter_directory,
@@ -26,7 +31,7 @@ from ...data.archive_names import (
     remove_archive_suffix,
 )
 from ...data.folder_form import is_folder_of_tars
-from ...errors import UsageError
+from ...errors import MultilineUsageError, UsageError
 from .override_values import split_at_commas
 
 SHORTHAND_GROUPS = ("model", "dataset")
@@ -109,6 +114,8 @@ def _resolve_model(text: str) -> Shorthand | None:
     path = os.path.expanduser(text)
     if adapter_directory := find_adapter_directory(path):
         return Shorthand("transformers", {"name": str(adapter_directory)})
+    if not os.path.isfile(f"{path}/config.json") and (advice := explain_trainer_file(path)):
+        raise MultilineUsageError(f"model={text}: {advice}")
     if os.path.isdir(path):
         return _resolve_model_directory(path)
     if text.lower().endswith(".onnx"):
@@ -118,6 +125,11 @@ def _resolve_model(text: str) -> Shorthand | None:
         return Shorthand("program", {"name": path})
     if file_kind == "checkpoint" or text.lower().endswith(CHECKPOINT_SUFFIXES):
         return _resolve_checkpoint(text)
+    if os.path.isfile(path) and Path(path).suffix:
+        raise UsageError(
+            f"model={text}: This file is damaged, or is no model of PyTorch or ONNX. Export the "
+            "model to ONNX with the tool that trained it, and give the .onnx file."
+        )
     owner, slash, name = text.rpartition("/")
     if owner in ("", "timm"):
         for package in ("timm", "torchvision"):
@@ -166,6 +178,8 @@ def _resolve_checkpoint(text: str) -> Shorthand:
     path = Path(os.path.expanduser(text))
     words = re.split(r"[-_.]", path.name)
     stored_texts = list_checkpoint_texts(str(path))
+    if are_fastai_weights(stored_texts):
+        raise UsageError(f"model={text}: {FASTAI_WEIGHTS_ADVICE}")
     names = _list_recorded_architectures(stored_texts)
     names += ["_".join(words[:n_words]) for n_words in range(len(words), 0, -1)]
     is_saved_model = path.name in SAVED_MODEL_FILES and path.with_name("config.json").is_file()

@@ -8,6 +8,7 @@ from scipy import ndimage
 from torch import Tensor
 from torch.nn.functional import adaptive_avg_pool1d
 
+from ...data.decoding.dicom_columns import read_dicom_columns
 from ...data.decoding.images import open_image, read_image_size
 from ...data.sample_columns import parse_columns
 from ...inference.players import View
@@ -27,7 +28,9 @@ def describe_image(view: View) -> Row:
     pixels_HWC = view.pixels_HWC
     grey_HW = pixels_HWC.mean(2, dtype=np.float32) / 255
     height, width = read_image_size(view.sample.encoded, channels=len(view.image_CHW))
-    columns = parse_columns(view.sample.members.get("json", b"{}"))
+    columns = read_dicom_columns(view.sample.encoded) | parse_columns(
+        view.sample.members.get("json", b"{}")
+    )
     size = {"width": width, "height": height, "bytes": len(view.sample.encoded)}
     return {
         "header": json.dumps(size | _read_header(view.sample.encoded)),
