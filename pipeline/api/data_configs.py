@@ -1,20 +1,23 @@
 """Express a caller's transform as a timm data config, in which settings store the preprocessing."""
 
-from collections.abc import Iterator, Sequence
-from itertools import product
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from itertools import chain, product
 from typing import Any
 
 import numpy as np
 import torch
-from PIL import Image
+from PIL import Image, ImageOps
 from torch import Tensor
 
 from ..errors import UsageError
 from ..models import ImagePreprocessor
+from ..models.examination import UnreadableInputError
 from ..models.preprocessing import build_resize_config
 from ..preflight.preprocessing import NORMALISATIONS
 from .transforms import (
     Transform,
+    apply_transform,
     check_transform_is_deterministic,
     measure_normalisation,
     transform_images,
@@ -28,19 +31,50 @@ MAX_RESIZE_FACTOR = 1.35
 MAX_LEVEL_ERROR = 1.5
 """Two ways to resize are the same if no pixel differs by more than this many of 255 levels."""
 
+N_COMPARED_IMAGES = 64
 
-def infer_data_config(transform: Transform) -> DataConfig | None:
+
+def infer_data_config(transform: Transform, real_images: Iterable[Any] = ()) -> DataConfig | None:
     """Return a config that gives the same tensors as a transform, or None if there is none.
 
     Raises:
-        UsageError: If the transform fails, or is random.
+        UsageError: If the transform is random, or does not return an image.
     """
+    with suppress(UnreadableInputError):  # It may need the caller's own kind of image.
+        if config := _fit_config(transform):
+            preprocess = ImagePreprocessor(config)
+            # A transform that trims borders may change too few real images for a sample to show it.
+            plain = Image.new("RGB", (120, 120), "tan")
+            framed = [ImageOps.expand(plain, 60, colour) for colour in ("black", "white")]
+            pairs = (
+                (preprocess(x), apply_transform(transform, x)) for x in chain(framed, real_images)
+            )
+            return config if all(are_same_inputs(*pair, config) for pair in pairs) else None
+    return None
+
+
+def select_compared(examples: Sequence[Any]) -> list[Any]:
+    """Draw the examples on which our inputs are compared with the caller's."""
+    positions = np.random.default_rng(0).permutation(len(examples))[:N_COMPARED_IMAGES]
+    return [examples[position] for position in positions]
+
+
+def are_same_inputs(ours_CHW: Tensor, theirs_CHW: Tensor, config: DataConfig) -> bool:
+    """Return whether two normalised images differ by no more than rounding."""
+    tolerance = MAX_LEVEL_ERROR / 255 / min(config["std"])
+    return ours_CHW.shape == theirs_CHW.shape and bool(
+        (ours_CHW - theirs_CHW).abs().max() <= tolerance
+    )
+
+
+def _fit_config(transform: Transform) -> DataConfig | None:
+    """Find the usual resizing, crop and normalisation that match a transform on noise."""
     rng = np.random.default_rng(0)
     noise = [Image.fromarray(rng.integers(64, 192, (40, 40, 3), np.uint8)) for _ in range(2)]
     images = [noise[0].resize((400, 300)), noise[1].resize((150, 200))]
     check_transform_is_deterministic(transform, images)
     expected = transform_images(images, transform)
-    if expected[0].shape != expected[1].shape:
+    if expected[0].shape != expected[1].shape or len(expected[0]) not in (1, 3):
         return None
     normalisation = measure_normalisation(transform, images)
     tolerance = MAX_LEVEL_ERROR / 255 / min(normalisation["std"])
@@ -55,19 +89,19 @@ def infer_data_config(transform: Transform) -> DataConfig | None:
     return config if error <= tolerance else None
 
 
-def build_identity_config(tensors: Sequence[Tensor], transform: Transform | None) -> DataConfig:
+def build_identity_config(
+    tensors: Sequence[Tensor], transform: Transform | None
+) -> DataConfig | None:
     """Return a data config whose normalisation maps [0, 1] onto already preprocessed tensors.
 
     That is the transform's normalisation, or else a usual one. One that gives whole levels of 8
-    bits is preferred, because that proves it to be right.
-
-    Raises:
-        UsageError: If no normalisation brings the values between 0 and 1.
+    bits is preferred, because that proves it to be right. The result is None if none fits.
     """
     size = tuple(tensors[0].shape)
     candidates = [{"mean": mean, "std": std} for mean, std in NORMALISATIONS.values()]
     if transform is not None:
-        candidates.insert(0, measure_normalisation(transform, []))
+        with suppress(UsageError):  # It may not read PIL images.
+            candidates.insert(0, measure_normalisation(transform, []))
     configs = [
         build_resize_config(size)
         | {name: tuple(values) * (size[0] // len(values)) for name, values in candidate.items()}
@@ -75,13 +109,17 @@ def build_identity_config(tensors: Sequence[Tensor], transform: Transform | None
         if len(candidate["mean"]) in (1, size[0])
     ]
     fitting = [c for c in configs if all(is_in_range(denormalise(x, c)) for x in tensors)]
-    if not fitting:
-        raise UsageError(
-            "dataset: The normalisation of its tensors is unknown, so they cannot be shown as "
-            "images. Pass transform=<the transform that has made them>."
-        )
     exact = (c for c in fitting if all(has_whole_levels(denormalise(x, c)) for x in tensors))
-    return next(exact, fitting[0])
+    return next(chain(exact, fitting), None)
+
+
+def build_range_config(tensors: Iterable[Tensor]) -> DataConfig:
+    """Return a data config that maps [0, 1] onto the range of the values of all tensors."""
+    shapes, lows, highs = zip(
+        *((x.shape, float(x.min()), float(x.max())) for x in tensors), strict=True
+    )
+    width = (max(highs) - min(lows)) or 1.0
+    return build_resize_config(shapes[0], mean=-min(lows) / width, std=1 / width)
 
 
 def denormalise(image_CHW: Tensor, config: DataConfig) -> Tensor:

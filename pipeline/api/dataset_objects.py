@@ -1,46 +1,43 @@
 """Store a PyTorch or Hugging Face data set as files, which the workers can read."""
 
-import io
 import os
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
+import pickle
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from copy import copy
 from dataclasses import dataclass, field
-from itertools import chain, islice
+from functools import partial
+from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple
+from tempfile import TemporaryDirectory
+from typing import Any
 
 import numpy as np
-import torch
-from PIL import Image
-from torch import Tensor
-from torchvision.datasets.folder import ImageFolder, default_loader
+from PIL import ExifTags, Image
+from torch.utils.data import DataLoader, Subset
+from torchvision.datasets.folder import ImageFolder
 
 from ..core.system.csv_text import format_csv
 from ..core.system.files import write_atomically
+from ..data.decoding.images import read_image
+from ..data.folders.path_conventions import derive_key
+from ..data.folders.path_matching import get_image_extension
 from ..errors import UsageError
-from .data_configs import (
-    DataConfig,
-    build_identity_config,
-    denormalise,
-    has_whole_levels,
-    infer_data_config,
-    is_in_range,
+from ..models import ImagePreprocessor
+from .data_configs import DataConfig, are_same_inputs, infer_data_config, select_compared
+from .dataset_items import (
+    Item,
+    find_attribute,
+    is_indexed,
+    is_ordered_loader,
+    iterate_items,
+    order_loader,
+    read_class_names,
 )
-from .images import InputImage, iterate_images
-from .transforms import Transform, check_transform_is_deterministic, transform_images
+from .input_files import InputWriter, WrittenFiles
+from .transforms import Transform, apply_transform
 
-IMAGE_KEYS = ("pixel_values", "image", "img", "images")
-LABEL_KEYS = ("label", "labels", "fine_label", "target", "y")
 LIST_NAME = "images.csv"
-N_INSPECTED_IMAGES = 16
-
-
-class Item(NamedTuple):
-    """One example of a data set: its image, its label and its metadata."""
-
-    image: InputImage
-    label: int | str | None
-    columns: Mapping[str, Any]
 
 
 @dataclass(frozen=True)
@@ -52,210 +49,162 @@ class StoredDataset:
         data_config: The preprocessing that gives the inputs which the caller's code gives. It is
             None if the images are raw and there is no transform.
         class_names: The names by label, if the data set has any.
+        is_transformed: Whether its files hold the results of the caller's transform.
+        applied_settings: The caller's settings that have already taken effect on its files.
     """
 
     arguments: list[str]
     data_config: DataConfig | None = None
     class_names: Sequence[str] = field(default=())
+    is_transformed: bool = False
+    applied_settings: Sequence[str] = ()
 
 
-def store_dataset(dataset: Any, transform: Transform | None, directory: Path) -> StoredDataset:
-    """Write the list of a data set's images, and the images too unless they are files already.
+def store_dataset(
+    dataset: Any, transform: Transform | None, directory: Path, n_channels: int = 3
+) -> StoredDataset:
+    """Write the list of a data set's images, and the images too unless their files can be read.
 
     Raises:
         UsageError: If the items are not images with labels, or if their transform is random.
     """
-    if isinstance(dataset, torch.utils.data.DataLoader):
-        dataset = dataset.dataset
-    if isinstance(dataset, Mapping):
-        raise UsageError(f"dataset: It has several splits. Pass one of {', '.join(dataset)}.")
-    own_transform = _find_attribute(dataset, "transform")
-    if own_transform is not None and transform is None and _is_plain_image_folder(dataset):
-        transform = own_transform
-    config = None if transform is None else infer_data_config(transform)
-    directory.mkdir(parents=True, exist_ok=True)
-    arguments = [str(directory / LIST_NAME), "dataset.name=images"]
-    if _is_plain_image_folder(dataset) and (config or transform is None):
-        root = os.path.abspath(dataset.root)
-        records = [
-            {"path": os.path.relpath(path, root), "label": label} for path, label in dataset.samples
-        ]
-        # The loader of `ImageFolder` does not turn images upright.
-        arguments += [f"dataset.image_root={root}", "dataset.exif=false"]
+    _check_is_one_split(dataset)
+    dataset = order_loader(dataset)
+    class_names = read_class_names(dataset)
+    if (folder := _select_from_folder(dataset)) is not None:
+        transform = transform or folder.transform
+        config = transform and infer_data_config(transform)
+        if (config or not transform) and _can_be_read_in_place(folder, transform, config):
+            records = _list_files(folder, partial(os.path.relpath, start=folder.root))
+            stored = write_list(WrittenFiles(records, config), class_names, directory)
+            # The loader of `ImageFolder` does not turn images upright.
+            root = os.path.abspath(folder.root)
+            stored.arguments.extend([f"dataset.image_root={root}", "dataset.exif=false"])
+            return stored
+        dataset, folder.transform = folder, transform and partial(apply_transform, transform)
+    with _open_passes(dataset) as read_items:
+        writer = InputWriter(
+            read_items=read_items,
+            directory=directory,
+            transform=transform,
+            own_transform=find_attribute(dataset, "transform"),
+            n_channels=n_channels,
+        )
+        writer.check_is_repeatable()
+        return write_list(writer.write(), class_names, directory)
+
+
+def store_training_set(dataset: Any, directory: Path) -> str:
+    """Write the list of training images, whose sampler and transform may be random."""
+    _check_is_one_split(dataset)
+    dataset = order_loader(dataset, allows_random=True)
+    if isinstance(dataset, DataLoader):  # Its collate function may blend images, as MixUp does.
+        with suppress(UsageError, StopIteration):
+            next(iterate_items(dataset.dataset))
+            dataset = dataset.dataset
+    folder = _select_from_folder(dataset)
+    if folder is not None and all(get_image_extension(str(path)) for path, _ in folder.samples):
+        files = WrittenFiles(_list_files(folder, os.path.abspath))
     else:
-        records, config = _write_images(dataset, transform, own_transform, config, directory)
-    class_names = _read_class_names(dataset)
-    for record in records:
+        transform = find_attribute(dataset, "transform")
+        with _open_passes(dataset) as passes:
+            files = InputWriter(
+                read_items=passes, directory=directory, own_transform=transform
+            ).write()
+    return write_list(files, read_class_names(dataset), directory).arguments[0]
+
+
+def write_list(files: WrittenFiles, class_names: Sequence[str], directory: Path) -> StoredDataset:
+    """Write the list of some files, with the name of each label."""
+    for record in files.records:
         if isinstance(label := record.get("label"), int) and label < len(class_names):
             record["class_name"] = class_names[label]
-    columns = list(dict.fromkeys(name for record in records for name in record))
-    write_atomically(str(directory / LIST_NAME), format_csv(columns, records).encode())
-    return StoredDataset(arguments, config, class_names)
+    columns = list(dict.fromkeys(name for record in files.records for name in record))
+    directory.mkdir(parents=True, exist_ok=True)
+    write_atomically(str(directory / LIST_NAME), format_csv(columns, files.records).encode())
+    arguments = [str(directory / LIST_NAME), "dataset.name=images"]
+    return StoredDataset(arguments, files.data_config, class_names, files.are_transformed)
 
 
-def _write_images(
-    dataset: Any,
-    transform: Transform | None,
-    own_transform: Transform | None,
-    config: DataConfig | None,
-    directory: Path,
-) -> tuple[list[dict[str, Any]], DataConfig | None]:
-    """Write each image to a file, and return the lines of their list with the preprocessing.
-
-    Finished tensors, and the results of a transform that no config expresses, are stored without
-    their normalisation. The preprocessing then only normalises them again.
-    """
-    items = _iterate_items(dataset)
-    first_items = list(islice(items, N_INSPECTED_IMAGES))
-    if not first_items:
-        raise UsageError("dataset: It has no images.")
-    first_images = [item.image for item in first_items]
-    has_tensors = isinstance(first_images[0], Tensor)
-    if has_tensors:
-        _check_is_repeatable(dataset, first_images)
-    elif transform is not None:
-        check_transform_is_deterministic(transform, first_images)
-    stores_inputs = has_tensors or (transform is not None and config is None)
-    if stores_inputs:
-        tensors = transform_images(first_images, transform)
-        config = build_identity_config(tensors, transform or _select_pil_transform(own_transform))
-
-    records = []
-    for index, (image, label, columns) in enumerate(chain(first_items, items)):
-        if stores_inputs:
-            assert config is not None
-            image = _convert_input(transform_images([image], transform)[0], config, index)
-        extension, content = _encode_image(image)
-        path = f"{index:07}.{extension}"
-        if not (file := directory / path).exists() or file.read_bytes() != content:
-            file.write_bytes(content)
-        records.append({**columns, "path": path} | ({} if label is None else {"label": label}))
-    return records, config
+def _check_is_one_split(dataset: Any) -> None:
+    """Raise UsageError for a dictionary of data sets."""
+    if isinstance(dataset, Mapping):
+        raise UsageError(f"dataset: It has several splits. Pass one of {', '.join(dataset)}.")
 
 
-def _iterate_items(dataset: Any) -> Iterator[Item]:
-    """Yield the items of a data set that can be indexed or iterated."""
-    is_indexed = hasattr(dataset, "__len__") and hasattr(dataset, "__getitem__")
-    if isinstance(dataset, torch.utils.data.IterableDataset) or not is_indexed:
-        if not hasattr(dataset, "__iter__"):
-            raise UsageError(
-                f"dataset: An object of type {type(dataset).__name__} is not a data set. Pass a "
-                "folder, tars, or a PyTorch or Hugging Face data set."
-            )
-        return map(_read_item, dataset)
-    return (_read_item(dataset[index]) for index in range(len(dataset)))
-
-
-def _read_item(item: Any) -> Item:
-    """Read an image alone, a tuple that begins with an image and its label, or a dictionary."""
-    image, label, columns = item, None, {}
-    if isinstance(item, Mapping):
-        image_key = next((key for key in IMAGE_KEYS if key in item), None)
-        if image_key is None:
-            raise UsageError(
-                f"dataset: Its items have the keys {', '.join(map(str, item))}, but none of "
-                f"{', '.join(IMAGE_KEYS)}. Rename the column of the images."
-            )
-        label_key = next((key for key in LABEL_KEYS if key in item), None)
-        image, label = item[image_key], item.get(label_key)
-        columns = {key: item[key] for key in item if key not in (image_key, label_key, "path")}
-    elif isinstance(item, tuple | list):
-        image, label, *others = *item, None
-        columns = {f"item_{place}": value for place, value in enumerate(others, start=2)}
-    columns = {str(name): _to_scalar(value) for name, value in columns.items()}
-    (image,) = iterate_images(image)
-    return Item(image, _read_label(label), {k: v for k, v in columns.items() if v is not None})
-
-
-def _read_label(label: Any) -> int | str | None:
-    """Return a label as a class index or a class name. A negative index is no label."""
-    value = _to_scalar(label)
-    if label is None or (isinstance(value, int | float) and value < 0):
+def _select_from_folder(dataset: Any) -> ImageFolder | None:
+    """Return a copy of a plain `ImageFolder` with only a subset's files, or None for other data."""
+    if type(dataset) is ImageFolder and dataset.target_transform is None:
+        return copy(dataset)
+    if type(dataset) is not Subset or (folder := _select_from_folder(dataset.dataset)) is None:
         return None
-    if isinstance(value, str):
-        return value
-    if value is None or value != int(value):
-        raise UsageError(f"dataset: The label {label!r} is neither a class index nor a class name.")
-    return int(value)
+    folder.samples = [folder.samples[index] for index in dataset.indices]
+    return folder if 0 < len(set(folder.samples)) == len(folder.samples) else None
 
 
-def _to_scalar(value: Any) -> str | int | float | None:
-    """Return a single number or text, also from a tensor or an array, or None for anything else."""
-    if isinstance(value, Tensor | np.ndarray | np.generic) and np.prod(value.shape) == 1:
-        value = value.item()
-    return value if isinstance(value, str | int | float) else None
+def _list_files(folder: ImageFolder, spell: Callable[[str], str]) -> list[dict[str, Any]]:
+    """Return the lines of a list for the files of a folder."""
+    return [{"path": spell(path), "label": int(label)} for path, label in folder.samples]
 
 
-def _check_is_repeatable(dataset: Any, first_images: Sequence[Any]) -> None:
-    """Raise UsageError if a data set that can be indexed gives other tensors the second time."""
-    if isinstance(dataset, torch.utils.data.IterableDataset) or not hasattr(dataset, "__len__"):
-        return
-    for image, item in zip(first_images, _iterate_items(dataset), strict=False):
-        if not (isinstance(item.image, Tensor) and torch.equal(image, item.image)):
-            raise UsageError(
-                "dataset: It returns different tensors each time, like a data set for training. "
-                "Give it the deterministic transform that you use for evaluation."
-            )
+def _can_be_read_in_place(
+    folder: ImageFolder, transform: Transform | None, config: DataConfig | None
+) -> bool:
+    """Compare our inputs with the caller's, on a sample and on every file that is not plain."""
+    paths = [str(path) for path, _ in folder.samples]
+    if not all(map(get_image_extension, paths)):
+        return False
+    for path in chain(select_compared(paths), filter(_has_special_pixels, paths)):
+        try:
+            theirs = folder.loader(path)
+        except OSError:  # A damaged file becomes a failed row.
+            continue
+        try:
+            ours = read_image(Path(path).read_bytes())
+            if config is None:
+                is_same = np.array_equal(np.asarray(ours), np.asarray(theirs))
+            else:
+                inputs = ImagePreprocessor(config)(ours), apply_transform(transform, theirs)
+                is_same = are_same_inputs(*inputs, config)
+        except ValueError:
+            return False
+        if not is_same:
+            return False
+    return True
 
 
-def _convert_input(image_CHW: Tensor, config: DataConfig, index: int) -> Image.Image | np.ndarray:
-    """Undo the preprocessing of a tensor, so that the data config reproduces it from the image."""
-    if tuple(image_CHW.shape) != config["input_size"]:
-        raise UsageError(
-            f"dataset[{index}]: The image has the shape {tuple(image_CHW.shape)}, but the first "
-            f"has {config['input_size']}. Resize all images in the transform."
-        )
-    pixels_CHW = denormalise(image_CHW, config)
-    if not is_in_range(pixels_CHW):
-        raise UsageError(
-            f"dataset[{index}]: The image is not normalised like the first images. Pass "
-            "transform=<the transform that has made the tensors>."
-        )
-    pixels_HWC = pixels_CHW.clamp(0, 1).permute(1, 2, 0).numpy()
-    if len(pixels_CHW) not in (1, 3) or not has_whole_levels(pixels_CHW):
-        return pixels_HWC
-    levels_HWC = (255 * pixels_HWC).round().astype(np.uint8)
-    return Image.fromarray(levels_HWC[..., 0] if len(pixels_CHW) == 1 else levels_HWC)
+def _has_special_pixels(path: str) -> bool:
+    """Return whether a header shows transparency, depth or a rotation, on which loaders differ."""
+    with suppress(OSError), Image.open(path) as image:
+        is_turned = "exif" in image.info and image.getexif().get(ExifTags.Base.Orientation, 1) != 1
+        return image.mode not in ("RGB", "L") or image.has_transparency_data or is_turned
+    return False
 
 
-def _encode_image(image: Any) -> tuple[str, bytes]:
-    """Return the extension and the content of a file that holds an image without loss."""
-    buffer = io.BytesIO()
-    if isinstance(image, np.ndarray):
-        np.save(buffer, image)
-        return "npy", buffer.getvalue()
-    image.save(buffer, "PNG", compress_level=1, exif=b"")
-    return "png", buffer.getvalue()
+@contextmanager
+def _open_passes(dataset: Any) -> Iterator[Callable[[], Iterator[Item]]]:
+    """Provide a function that starts a pass. A stream is read once, into a temporary file."""
+    if type(dataset) is ImageFolder:
+        yield partial(_iterate_named_items, dataset)
+    elif is_indexed(dataset) or is_ordered_loader(dataset):
+        yield partial(iterate_items, dataset)
+    else:
+        with TemporaryDirectory() as directory:
+            spool = Path(directory, "items")
+            with spool.open("wb") as file:
+                for item in iterate_items(dataset):
+                    pickle.dump(item, file)
+            yield partial(_iterate_pickled_items, spool)
 
 
-def _is_plain_image_folder(dataset: Any) -> bool:
-    """Return whether a data set is torchvision's `ImageFolder` with its usual loader and labels."""
-    is_plain = type(dataset) is ImageFolder and dataset.loader is default_loader
-    return is_plain and dataset.target_transform is None
+def _iterate_named_items(folder: ImageFolder) -> Iterator[Item]:
+    """Yield the examples of a folder under the names of their files."""
+    for (path, _), item in zip(folder.samples, iterate_items(folder), strict=True):
+        yield item._replace(name=derive_key(Path(os.path.relpath(path, folder.root)).as_posix()))
 
 
-def _select_pil_transform(transform: Transform | None) -> Transform | None:
-    """Return a data set's own transform if it reads PIL images, so that it can be measured."""
-    with suppress(UsageError):
-        if transform is not None and transform_images([Image.new("RGB", (256, 256))], transform):
-            return transform
-    return None
-
-
-def _find_attribute(dataset: Any, name: str) -> Any:
-    """Return an attribute of a data set, or of the data set of which it is a subset."""
-    while isinstance(dataset, torch.utils.data.Subset):
-        dataset = dataset.dataset
-    return getattr(dataset, name, None)
-
-
-def _read_class_names(dataset: Any) -> list[str]:
-    """Return torchvision's `classes`, or the names of Hugging Face's `ClassLabel`, if any."""
-    if _find_attribute(dataset, "target_transform") is not None:
-        return []
-    features = _find_attribute(dataset, "features")
-    labels = [
-        features[key] for key in LABEL_KEYS if isinstance(features, Mapping) and key in features
-    ]
-    names = getattr(labels[0], "names", None) if labels else _find_attribute(dataset, "classes")
-    return [] if names is None else [str(name) for name in names]
+def _iterate_pickled_items(spool: Path) -> Iterator[Item]:
+    """Yield the examples that `_open_passes` has written."""
+    with spool.open("rb") as file:
+        while file.peek(1):
+            yield pickle.load(file)

@@ -31,7 +31,7 @@ def transform_images(images: Sequence[InputImage], transform: Transform | None) 
             "ResNet18_Weights.DEFAULT.transforms()."
         )
     return [
-        image if isinstance(image, Tensor) else _apply_transform(transform, image)
+        image if isinstance(image, Tensor) else apply_transform(transform, image)
         for image in images
     ]
 
@@ -80,9 +80,7 @@ def check_transform_is_deterministic(transform: Transform, images: Sequence[Inpu
     if trial_image is None:
         return
     trial_image.thumbnail(MAX_TRIAL_IMAGE_SIZE)
-    first, *repeats = (
-        _apply_transform(transform, trial_image) for _ in range(N_DETERMINISM_TRIALS)
-    )
+    first, *repeats = (apply_transform(transform, trial_image) for _ in range(N_DETERMINISM_TRIALS))
     if any(result.shape != first.shape or not torch.equal(result, first) for result in repeats):
         raise UsageError(
             "transform: It returns a different result each time, like a transform for training. "
@@ -137,21 +135,24 @@ def measure_channel_order(
     return {"rgb_channels": rgb_channels} if is_reordered else {}
 
 
-def _apply_transform(transform: Any, image: Image.Image | np.ndarray) -> Tensor:
+def apply_transform(transform: Any, image: Any) -> Tensor:
     """Run a transform on one image, and return a float tensor (C, H, W) on the CPU.
 
     A UsageError of the transform is re-raised, and any other exception becomes an
     UnreadableInputError. An output that is not an image raises UsageError.
     """
     try:
-        output = transform(image)
+        if any(base.__module__.startswith("albumentations.") for base in type(transform).__mro__):
+            output = transform(image=np.array(image))
+        else:
+            output = transform(image)
     except UsageError:
         raise
     except Exception as error:
         if isinstance(image, Image.Image):
             description = f"a PIL image of {image.width} x {image.height} pixels"
         else:
-            description = f"an array of shape {image.shape}"
+            description = f"an array of shape {tuple(np.shape(image))}"
         raise UnreadableInputError(
             f"transform: It fails on {description}: {end_sentence(format_one_line(error))} Pass a "
             "transform that accepts this input."
@@ -176,7 +177,7 @@ def _transform_uniform_image(
         image = np.full_like(example, np.resize(colour, example.shape[2]) / 255)
     else:
         image = Image.new("RGB", (256, 256) if example is None else example.size, colour)
-    image_CHW = _apply_transform(transform, image)
+    image_CHW = apply_transform(transform, image)
     _, height, width = image_CHW.shape
     return image_CHW[:, height // 2, width // 2].double()
 

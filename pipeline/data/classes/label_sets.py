@@ -117,7 +117,7 @@ def _split_cells(
     lengths = {len(parts) for parts in lists.values()}
     values = {part for parts in lists.values() for part in parts}
     are_all_lists = all(cell in lists for cell in cells if cell)
-    if are_all_lists and len(lengths) == 1 and min(lengths) > 1 and values <= {"0", "1"}:
+    if are_all_lists and len(lengths) == 1 and min(lengths) > 1 and values <= {"0", "1", "-1"}:
         lists = {
             cell: [str(label) for label, flag in enumerate(flags) if flag == "1"]
             for cell, flags in lists.items()

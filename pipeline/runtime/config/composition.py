@@ -155,6 +155,17 @@ def load_preset(group: str, name: str) -> dict[str, Any]:
         return OmegaConf.to_container(node)  # type: ignore[return-value]
 
 
+def compose_group(group: str, choice: str, assignments: Sequence[str]) -> dict[str, Any]:
+    """Resolve `<group>=<choice>` and assignments below that group, outside any job."""
+    schema = dataclasses.make_dataclass("Group", [(group, Any)])
+    choices, assignments = split_overrides([f"+{group}={choice}", *assignments], schema)
+    config = copy.deepcopy(compose_cached(None, *choices))
+    defaults = _convert_to_dict(config)
+    for assignment in assignments:
+        _assign_value(config, assignment, schema, defaults)
+    return resolve_settings(config, schema)
+
+
 def resolve_settings(config: DictConfig, schema: type, *, here: bool = True) -> dict[str, Any]:
     """Resolve the interpolations of a configuration, and validate it.
 

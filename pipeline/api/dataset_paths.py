@@ -1,0 +1,80 @@
+"""Apply a caller's transform to a data set that is given as the command takes it."""
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+from ..core.system.pipe_permission import allow_pipes
+from ..data import build_dataset
+from ..data.decoding.images import read_sample_image
+from ..data.sample_columns import read_columns
+from ..data.shards import Shards
+from .caller_warnings import warn_caller
+from .data_configs import infer_data_config, select_compared
+from .dataset_items import Item
+from .dataset_objects import StoredDataset, write_list
+from .images import iterate_images
+from .input_files import InputWriter
+from .transforms import Transform
+
+MAX_LISTED_SAMPLES = 20_000
+"""The images that are compared come from this many first samples."""
+LASTING_SETTINGS = tuple(
+    f"dataset.{name}=" for name in ("name", "class_names", "class_outputs", "identity")
+)
+"""The settings that also apply to the list of transformed images."""
+
+
+def prepare_paths(
+    paths: list[str],
+    transform: Transform,
+    settings: Sequence[str],
+    get_directory: Callable[[], Path],
+) -> StoredDataset:
+    """Write the transform's results, unless a data config gives them from the files in place."""
+    own_settings = [setting for setting in settings if setting.lstrip("+").startswith("dataset.")]
+    with allow_pipes(paths):
+        data = _build_dataset(paths, own_settings)
+        if config := infer_data_config(transform, _iterate_compared_images(data)):
+            return StoredDataset(paths, config)
+        directory = get_directory()
+        read_items = partial(_iterate_items, data)
+        files = InputWriter(read_items=read_items, directory=directory, transform=transform).write()
+        stored = write_list(files, data.names() or [], directory)
+    applied = [text for text in own_settings if not text.lstrip("+").startswith(LASTING_SETTINGS)]
+    return replace(stored, applied_settings=applied)
+
+
+def _build_dataset(paths: Sequence[str], settings: Sequence[str]) -> Shards:
+    """Build the data set that the command would read."""
+    from ..runtime.config.composition import compose_group
+
+    choice = paths[0] if len(paths) == 1 else json.dumps(paths, ensure_ascii=False)
+    return build_dataset(compose_group("dataset", choice, settings))
+
+
+def _iterate_compared_images(data: Shards) -> Iterator[Any]:
+    """Decode a sample of the images."""
+    for ref in select_compared(list(islice(data.index(), MAX_LISTED_SAMPLES))):
+        with suppress(OSError, ValueError):  # It becomes a failed row.
+            yield from iterate_images(read_sample_image(data.read(ref), 3))
+
+
+def _iterate_items(data: Shards) -> Iterator[Item]:
+    """Yield every sample with its decoded image, its labels and its columns."""
+    refs = list(data.index())
+    for ref, columns in zip(refs, read_columns(refs), strict=True):
+        try:
+            sample = data.read(ref)
+            (image,) = iterate_images(read_sample_image(sample, 3))
+        except ValueError as error:
+            warn_caller(f"dataset: {ref.key} gets a failed row. {error}")
+            yield Item(None, None, columns, ref.key)
+        else:
+            labels = json.dumps([sample.label, *sample.other_labels])
+            yield Item(image, labels if sample.other_labels else sample.label, columns, ref.key)

@@ -1,0 +1,196 @@
+"""Write the examples of a data set as files from which the workers get the caller's own inputs."""
+
+import io
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path, PureWindowsPath
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from PIL import Image
+from torch import Tensor
+
+from ..errors import UsageError
+from ..models import ImagePreprocessor
+from .data_configs import (
+    DataConfig,
+    are_same_inputs,
+    build_identity_config,
+    build_range_config,
+    denormalise,
+    has_whole_levels,
+    infer_data_config,
+    is_in_range,
+)
+from .dataset_items import Item
+from .images import iterate_images
+from .transforms import Transform, apply_transform, transform_images
+
+N_INSPECTED_IMAGES = 16
+
+
+class WrittenFiles(NamedTuple):
+    """The lines of a list of images, and the preprocessing for its files.
+
+    Attributes:
+        are_transformed: Whether the files hold the results of the caller's transform.
+    """
+
+    records: list[dict[str, Any]]
+    data_config: DataConfig | None = None
+    are_transformed: bool = False
+
+
+class _OtherInputError(Exception):
+    """A file would not give the caller's input under the data config that is being tried."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class InputWriter:
+    """Writes the raw images if a data config reproduces all inputs, and otherwise the inputs.
+
+    Attributes:
+        read_items: Starts a pass over the examples. An image of None is listed without a file.
+        transform: The function that turns a raw image into an input.
+        own_transform: The transform inside the data set, which may reveal its normalisation.
+        n_channels: The number of channels that the model reads.
+    """
+
+    read_items: Callable[[], Iterator[Item]]
+    directory: Path
+    transform: Transform | None = None
+    own_transform: Transform | None = None
+    n_channels: int = 3
+
+    def write(self) -> WrittenFiles:
+        """Write all files. Inputs are stored without their normalisation."""
+        first_images = list(islice(self._iterate_images(), N_INSPECTED_IMAGES))
+        if not first_images:
+            raise UsageError("dataset: It has no images.")
+        if not self._is_finished(first_images[0]):
+            if self.transform is None:
+                return WrittenFiles(self._write_files(_read_image))
+            if config := infer_data_config(self.transform):
+                with suppress(_OtherInputError):
+                    return self._write_raw_images(config)
+        first_inputs = list(map(self._compute_input, first_images))
+        if config := build_identity_config(first_inputs, self.transform or self.own_transform):
+            with suppress(_OtherInputError):
+                return self._write_inputs(config)
+        config = build_range_config(map(self._compute_input, self._iterate_images()))
+        return self._write_inputs(config, checks_range=False)
+
+    def check_is_repeatable(self) -> None:
+        """Raise UsageError if a second pass begins with other inputs than the first."""
+        passes = (self._iterate_images(), self._iterate_images())
+        for first, second in islice(zip(*passes, strict=False), N_INSPECTED_IMAGES):
+            has_input = self.transform is not None or self._is_finished(first)
+            if has_input and not torch.equal(*map(self._compute_input, (first, second))):
+                raise UsageError(
+                    "dataset: It returns different tensors each time, like a data set for "
+                    "training. Give it the deterministic transform that you use for evaluation."
+                )
+
+    def _iterate_images(self) -> Iterator[Any]:
+        """Start a pass over the images that could be read."""
+        return (item.image for item in self.read_items() if item.image is not None)
+
+    def _is_finished(self, image: Any) -> bool:
+        """Return whether an image is a float tensor, or an input as an array (C, H, W)."""
+        if isinstance(image, np.ndarray) and image.dtype.kind == "f" and self.transform is None:
+            return image.ndim == 3 and len(image) == self.n_channels != image.shape[2]
+        return isinstance(image, Tensor) and image.is_floating_point()
+
+    def _compute_input(self, image: Any) -> Tensor:
+        """Transform an image as it is, or as RGB if the model could not read the result."""
+        if self._is_finished(image):
+            return _read_image(torch.as_tensor(image))
+        with suppress(UsageError):
+            if len(input_CHW := apply_transform(self.transform, image)) == self.n_channels:
+                return input_CHW
+        return transform_images([_read_image(image)], self.transform)[0]
+
+    def _write_raw_images(self, config: DataConfig) -> WrittenFiles:
+        """Write the images in their own sizes, and compare the input of each with the caller's."""
+        preprocess = ImagePreprocessor(config)
+
+        def convert(image: Any) -> Any:
+            decoded = _read_image(image)
+            if not are_same_inputs(preprocess(decoded), self._compute_input(image), config):
+                raise _OtherInputError
+            return decoded
+
+        return WrittenFiles(self._write_files(convert), config)
+
+    def _write_inputs(self, config: DataConfig, *, checks_range: bool = True) -> WrittenFiles:
+        """Write the caller's inputs, so that the config only has to normalise them again."""
+
+        def convert(image: Any) -> Image.Image | np.ndarray:
+            input_CHW = self._compute_input(image)
+            if tuple(input_CHW.shape) != config["input_size"]:
+                raise UsageError(
+                    f"dataset: An image has the shape {tuple(input_CHW.shape)}, but the first has "
+                    f"{config['input_size']}. Resize all images in the transform."
+                )
+            pixels_CHW = denormalise(input_CHW, config)
+            if checks_range and not is_in_range(pixels_CHW):
+                raise _OtherInputError
+            return _convert_pixels(pixels_CHW)
+
+        return WrittenFiles(self._write_files(convert), config, are_transformed=True)
+
+    def _write_files(self, convert: Callable[[Any], Any]) -> list[dict[str, Any]]:
+        """Write each converted image, and return the lines of their list."""
+        records = []
+        for stem, (image, label, columns, _) in _name_items(self.read_items()):
+            extension, content = ("png", b"") if image is None else _encode_image(convert(image))
+            file = self.directory / f"{stem}.{extension}"
+            file.parent.mkdir(parents=True, exist_ok=True)
+            if not content:
+                file.unlink(missing_ok=True)
+            elif not file.exists() or file.read_bytes() != content:
+                file.write_bytes(content)
+            record = {**columns, "path": f"{stem}.{extension}"}
+            records.append(record if label is None else record | {"label": label})
+        return records
+
+
+def _name_items(items: Iterable[Item]) -> Iterator[tuple[str, Item]]:
+    """Pair each example with its own name, or with its position if that name cannot be used."""
+    taken = {""}
+    for position, item in enumerate(items):
+        path = PureWindowsPath(item.name)  # It splits at the separators of every system.
+        is_usable = item.name.casefold() not in taken and not path.anchor and ".." not in path.parts
+        stem = item.name if is_usable else f"{position:07}"
+        while stem.casefold() in taken:
+            stem += "_"
+        taken.add(stem.casefold())
+        yield stem, item
+
+
+def _read_image(image: Any) -> Any:
+    """Decode one image of any form that the API accepts."""
+    (decoded,) = iterate_images(image)
+    return decoded
+
+
+def _convert_pixels(pixels_CHW: Tensor) -> Image.Image | np.ndarray:
+    """Return values from 0 to 1 as an 8-bit image if that loses nothing, or else as an array."""
+    pixels_HWC = pixels_CHW.clamp(0, 1).permute(1, 2, 0).numpy()
+    if len(pixels_CHW) not in (1, 3) or not has_whole_levels(pixels_CHW):
+        return pixels_HWC
+    levels_HWC = (255 * pixels_HWC).round().astype(np.uint8)
+    return Image.fromarray(levels_HWC[..., 0] if len(pixels_CHW) == 1 else levels_HWC)
+
+
+def _encode_image(image: Any) -> tuple[str, bytes]:
+    """Return the extension and the content of a file that holds an image without loss."""
+    buffer = io.BytesIO()
+    if isinstance(image, np.ndarray):
+        np.save(buffer, image)
+        return "npy", buffer.getvalue()
+    image.save(buffer, "PNG", compress_level=1, exif=b"")
+    return "png", buffer.getvalue()
