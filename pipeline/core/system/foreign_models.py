@@ -31,14 +31,21 @@ the network with model=module and model.name, or load the weights into your Lear
 `pixel_quorum.audit(learn.model, learn.dls.valid, out="runs/fastai")`."""
 
 _KERAS = """\
-This is a model of Keras. Export it to ONNX where Keras 3 and tf2onnx are installed:
-    import keras
+This is a model of Keras. Where Keras 3 and tf2onnx are installed, export it to ONNX, and save \
+the images as TensorFlow decodes them:
+    import keras, numpy, pathlib
     model = keras.saving.load_model({path!r}, compile=False)
-    model(keras.ops.zeros((1, *model.input_shape[1:])))
+    _, *size, channels = model.input_shape
+    model(numpy.zeros((1, *size, channels), "float32"))
     model.export({onnx!r}, format="onnx")
-Then audit the export with the pixels that image_dataset_from_directory gives:
-    pixel-quorum audit <images> model={quoted_onnx} 'model.preprocessing={{mean:[0],\
-std:[0.003921569],crop_pct:1.0,crop_mode:squash,interpolation:bilinear_no_antialias}}'
+    images = keras.utils.image_dataset_from_directory("<images>", image_size=size, shuffle=False)
+    for (pixels, _), path in zip(images.unbatch(), images.file_paths):
+        file = "keras_inputs" / pathlib.Path(path).relative_to("<images>")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        numpy.save(file, pixels.numpy().clip(0, 255) / 255)
+Then audit the export, with pixels from 0 to 255:
+    pixel-quorum audit keras_inputs/ model={quoted_onnx} \
+'model.preprocessing={{mean:[0],std:[0.003921569],crop_pct:1.0,crop_mode:squash}}'
 If your code scales the pixels before the model, give mean:[0],std:[1] for values from 0 to 1, or \
 mean:[0.5],std:[0.5] for values from -1 to 1. If the file holds only weights, build the model and \
 call load_weights instead of load_model."""

@@ -7,6 +7,7 @@ import socket
 import subprocess
 import sys
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -25,6 +26,7 @@ from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.row_counts import RowCounts
 from pipeline.runtime.tracking import charts, evaluation_run, metadata, records, summaries, tracker
 from pipeline.runtime.tracking.progress import ProgressWatcher
+from pipeline.runtime.tracking.wandb_run import WandbRun
 from pipeline.studies.base import Chart, registry
 from pipeline.studies.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from tests.support.files import encode, write_tar
@@ -553,3 +555,21 @@ def test_tensorboard_requires_its_package_and_a_local_directory(monkeypatch):
     monkeypatch.setattr(tracker, "find_spec", lambda name: None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[tensorboard\]'"):
         tracking.check_tracker_available(settings)
+
+
+def test_another_accuracy_is_another_result_even_without_rows(run):
+    first, same, other = (
+        metadata.compute_aggregation_id(
+            run.settings, [replace(run.summaries[0], rows=[], numbers={"accuracy": accuracy})]
+        )
+        for accuracy in (1.0, 1.0, 0.67)
+    )
+    assert first == same != other
+
+
+def test_a_long_title_of_an_alert_moves_into_its_text():
+    alert, title = {}, "regression of " + "a long name " * 8
+    WandbRun.send_alert(
+        SimpleNamespace(run=SimpleNamespace(alert=alert.update)), title, "why", "ERROR"
+    )
+    assert len(alert["title"]) < 64 and alert["text"] == f"{title}\nwhy"
