@@ -31,6 +31,7 @@ findings:
   detector: google/owlvit-base-patch32  # The OWL-ViT model, on the hub or in a folder, that locates objects if there are no boxes or masks. null locates nothing.
   image_text_model: google/siglip-base-patch16-224  # The SigLIP model that checks class names for the detector, and names concepts. null does neither.
   phrases: {}  # What the detector looks for instead of a class's name, as in 'findings.phrases.n042=sea bird'.
+  kinds: []  # Further kinds of shortcut to test, from packages in plugins, as in 'findings.kinds=[mypkg.tint.Tint]'.
   duplicates: true  # Whether near-duplicates count as one image in intervals and tests.
   boxes:  # Bounding boxes, which tell the object from its context.
     field: boxes  # The field of a sample's JSON that holds the boxes. null ignores boxes.

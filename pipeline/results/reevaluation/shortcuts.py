@@ -13,13 +13,11 @@ from dataclasses import dataclass, field
 import numpy as np
 
 from ...analysis.statistics.intervals import compute_difference_interval
-from ...studies.repair.measure import CHANGE_RANGE, describe_control, describe_edit
+from ...studies.repair.measure import CHANGE_RANGE, describe_edit
 from ...studies.repair.retests import (
     Checkpoint,
     Reference,
     get_finding_key,
-    get_original_outcomes,
-    name_target,
     read_checkpoints,
 )
 from .verdicts import Quantity
@@ -63,7 +61,8 @@ def check_shortcuts(
     check = ShortcutCheck()
     for source, finding in reference.list_findings():
         key = get_finding_key(finding)
-        original = get_original_outcomes(finding)
+        class_name = source.stored.quote_class(finding.target)
+        original = finding.outcomes
         for test in original:
             now = checkpoint.outcomes[key].get(test, ())
             before = reference.checkpoint.outcomes.get(key, original).get(test, original[test])
@@ -85,9 +84,9 @@ def check_shortcuts(
             (hits, control_hits), (old_hits, old_control_hits) = np.sum([now, before], axis=1)
             check.notes.append(
                 f"{finding.id}: When {describe_edit(finding, test)}, {hits} of {len(now)} images "
-                f"are classified as {name_target(source, finding)}, against {old_hits} with "
+                f"are classified as {class_name}, against {old_hits} with "
                 f"{against}. For the control, the numbers are {control_hits} and "
-                f"{old_control_hits}. The control is {describe_control(finding, test)}."
+                f"{old_control_hits}. The control is {finding.wording.controls[test]}."
             )
     return check
 

@@ -1,8 +1,9 @@
 """Build the work of one step from the settings that `steps` sends to the workers."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any
 
 from ...core.components import compute_fingerprint
@@ -12,17 +13,24 @@ from ...data import build_dataset
 from ...errors import UsageError
 from ...models import Model
 from ..base.work import load_configured_model, open_dataset_for_model
-from .census import CensusWork
+from .census import CensusWork, PresenceWork
+from .concepts.editor import ConceptEditor, ContextEditor
 from .concepts.follow_ups import PostponedTestWork
 from .concepts.profiles import ProfileWork
 from .concepts.work import ConceptWork, ContextWork
+from .cue_editor import CueEditor
 from .cures import CureWork
+from .editor import Editor
 from .first_pass import EvidenceWork
 from .locating.detection import DetectionWork
+from .locating.foreground import ForegroundWork
 from .locating.phrases import PhraseWork
 from .map_store import MapStore
 from .objects import ObjectLocator
 from .rows import DESCRIPTION_COLUMNS, EVIDENCE, METHOD, ROWS_VERSION, ImageRecord, encode_cells
+from .stress_work import StressWork
+from .swaps.editor import SwapEditor
+from .swaps.work import SwapWork, build_kinds
 from .trial_images import TrialImageLoader
 from .trials import TrialWork
 from .work import StepWork
@@ -40,6 +48,7 @@ class StepOptions:
         step: The name of the step. A search has the keys of `STEP_DESCRIPTIONS`.
         step_file: The path of the step's JSON file within the run directory, if it has one.
         first_pass: The fingerprint of the rows of the step `evidence`, once that has run.
+        plugins: Other packages whose classes the settings may name.
     """
 
     out: str
@@ -49,6 +58,7 @@ class StepOptions:
     step: str = "evidence"
     step_file: str | None = None
     first_pass: str | None = None
+    plugins: list[str] = field(default_factory=list)
 
 
 def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> StepWork:
@@ -63,41 +73,129 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     arguments["maps"] = MapStore(
         f"{options.out} {first_pass} {model.weights_hash} {model.cam_layer}"
     )
-    if options.step_file is None:
-        return CureWork(**arguments) if options.step == "cures" else EvidenceWork(**arguments)
+    return _BUILDERS[options.step](_StepInput(settings, options, arguments))
 
-    run = RunDir(options.out, EVIDENCE)
-    step = read_step_file(run, options.step_file)
-    if "detector" in step:
-        phrases = {int(label): phrase for label, phrase in step["phrases"].items()}
-        return DetectionWork(**arguments, detector=step["detector"], phrases=phrases)
 
-    arguments["objects"] = replace(arguments["objects"], located=step.get("located", {}))
-    step_dataset = options.dataset | {"keys": run.location(step["images"])}
-    refs = build_dataset({**settings, "dataset": step_dataset}).index()
-    arguments["refs"] = {(ref.shard, ref.key): ref for ref in refs}
-    pool = [ImageRecord(*values) for values in step["others"]]
-    loader = TrialImageLoader(EvidenceWork(**arguments), pool)
-    if options.step == "census":
+def open_test(
+    run: RunDir, row: Mapping[str, Any], overrides: Mapping[str, Any], model: Model | None
+) -> tuple[StepWork, Editor]:
+    """Rebuild the work that has tested a shortcut, and return it with the shortcut's editor.
+
+    `overrides` holds the present values of the settings `dataset` and `plugins`.
+    """
+    settings = {**run.read_settings(row["fingerprint"]), **overrides, "out": run.out}
+    if "trials" in settings:  # Up to version 5, this setting named the step and its file.
+        settings |= {"step": "trials", "step_file": settings["trials"]}
+    work = build(settings, model=model)
+    return work, _EDITORS[settings["step"]](work, run, row)
+
+
+@dataclass(frozen=True)
+class _StepInput:
+    """Reads a step's file, and derives the arguments of its work. `common` suits every work."""
+
+    settings: Mapping[str, Any]
+    options: StepOptions
+    common: dict[str, Any]
+
+    @cached_property
+    def run(self) -> RunDir:
+        return RunDir(self.options.out, EVIDENCE)
+
+    @cached_property
+    def file(self) -> dict[str, Any]:
+        assert self.options.step_file is not None
+        return read_step_file(self.run, self.options.step_file)
+
+    @cached_property
+    def pool(self) -> list[ImageRecord]:
+        return [ImageRecord(*values) for values in self.file["others"]]
+
+    @cached_property
+    def for_images(self) -> dict[str, Any]:
+        """The arguments of a work that reads further images."""
+        dataset = self.options.dataset | {"keys": self.run.location(self.file["images"])}
+        refs = build_dataset({**self.settings, "dataset": dataset}).index()
+        return self.common | {
+            "objects": replace(self.common["objects"], located=self.file.get("located", {})),
+            "refs": {(ref.shard, ref.key): ref for ref in refs},
+        }
+
+    @property
+    def for_groups(self) -> dict[str, Any]:
+        """The arguments of a `GroupWork`."""
+        groups = {tuple(group["tried"][0][:2]): group for group in self.file["groups"]}
+        return self.for_images | {"groups": groups, "pool": self.pool}
+
+    @property
+    def for_concepts(self) -> dict[str, Any]:
+        """The arguments of a `ConceptWork`."""
+        values = {"n_concepts": self.file["concepts"], "encoder": self.file.get("encoder")}
+        return self.for_groups | values
+
+    @property
+    def for_census(self) -> dict[str, Any]:
+        """The arguments of a `CensusWork`."""
         # The settings of earlier releases lack this. They are only built for their fingerprints.
-        known = _read_first_pass(run, options.first_pass) if options.first_pass else {}
-        return CensusWork(**arguments, groups=step["groups"], image_loader=loader, first_pass=known)
-    arguments["groups"] = {tuple(group["tried"][0][:2]): group for group in step["groups"]}
-    if options.step == "trials":
-        return TrialWork(**arguments, pool=pool, image_loader=loader)
-    if options.step == "context":
-        return ContextWork(**arguments, pool=pool)
-    if options.step == "phrases":
-        return PhraseWork(**arguments, pool=pool, image_text_model=step["image_text_model"])
-    if options.step == "object_concepts":
-        return PostponedTestWork(
-            **arguments, pool=pool, n_concepts=step["concepts"], run=run, source=step["source"]
-        )
-    arguments |= {"pool": pool, "n_concepts": step["concepts"], "encoder": step["encoder"]}
-    if options.step == "concepts":
-        return ConceptWork(**arguments)
-    namer = step["image_text_model"]
-    return ProfileWork(**arguments, run=run, source=step["source"], image_text_model=namer)
+        fingerprint = self.options.first_pass
+        return self.for_images | {
+            "groups": self.file["groups"],
+            "image_loader": self.build_loader(),
+            "first_pass": _read_first_pass(self.run, fingerprint) if fingerprint else {},
+        }
+
+    def build_loader(self) -> TrialImageLoader:
+        return TrialImageLoader(EvidenceWork(**self.for_images), self.pool)
+
+    def open_editor(self, source: Mapping[str, Any]) -> Editor:
+        """Return the editor of the shortcut whose row has these values."""
+        row, *_ = self.run.read(status="ok", **source).to_pylist()
+        overrides = {"dataset": self.options.dataset, "plugins": self.options.plugins}
+        return open_test(self.run, row, overrides, self.common["model"])[1]
+
+
+def _build_detection(step: _StepInput) -> StepWork:
+    phrases = {int(label): phrase for label, phrase in step.file["phrases"].items()}
+    return DetectionWork(**step.common, detector=step.file["detector"], phrases=phrases)
+
+
+def _build_profiles(step: _StepInput) -> StepWork:
+    source, namer = step.file["source"], step.file["image_text_model"]
+    return ProfileWork(**step.for_concepts, run=step.run, source=source, image_text_model=namer)
+
+
+_BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
+    "evidence": lambda step: EvidenceWork(**step.common),
+    "survey": lambda step: EvidenceWork(**step.common),
+    "phrases": lambda step: PhraseWork(
+        **step.for_groups, image_text_model=step.file["image_text_model"]
+    ),
+    "objects": _build_detection,
+    "mistaken_objects": _build_detection,
+    "foregrounds": lambda step: ForegroundWork(**step.for_groups),
+    "context": lambda step: ContextWork(**step.for_groups),
+    "concepts": lambda step: ConceptWork(**step.for_concepts),
+    "object_concepts": lambda step: PostponedTestWork(
+        **step.for_concepts, run=step.run, source=step.file["source"]
+    ),
+    "context_profiles": _build_profiles,
+    "concept_profiles": _build_profiles,
+    "trials": lambda step: TrialWork(**step.for_groups, image_loader=step.build_loader()),
+    "census": lambda step: CensusWork(**step.for_census),
+    "presence": lambda step: PresenceWork(**step.for_census),
+    "cures": lambda step: CureWork(**step.common),
+    "swaps": lambda step: SwapWork(
+        **step.for_groups, kinds=build_kinds(step.file["kinds"], step.options.plugins)
+    ),
+    "stress": lambda step: StressWork(**step.for_groups, open_editor=step.open_editor),
+}
+_EDITORS: dict[str, Callable[..., Editor]] = {
+    "trials": CueEditor,
+    "context": ContextEditor,
+    "concepts": ConceptEditor,
+    "swaps": SwapEditor,
+}
+"""The editor of the shortcuts that each step tests."""
 
 
 def _read_first_pass(run: RunDir, fingerprint: str) -> dict[tuple[str, str], tuple[int, str]]:

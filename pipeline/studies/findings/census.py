@@ -11,6 +11,7 @@ from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ..base.work import Row
 from .class_probe import ClassProbe
+from .cue_editor import build_batch
 from .cues import ImageBatch
 from .rows import Group, decode_cells
 from .trial_images import FittedCue, TrialImageLoader
@@ -69,3 +70,16 @@ class CensusWork(StepWork):
                 images = self.image_loader.load(group)
                 self._fitted_cues[group["name"]] = images.fit_cue_with_control(group["cue"])
         return self._fitted_cues[group["name"]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class PresenceWork(CensusWork):
+    """The work that looks for all cues in an image, whatever the model makes of the image."""
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Return the column `cues`."""
+        yield from ()
+        batch = build_batch(image.image_CHW)
+        cues = {group["name"]: self._get_fitted_cue(group) for group in self.groups}
+        names = [name for name, cue in cues.items() if cue and cue.detector.detect(batch)]
+        return [{"cues": names, "evaluations": 0, "seconds": 0.0}]

@@ -1,6 +1,6 @@
 """Run the model on edited images through the engine, and read its response to one class."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -16,6 +16,7 @@ from ...models import Model
 from ..base.work import Row
 from ..base.work.forward import ForwardProgram
 from .cues import compute_background_colour
+from .futility import is_futile, plan_looks
 
 MAX_LOG_ODDS = 13.8
 """Trials clip log-odds to this size, the probability 1e-6, so that no image dominates a mean."""
@@ -91,6 +92,17 @@ class ClassProbe:
             ]
         return outcomes
 
+    def run_test(
+        self, test: str, pairs: Iterator[tuple[Tensor, Tensor]], n_pairs: int
+    ) -> EngineCoroutine[list[Row]]:
+        """Do the same as `compare_pairs`, but stop early if the test is futile."""
+        outcomes: list[Row] = []
+        for n_seen in plan_looks(n_pairs):
+            if outcomes and is_futile(test, outcomes, n_pairs):
+                break
+            outcomes += yield from self.compare_pairs(islice(pairs, n_seen - len(outcomes)))
+        return outcomes
+
     def measure_content(self, pixels_BCHW: Tensor) -> EngineCoroutine[float]:
         """Measure how much the model sees in images beyond their plain background colour.
 
@@ -108,9 +120,9 @@ class ClassProbe:
         """Undo the normalisation of images, and encode each as a data URI for the report."""
         return [
             encode_rgb_image(View(image_CHW, self.model.preprocessing).pixels_HWC / 255)
-            for image_CHW in self._clip_to_valid_range(pixels_BCHW)
+            for image_CHW in self.clip(pixels_BCHW)
         ]
 
-    def _clip_to_valid_range(self, pixels_BCHW: Tensor) -> Tensor:
+    def clip(self, pixels_BCHW: Tensor) -> Tensor:
         """Clip normalised pixels to the range between black and white."""
         return pixels_BCHW.clamp(self.model.normalise(0), self.model.normalise(1))

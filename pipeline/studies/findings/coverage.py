@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -10,27 +9,35 @@ import pyarrow.compute as pc
 from ...core.system.counts import format_count
 from . import cue_findings
 from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
-from .concepts.verdicts import Concept
+from .concepts.verdicts import Concept, separate_contexts
 from .cue_groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
 from .effects import MIN_PAIRS
+from .manifest import Manifest, get_located
 from .object_check import group_annotated_rows, summarise_objects
 from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE, MAX_STRAY_SHARE_OF_IMAGES
+from .swaps.result import Swap, describe_swap_coverage
 from .wording import quote_class_name
 
 MAX_NAMED_CLASSES = 5
 
 
 def state_result(
-    n_findings: int, trials: pa.Table, concepts: Sequence[Concept], n_untested_contexts: int
+    manifest: Manifest,
+    n_findings: int,
+    trials: pa.Table,
+    concepts: Sequence[Concept],
+    n_untested_contexts: int,
 ) -> str:
     """Give the number of findings. "No shortcut was found" is said only of what was tested."""
     if n_findings:
         return f"Shortcuts found: {n_findings}."
-    has_contexts = any(concept.kind == "context" for concept in concepts)
-    if has_contexts and not n_untested_contexts:
+    if manifest.get("classes") == 1:
+        return "No shortcut can be tested, because the model gives all images the same class."
+    contexts, _ = separate_contexts(concepts)
+    if contexts and not n_untested_contexts:
         return "No shortcut was found. That does not prove that the model has none."
-    if has_contexts:
+    if contexts:
         classes = format_count(n_untested_contexts, "classes")
         return (
             f"No shortcut was found where it was tested. The context of {classes} was not tested."
@@ -42,19 +49,21 @@ def state_result(
         )
     if any(concept.effects for concept in concepts):
         return "Only concepts were tested. Marks, backgrounds and other contexts were not tested."
+    if manifest.get("swap_groups"):
+        return "No shortcut was found, but marks, backgrounds and other contexts were not tested."
     return "Nothing was tested, because there are too few images of each class."
 
 
 def explain_untested_contexts(
-    manifest: Mapping[str, Any], evidence: pa.Table, concepts: Sequence[Concept]
+    manifest: Manifest, evidence: pa.Table, concepts: Sequence[Concept]
 ) -> dict[int, str]:
     """Return the reason for each class of the dataset whose context was not tested."""
     has_labels = evidence["label"].null_count < len(evidence)
     classes = set(pc.unique(evidence["label" if has_labels else "prediction"]).to_pylist())
-    classes -= {None, *(concept.target for concept in concepts if concept.kind == "context")}
-    located = manifest.get("located", {})
-    problem = located.get("problem")
-    if not located and evidence["object_share"].null_count == len(evidence):
+    classes -= {None, *(context.target for context in separate_contexts(concepts)[0])}
+    located = get_located(manifest)
+    problem = None if located["objects"] else located["problem"]
+    if "located" not in manifest and evidence["object_share"].null_count == len(evidence):
         problem = "No image has usable boxes or masks."
         if errors := evidence["object_error"].drop_null().to_pylist():
             problem += f" For example: {min(errors)}"
@@ -63,9 +72,11 @@ def explain_untested_contexts(
         f"{MAX_OBJECT_SHARE:.0%}, of which the model gives at least one the class, and {MIN_PAIRS} "
         "such images of other classes."
     )
-    entries = located.get("classes", {})
+    entries = located["classes"]
     rejected = manifest.get("object_problems", {})
-    unannotated = set() if located else classes - group_annotated_rows(evidence).keys()
+    unannotated = (
+        set() if "located" in manifest else classes - group_annotated_rows(evidence).keys()
+    )
     return {
         target: rejected.get(str(target))
         or entries.get(str(target), {}).get("problem")
@@ -92,27 +103,27 @@ def describe_untested_contexts(
 
 
 def describe_coverage(
-    manifest: Mapping[str, Any],
+    manifest: Manifest,
     evidence: pa.Table,
     trials: pa.Table,
     n_significant_cues: int,
     concepts: Sequence[Concept],
+    swaps: Sequence[Swap],
 ) -> list[str]:
     """Describe the reach of each part of a search.
 
     Returns:
-        A paragraph each on the cues, the context and the concepts, and on the chance of a false
-        finding if anything was tested.
+        A paragraph on each kind, and on the chance of a false finding if anything was tested.
     """
     cues = _describe_cues(manifest, trials, n_significant_cues)
     if "concept_groups" not in manifest:
         return [cues, f"Context and concepts were not looked for. Run {EVIDENCE.job} to add them."]
-    contexts = [concept for concept in concepts if concept.kind == "context"]
-    parts = [concept for concept in concepts if concept.kind == "concept"]
+    contexts, parts = separate_contexts(concepts)
     paragraphs = [
         cues,
         _describe_context(manifest, evidence, contexts),
         _describe_concepts(manifest, parts),
+        *describe_swap_coverage(manifest, swaps),
     ]
     if n_stray := manifest.get("stray_classes"):
         paragraphs.append(
@@ -120,7 +131,7 @@ def describe_coverage(
             f"label. The model gives each to less than {MAX_STRAY_SHARE_OF_IMAGES:.0%} of the "
             "images. To include such a class, add labelled images of it."
         )
-    if len(trials) or concepts:
+    if len(trials) or concepts or swaps:
         paragraphs.append(
             "The tests are corrected for their number, so that about "
             f"{FAMILYWISE_ALPHA:.0%} of searches or fewer should report a false finding."
@@ -128,7 +139,7 @@ def describe_coverage(
     return paragraphs
 
 
-def _describe_cues(manifest: Mapping[str, Any], trials: pa.Table, n_significant: int) -> str:
+def _describe_cues(manifest: Manifest, trials: pa.Table, n_significant: int) -> str:
     """Return the paragraph on marks, colours, positions and patterns."""
     subject = "Marks, colours, positions and overlaid patterns"
     if not manifest["groups"]:
@@ -156,9 +167,7 @@ def _describe_cues(manifest: Mapping[str, Any], trials: pa.Table, n_significant:
     return text
 
 
-def _describe_context(
-    manifest: Mapping[str, Any], evidence: pa.Table, contexts: Sequence[Concept]
-) -> str:
+def _describe_context(manifest: Manifest, evidence: pa.Table, contexts: Sequence[Concept]) -> str:
     """Return the paragraph on the tests with the object hidden."""
     n_annotated = len(evidence["object_share"].drop_null())
     errors = sorted(evidence["object_error"].drop_null().to_pylist())
@@ -171,7 +180,7 @@ def _describe_context(
         source = "have boxes or masks"
         if "located" in manifest:
             source = (
-                f"have boxes from a detector (model-labelled), which you can correct in "
+                f"have located boxes (model-labelled), which you can correct in "
                 f"{BOXES_FILE} and pass back as dataset.boxes"
             )
         text = (
@@ -188,7 +197,7 @@ def _describe_context(
     return text
 
 
-def _describe_concepts(manifest: Mapping[str, Any], concepts: Sequence[Concept]) -> str:
+def _describe_concepts(manifest: Manifest, concepts: Sequence[Concept]) -> str:
     """Return the paragraph on concepts."""
     requirement = (
         f"A class needs {MIN_CONCEPT_IMAGES} images with its prediction, and {MIN_PAIRS} images of "
@@ -198,7 +207,7 @@ def _describe_concepts(manifest: Mapping[str, Any], concepts: Sequence[Concept])
         return f"Concepts were not looked for. {manifest.get('no_concepts', requirement)}"
     n_classes = len({concept.target for concept in concepts})
     n_tested = sum(bool(concept.effects) for concept in concepts)
-    source = f"the encoder {manifest['encoder']}" if manifest["encoder"] else "the model"
+    source = f"the encoder {encoder}" if (encoder := manifest.get("encoder")) else "the model"
     text = (
         f"The features of {source} gave {len(concepts)} concepts for {n_classes} of the "
         f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were frequent "

@@ -4,21 +4,22 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from scipy.stats import binom
 
-from ...analysis.statistics.intervals import estimate_mean, estimate_proportion
+from ...analysis.statistics.intervals import Interval, estimate_mean, estimate_proportion
 from ...analysis.statistics.units import Units
 from ...core.compat.old_members import serve_old_members
 from ...core.components import compute_fingerprint
+from . import cue_sheet
 from .cue_groups import MIN_GROUP_SIZE
 from .cues import CUE_TYPES
 from .effects import correct_p_values
-from .impact import Impact, build_impact_columns
+from .impact import Impact, count_outcomes
 from .rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -28,8 +29,11 @@ from .rows import (
     Group,
 )
 from .sampling import draw_sort_key
+from .shortcut import Outcomes, Row, Shortcut
+from .wording import Wording, format_percent
 
-Row = Mapping[str, Any]
+if TYPE_CHECKING:
+    from .results import StoredFindings
 
 MIN_EFFECT_OVER_CONTROL = 0.5
 """The normalised effect of a finding must exceed that of its control by this much."""
@@ -59,7 +63,7 @@ _LOCATION_NAMES = (
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class Finding:
+class Finding(Shortcut):
     """A cue of a group that makes the model predict the group's class.
 
     Attributes:
@@ -73,27 +77,18 @@ class Finding:
         cures: The rows of the misclassified images among them for which a cure was searched.
         units: The copies and the subjects of the dataset.
         has_labels: Whether any image of the dataset has a label.
+        present_in: The shard and key of all images that have the cue, whatever their prediction.
     """
 
-    group: Group
-    row: Row
+    needs_partners: ClassVar[bool] = False
+
     effect_over_control: float
     p_value: float
-    confidence: float
     images: Sequence[Row] = ()
     cures: Sequence[Row] = ()
     units: Units = field(default_factory=Units, repr=False)
     has_labels: bool = True
-
-    @property
-    def kind(self) -> str:
-        """The kind of the cue, which is a key of `CUE_TYPES`."""
-        return self.row["objective"]
-
-    @property
-    def target(self) -> int:
-        """The class that the cue leads to."""
-        return self.group["predicted"]
+    present_in: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
     @property
     def id(self) -> str:
@@ -103,7 +98,7 @@ class Finding:
 
     @property
     def severity(self) -> float:
-        """The score by which findings are ranked.
+        """The score by which the cues of overlapping groups are compared.
 
         It is lower for a small group, whose cue contains traces of the individual images.
         """
@@ -121,12 +116,22 @@ class Finding:
         """What the cue does to real mistakes, or None if the dataset has no labels."""
         if not self.has_labels:
             return None
-        mistakes, total = self.misclassified_images, self.group["of_mistakes"]
-        corrected, corrected_control = (
-            sum(row[column] == row["label"] for row in mistakes)
-            for column in ("without", "without_control")
+        outcomes = {
+            (row["shard"], row["key"]): {
+                "present": True,
+                "corrected": row["without"] == row["label"],
+                "corrected_control": row["without_control"] == row["label"],
+            }
+            for row in self.misclassified_images
+        }
+        # The census counts every image, but the test needs independent images.
+        by_unit = {self.units.get_representative(*name): entry for name, entry in outcomes.items()}
+        total = self.group["of_mistakes"]
+        impact = Impact.count(total, [*by_unit.values()], self._select_stress_pairs("absent"))
+        _, present, corrected, control = count_outcomes([*outcomes.values()])
+        return impact._replace(
+            examined=total, present=present, corrected=corrected, corrected_control=control
         )
-        return Impact(total, total, len(mistakes), corrected, corrected_control)
 
     @property
     def description(self) -> str:
@@ -149,7 +154,7 @@ class Finding:
             # The images with the cue, and all images with this prediction.
             "images": len(self.images),
             "of_images": self.group["of_images"],
-            **build_impact_columns(self.impact),
+            **self._summarise_cost(),
             # The same two counts for misclassified images only. Without labels, they are 0.
             "mistakes": len(mistakes),
             "of_mistakes": self.group["of_mistakes"],
@@ -164,6 +169,73 @@ class Finding:
             "p": self.p_value,
             "n": len(self.row["put"]),  # The number of test images.
         }
+
+    @property
+    def wording(self) -> Wording:
+        """The words from which the common sentences about it are built."""
+        return Wording(
+            subject=self.description,
+            noun="cue",
+            mistake_control="a comparable harmless edit",
+            controls=dict.fromkeys(("added", "faint"), CUE_TYPES[self.kind].control_description),
+            caption="other images, with the cue added",
+        )
+
+    @property
+    def outcomes(self) -> Outcomes:
+        """The results of its trial, as the test `added`."""
+        return {"added": list(zip(self.row["put"], self.row["put_control"], strict=True))}
+
+    @property
+    def is_measurable(self) -> bool:
+        """Whether the images of all classes were searched for the cue."""
+        return bool(self.present_in)
+
+    @property
+    def gallery_images(self) -> Sequence[Row]:
+        """All of `images`."""
+        return self.images
+
+    @property
+    def linked_images(self) -> Sequence[Row]:
+        """The images on its sheet."""
+        shown = (*cue_sheet.select_cue_images(self), *cue_sheet.select_cured_images(self))
+        return [row for row, _ in shown]
+
+    def measure_presence(self, rows: pa.Table) -> np.ndarray:
+        """Give 1 to the images that have the cue, and -1 to the others."""
+        names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
+        return np.where([name in self.present_in for name in names], 1.0, -1.0)
+
+    def state(self, class_name: str) -> str:
+        """Give the rate of the class when the cue is added."""
+        rate = format_percent(_estimate_rate(self.row["put"], self.confidence))
+        return (
+            f"The model takes {self.description} for {class_name}. Added to other images, it gives "
+            f"{rate} of them that class, against {self.summary['put_control']:.0%} for a harmless "
+            "edit."
+        )
+
+    def describe(self, class_name: str) -> str:
+        """Give the result of its trial, and say what the control is."""
+        rate = format_percent(_estimate_rate(self.row["put"], self.confidence))
+        return (
+            f"The model relies on {self.description} to predict {class_name}. Added to "
+            f"{self.summary['n']} images of other classes, it turns {rate} of them into "
+            f"{class_name}, against {self.summary['put_control']:.0%} for the control, which is "
+            f"{self.wording.controls['added']}."
+        )
+
+    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
+        """Return the HTML with the cue, its trial and its cures."""
+        name, reader = stored.quote_class(self.target), stored.image_reader if has_images else None
+        return cue_sheet.render_cue_sheet(self, name, gallery_link, reader)
+
+    def draw_examples(self, stored: "StoredFindings") -> list[np.ndarray]:
+        """Return images with the cue, dimmed outside it."""
+        assert stored.image_reader is not None
+        shown = cue_sheet.highlight_regions(cue_sheet.select_cue_images(self), stored.image_reader)
+        return [pixels_HWC for _, pixels_HWC in shown]
 
     def _summarise_outcomes(self) -> dict[str, float | None]:
         """Return the rate and interval of each test, or None if the test did not run.
@@ -258,6 +330,15 @@ def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table
         cure_rows = [cure_by_image[image_id] for image_id in image_ids if image_id in cure_by_image]
         confirmed.append(replace(finding, images=image_rows, cures=cure_rows))
     return confirmed
+
+
+def attach_presence(findings: Sequence[Finding], presence: pa.Table) -> list[Finding]:
+    """Give each finding its `present_in`, from the rows of the step `presence`."""
+    images = defaultdict[str, set[tuple[str, str]]](set)
+    for row in presence.select(["shard", "key", "cues"]).to_pylist():
+        for name in row["cues"]:
+            images[name].add((row["shard"], row["key"]))
+    return [replace(cue, present_in=frozenset(images[cue.group["name"]])) for cue in findings]
 
 
 def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[dict[str, Any]]:
@@ -373,7 +454,7 @@ def _index_census(census: pa.Table) -> defaultdict[str, dict[tuple[str, str], Ro
     return images
 
 
-def _estimate_rate(outcomes: Sequence[bool], confidence: float) -> tuple[float, float, float]:
+def _estimate_rate(outcomes: Sequence[bool], confidence: float) -> Interval:
     """Return the fraction of true outcomes, and the lower and upper end of its interval."""
     return estimate_proportion(sum(outcomes), len(outcomes), confidence)
 

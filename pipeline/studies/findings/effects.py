@@ -15,6 +15,9 @@ TESTS = ("alone", "removed", "added")
 """The edits: a region on a blank image, hidden in its own image, or pasted onto another image."""
 MIN_PAIRS = 5
 """A test with fewer pairs is not run."""
+MIN_NORMALISED_EFFECT = 0.3
+"""A model with few classes must give one of them to an image without any object, so the faintest
+hint decides. A region must then have at least this normalised effect to count."""
 LOG_ODDS_DECIMALS = 3
 """Differences are rounded, so that rounding errors of the model cannot become significant."""
 
@@ -90,7 +93,7 @@ def correct_p_values(p_values: Sequence[float], n_tests: int | None = None) -> l
     """Correct the p values of one family of tests for all tests of a search.
 
     Args:
-        p_values: The p values of all cues, or those of all contexts and concepts.
+        p_values: The p values of all cues, or those of tests of the other family.
         n_tests: The size of the family, if it also has tests that ended without a p value.
 
     Returns:

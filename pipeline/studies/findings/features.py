@@ -147,13 +147,21 @@ def _encode(encoder: Any, model: Model, images_BCHW: Tensor) -> Tensor:
         to_device(model.normalise(level), model.device).to(images_BCHW.dtype) for level in (0, 1)
     )
     pixels_BCHW = (images_BCHW - black_C11) / (white_C11 - black_C11)
+    return encode_pixels(encoder, pixels_BCHW)
+
+
+@torch.inference_mode()
+def encode_pixels(encoder: Any, pixels_BCHW: Tensor) -> Tensor:
+    """Return an encoder's last feature maps of images with values from 0 to 1."""
     n_channels = 3 if pixels_BCHW.shape[1] > 2 else 1
     config = encoder.pretrained_cfg
     pixels_BCHW = interpolate(
         pixels_BCHW[:, :n_channels], config["input_size"][1:], mode="bilinear", antialias=True
     )
     mean_C11, std_C11 = (
-        to_device(torch.tensor(config[name], dtype=pixels_BCHW.dtype), model.device)[:, None, None]
+        to_device(
+            torch.tensor(config[name], dtype=pixels_BCHW.dtype).view(-1, 1, 1), pixels_BCHW.device
+        )
         for name in ("mean", "std")
     )
     (maps_BDhw,) = encoder.forward_intermediates(

@@ -51,6 +51,7 @@ class FindingsOptions:
         detector: The OWL-ViT model that locates objects if there are no boxes or masks, or None.
         image_text_model: The SigLIP model that checks the phrases and names the concepts, or None.
         phrases: What the detector is to look for, by class name. The default is the name itself.
+        kinds: The import paths of further subclasses of `ShortcutKind` to test.
         duplicates: Whether near-duplicates count as one image.
         objects: The IDs of the concepts that the user marks as the object. None keeps the marks of
             the previous search.
@@ -70,3 +71,4 @@ class FindingsOptions:
     duplicates: bool = True
     objects: list[str] | None = None
     context: list[str] | None = None
+    kinds: list[str] = field(default_factory=list)

@@ -3,7 +3,8 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from operator import attrgetter
+from typing import Any, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -16,7 +17,13 @@ from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
 from . import cue_findings, wording
-from .concepts.verdicts import Concept, judge_concepts, select_concept_findings
+from .concepts.verdicts import (
+    Concept,
+    count_tests,
+    judge_concepts,
+    select_concept_findings,
+    separate_contexts,
+)
 from .coverage import (
     describe_coverage,
     describe_untested_contexts,
@@ -25,11 +32,15 @@ from .coverage import (
 )
 from .cue_findings import Finding
 from .cue_groups import is_misclassified
-from .rows import DESCRIPTION_COLUMNS, EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from .manifest import Manifest, create_manifest, get_located, is_trusted, read_manifest
+from .rows import DESCRIPTION_COLUMNS, EVIDENCE
+from .shortcut import Shortcut
+from .swaps.result import Swap, judge_swaps
 
-AnyFinding = Finding | Concept
-"""A cue, a concept or a context. All have `id`, `kind`, `target`, `images` and `summary`."""
+AnyFinding = Finding | Concept | Swap
+"""A `Shortcut` of any kind. All also have `images` and `summary`."""
 MAX_SUSPECTS = 5
+_Shortcut = TypeVar("_Shortcut", bound=Shortcut)
 
 
 @serve_old_members
@@ -39,8 +50,10 @@ class StoredFindings:
 
     Attributes:
         verdict: A sentence with the number of findings, or the reason why there is no result.
-        findings: The shortcuts, ranked by the number of real mistakes that they cause. Among
-            equals, the cues come first, and then the contexts and concepts, each by severity.
+        findings: The shortcuts, ranked by the accuracy that they cost in the stress test, and then
+            by the real mistakes that they cause.
+        cues: Those findings that are cues.
+        swaps: The tests of the edge and of plugins' kinds, whether they are findings or not.
         concepts: The context and the concepts of each class, whether they are findings or not.
         coverage: Sentences on what was looked for, and on what could have been missed.
         manifest: The content of the file `MANIFEST_PATH`.
@@ -53,8 +66,10 @@ class StoredFindings:
     verdict: str
     findings: Sequence[AnyFinding] = ()
     concepts: Sequence[Concept] = field(default=(), repr=False)
+    cues: Sequence[Finding] = field(default=(), repr=False)
+    swaps: Sequence[Swap] = field(default=(), repr=False)
     coverage: Sequence[str] = ()
-    manifest: Mapping[str, Any] = field(default_factory=dict, repr=False)
+    manifest: Manifest = field(default_factory=create_manifest, repr=False)
     evidence: pa.Table = field(default_factory=EVIDENCE.schema.empty_table, repr=False)
     image_reader: RunImageReader | None = field(default=None, repr=False)
     untested_contexts: Mapping[int, str] = field(default_factory=dict, repr=False)
@@ -63,6 +78,16 @@ class StoredFindings:
     def __str__(self) -> str:
         sentences = [f"{finding.id}: {self.describe(finding)}" for finding in self.findings]
         return "\n".join([self.verdict, *sentences, *self.coverage])
+
+    @property
+    def contexts(self) -> list[Concept]:
+        """The entries of `concepts` that are the whole context of a class."""
+        return separate_contexts(self.concepts)[0]
+
+    @property
+    def parts(self) -> list[Concept]:
+        """The other entries of `concepts`."""
+        return separate_contexts(self.concepts)[1]
 
     @property
     def suspects(self) -> list[Concept]:
@@ -102,7 +127,15 @@ class StoredFindings:
         """
         return self.image_reader.format_class(index) if self.image_reader else f"class {index}"
 
-    def describe(self, finding: AnyFinding) -> str:
+    def quote_class(self, index: int) -> str:
+        """Return the name of a class in quotes, for a sentence.
+
+        Args:
+            index: The index of the class.
+        """
+        return wording.quote_class_name(self.format_class(index))
+
+    def describe(self, finding: Shortcut) -> str:
         """State the result of a cue, a concept or a context, together with its control.
 
         Args:
@@ -111,13 +144,10 @@ class StoredFindings:
         Returns:
             A few complete sentences.
         """
-        class_name = wording.quote_class_name(self.format_class(finding.target))
-        if isinstance(finding, Finding):
-            text = wording.describe_cue(finding, class_name)
-        else:
-            text = wording.describe_concept(finding, class_name)
+        class_name = self.quote_class(finding.target)
+        text = finding.describe(class_name)
         if any(finding is entry for entry in self.findings):
-            text += f" {wording.describe_impact(finding, class_name)}"
+            text += f" {finding.describe_cost(class_name)}"
         return text
 
 
@@ -132,15 +162,15 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
         The findings, and the data that is needed to show or export them. If the search is
         unfinished or outdated, there are no findings, and `verdict` gives the reason.
     """
-    manifest = run.read_optional_json(MANIFEST_PATH, dict)
-    # An interrupted command leaves no manifest, and therefore no version.
-    if manifest.get("version", 0) < MIN_TRUSTED_VERSION:
+    manifest = read_manifest(run)
+    if not is_trusted(manifest):
         return StoredFindings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
     evidence = read_images(run, manifest)
-    trials, census, cures = (
-        read_step_rows(run, manifest, step) for step in ("trials", "census", "cures")
+    trials, census, cures, presence, stress = (
+        read_step_rows(run, manifest, step)
+        for step in ("trials", "census", "cures", "presence", "stress")
     )
     significant = cue_findings.select_significant_cues(
         manifest["groups"], trials, manifest.get("classes", 0), options.confidence
@@ -148,24 +178,36 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
     units = Units.load(run)
     has_labels = evidence["label"].null_count < len(evidence)
     n_mistakes = _count_mistakes(evidence, units)
+    stress_pairs = {row["finding"]: row["stress"] for row in stress.to_pylist()}
+
+    def complete(shortcut: _Shortcut, **values: Any) -> _Shortcut:
+        """Add the outcomes of the stress test, and the given fields."""
+        return replace(shortcut, stress_pairs=stress_pairs.get(shortcut.id, ()), **values)
+
     concepts = [
-        replace(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)
+        complete(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)
         for concept in load_concepts(run, manifest, options.confidence)
     ]
-    cues = [
-        replace(cue, units=units, has_labels=has_labels)
-        for cue in cue_findings.attach_images(significant, census, cures)
+    swaps = [
+        complete(swap, n_mistakes=n_mistakes[swap.target])
+        for swap in load_swaps(run, manifest, concepts, options.confidence)
     ]
-    findings: list[AnyFinding] = [*cues, *select_concept_findings(concepts)]
-    findings.sort(key=lambda finding: -(finding.impact.caused if finding.impact else 0))
+    confirmed = cue_findings.attach_images(significant, census, cures)
+    cues = [
+        complete(cue, units=units, has_labels=has_labels)
+        for cue in cue_findings.attach_presence(confirmed, presence)
+    ]
+    findings = select_findings(cues, concepts, swaps)
     untested_contexts = explain_untested_contexts(manifest, evidence, concepts)
     provenance = run.index_provenance()
     reader = RunImageReader(manifest["evidence"], provenance, options.plugins)
-    coverage = describe_coverage(manifest, evidence, trials, len(significant), concepts)
+    coverage = describe_coverage(manifest, evidence, trials, len(significant), concepts, swaps)
     return StoredFindings(
-        verdict=state_result(len(findings), trials, concepts, len(untested_contexts)),
+        verdict=state_result(manifest, len(findings), trials, concepts, len(untested_contexts)),
         findings=findings,
         concepts=concepts,
+        cues=sorted(cues, key=attrgetter("cost"), reverse=True),
+        swaps=swaps,
         coverage=[*coverage, *describe_untested_contexts(untested_contexts, reader.format_class)],
         manifest=manifest,
         evidence=evidence,
@@ -175,7 +217,16 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
     )
 
 
-def read_images(run: RunDir, manifest: Mapping[str, Any]) -> pa.Table:
+def select_findings(
+    cues: Sequence[Finding], concepts: Sequence[Concept], swaps: Sequence[Swap]
+) -> list[AnyFinding]:
+    """Return the shortcuts of all kinds that the model relies on, the most costly first."""
+    relied_on = [swap for swap in swaps if swap.is_relied_on]
+    findings = [*cues, *select_concept_findings(concepts), *relied_on]
+    return sorted(findings, key=attrgetter("cost"), reverse=True)
+
+
+def read_images(run: RunDir, manifest: Manifest) -> pa.Table:
     """Read the rows of the evidence step in a fixed order, with what later steps add to them.
 
     That is the share of each located object, and the `DESCRIPTION_COLUMNS` of rows that an earlier
@@ -188,7 +239,7 @@ def read_images(run: RunDir, manifest: Mapping[str, Any]) -> pa.Table:
         survey = read_step_rows(run, manifest, "survey")
         positions = pc.index_in(format_image_ids(rows), format_image_ids(survey).combine_chunks())
         columns = {name: survey[name].take(positions) for name in DESCRIPTION_COLUMNS}
-    if objects := manifest.get("located", {}).get("objects"):
+    if objects := get_located(manifest)["objects"]:
         entries = map(objects.get, format_image_ids(rows).to_pylist())
         columns["object_share"] = pa.array([entry and entry["share"] for entry in entries])
     for name, values in columns.items():
@@ -206,7 +257,7 @@ def _count_mistakes(evidence: pa.Table, units: Units) -> Counter[int]:
     return Counter(prediction for prediction, _ in distinct)
 
 
-def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -> list[Concept]:
+def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Concept]:
     """Read and judge the contexts and concepts of a run."""
     steps = [
         (manifest.get(groups, ()), read_step_rows(run, manifest, step))
@@ -223,15 +274,25 @@ def load_concepts(run: RunDir, manifest: Mapping[str, Any], confidence: float) -
         for step in ("context_profiles", "concept_profiles")
         for row in read_step_rows(run, manifest, step).to_pylist()
     }
-    marks = manifest.get("marks", {})
+    marks, n_swaps = manifest.get("marks", {}), len(manifest.get("swap_groups", ()))
     postponed_rows = read_step_rows(run, manifest, "object_concepts").to_pylist()
     return [
         replace(entry, profile=profiles.get((entry.group["name"], entry.row["objective"]), {}))
-        for entry in judge_concepts(steps, usual_log_odds, marks, confidence, postponed_rows)
+        for entry in judge_concepts(
+            steps, usual_log_odds, marks, confidence, postponed_rows, n_swaps
+        )
     ]
 
 
-def read_step_rows(run: RunDir, manifest: Mapping[str, Any], step: str) -> pa.Table:
+def load_swaps(
+    run: RunDir, manifest: Manifest, concepts: Sequence[Concept], confidence: float
+) -> list[Swap]:
+    """Read and judge the tests of the edge and of plugins' kinds."""
+    rows = read_step_rows(run, manifest, "swaps")
+    return judge_swaps(manifest, rows, count_tests(concepts), confidence)
+
+
+def read_step_rows(run: RunDir, manifest: Manifest, step: str) -> pa.Table:
     """Read the successful rows of one step, without the images that have left the dataset.
 
     The table is empty if the step did not run.

@@ -21,8 +21,8 @@ METHOD = "findings"
 FAMILYWISE_ALPHA = 0.05
 """The nominal probability that a search reports any false finding."""
 N_TEST_FAMILIES = 2
-"""The cues are one family of tests, and the contexts and concepts are the other. Their corrected p
-values are multiplied by this number, so that each family gets half of `FAMILYWISE_ALPHA`."""
+"""The cues are one family of tests, and all other kinds are the second. Their corrected p values
+are multiplied by this number, so that each family gets half of `FAMILYWISE_ALPHA`."""
 MANY_FLIPS_OVER_CHANCE = 8
 """If an edit gives a class this many times as often as a random choice among the predicted classes,
 it needs less effect on the log-odds to be a finding. That is only possible with many classes."""
@@ -35,26 +35,7 @@ CELLS_PER_SIDE = 14
 MIN_CELL_COVERAGE = 0.25
 """`encode_cells` counts a cell as part of a region if more than this fraction of it is covered."""
 MANIFEST_PATH = "findings/trials.json"
-"""The file in a run directory that describes the last `pixel-quorum findings`. Its keys are:
-
-- `version`: The `ROWS_VERSION` that wrote it.
-- Each key of `STEP_DESCRIPTIONS`: The fingerprint of that step's rows, if the step ran.
-- `gone`: The images that have rows but are no longer in the dataset, as "<shard><tab><key>".
-- `groups`: The groups that were tried. See `Group`.
-- `untried`: The number of further groups, which the setting `groups` cut off.
-- `classes`: The number of distinct predictions.
-- `context_groups`, `concept_groups`: The classes of these two steps, each as a `Group`.
-- `encoder`: The timm model whose features formed the concepts, or None for the model's own.
-- `no_concepts`: A sentence on why concepts were not looked for, if the images are not the reason.
-- `marks`: `object` or `context` by the ID of each concept that the user has marked.
-- `options`: The options of the search that differ from their defaults.
-
-- `located`: What the detector has found, if the dataset has no boxes. See `locating.plan`.
-- `no_names`: A sentence on why the concepts have no names.
-- `object_problems`: The result of `object_check.check_objects`.
-
-Version 5 and earlier lack the keys from `context_groups` on. The last three keys are optional.
-"""
+"""The file in a run directory that holds the `Manifest`."""
 BOXES_FILE = "located_boxes.csv"
 """The table of the boxes that the detector has found, in the run directory."""
 
@@ -63,21 +44,28 @@ STEP_DESCRIPTIONS = {
     "survey": "Survey: describing the images that an earlier release has classified.",
     "phrases": "Phrases: checking that the name of each class describes its images.",
     "objects": "Objects: locating the labelled object of a sample of each class's images.",
+    "foregrounds": "Foregrounds: separating the objects from their backgrounds without a name.",
     "context": "Context: hiding the object of each class's images.",
     "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
     "trials": "Trials: adding what a group of similar images shares to images of other classes.",
     "census": "Census: finding all images that have the cue of a finding.",
     "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
+    "presence": "Presence: looking for the cues of the findings in the images of all classes.",
+    "swaps": "Swaps: giving images the edge, or another part, of images of another class.",
+    "stress": "Stress test: letting each finding point to a wrong class.",
     "mistaken_objects": "Objects: locating the labelled object of misclassified images.",
     "object_concepts": "Object concepts: testing the concepts that are the object.",
     "context_profiles": "Profiles: naming each context, and removing it from real mistakes.",
     "concept_profiles": "Profiles: naming each concept, and removing it from real mistakes.",
 }
 """The text that is printed when a step starts, by the name of the step."""
-STEP_UNITS = {"trials": "groups"} | dict.fromkeys(
-    ("phrases", "context", "concepts", "object_concepts", "context_profiles", "concept_profiles"),
-    "classes",
-)
+STEP_UNITS = {
+    "trials": "groups",
+    "swaps": "tests",
+    "stress": "findings",
+    **dict.fromkeys(("phrases", "foregrounds", "context", "concepts"), "classes"),
+    **dict.fromkeys(("object_concepts", "context_profiles", "concept_profiles"), "classes"),
+}
 """What the progress of a step counts, if it does not count images."""
 OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
@@ -102,6 +90,15 @@ MISTAKE_TYPE = pa.struct(
 )
 """Whether a misclassified image has a concept or a context, and whether it gets its label once that
 is removed, and after the control edit."""
+
+STRESS_TYPE = pa.struct([("test", pa.string()), *MISTAKE_TYPE])
+"""One image of the stress step: whether it suits the edit (`present`), and whether it gets its
+label after the edit and after the control. The shortcut is `removed` from images of its class,
+`added` to images of other classes, removed from false positives in which it is `present`, and added
+to misclassified images of its class from which it is `absent`."""
+
+FOREGROUND_TYPE = pa.struct([("boxes", pa.list_(pa.list_(pa.int32()))), ("share", pa.float64())])
+"""The rectangles that make up a foreground, in pixels, and their share of the model's input."""
 
 SCORE_COLUMNS = {
     "class_log_odds": pa.list_(pa.float32()),
@@ -173,6 +170,10 @@ SCHEMA = pa.schema(
         # The direction in which a concept or a context moves the `embedding` of an image.
         ("direction", pa.list_(pa.float32())),
         ("mistakes", pa.list_(MISTAKE_TYPE)),
+        ("stress", pa.list_(STRESS_TYPE)),
+        ("cues", pa.list_(pa.string())),  # The names of the groups whose cue an image has.
+        # For a class's `tried` and then its `mistakes`. A doubtful foreground is null.
+        ("foregrounds", pa.list_(FOREGROUND_TYPE)),
         ("evaluations", pa.int64()),
         ("seconds", pa.float64()),
         ("status", pa.string()),

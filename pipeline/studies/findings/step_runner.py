@@ -16,6 +16,7 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...data.key_lists import format_key_list
+from .manifest import Manifest, create_manifest
 from .results import read_step_rows
 from .rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_DESCRIPTIONS, STEP_UNITS, Group, ImageRecord
 
@@ -54,7 +55,7 @@ class StepRunner:
 
     settings: Mapping[str, Any]
     session: Session
-    manifest: dict[str, Any] = field(default_factory=lambda: {"version": ROWS_VERSION})
+    manifest: Manifest = field(default_factory=lambda: create_manifest(version=ROWS_VERSION))
 
     @property
     def run(self) -> RunDir:
@@ -77,10 +78,8 @@ class StepRunner:
         self, step: str, images: Iterable[Sequence[Any]], step_file: str | None
     ) -> None:
         """Run a step on some images, each of which starts with its shard and key."""
-        # The list of keys replaces every other way to select images.
-        selection: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
-        selection["keys"] = self.run.location(self._write_key_list(images))
-        self.run_on_dataset(step, step_file=step_file, dataset=self.settings["dataset"] | selection)
+        dataset = self._inputs.select_images(self.settings["dataset"], images)
+        self.run_on_dataset(step, step_file=step_file, dataset=dataset)
 
     def run_on_groups(
         self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
@@ -100,15 +99,38 @@ class StepRunner:
         return self.write_step_file(
             groups=[{**group, "members": None} for group in groups],
             others=pool,
-            images=self._write_key_list([*pool, *images]),
+            images=self._inputs.write_key_list([*pool, *images]),
             **values,
         )
 
     def write_step_file(self, **values: Any) -> str:
         """Write the input of a step, and return its path in the run directory."""
+        return self._inputs.write_json(values)
+
+    @property
+    def _inputs(self) -> "StepInputs":
+        return StepInputs(self.run, "findings")
+
+
+@dataclass(frozen=True)
+class StepInputs:
+    """Writes the inputs of steps into a `folder` of a run directory."""
+
+    run: RunDir
+    folder: str
+
+    def select_images(
+        self, dataset: Mapping[str, Any], images: Iterable[Sequence[Any]]
+    ) -> dict[str, Any]:
+        """Return the settings of a dataset in which a list of keys replaces any other selection."""
+        keys = self.run.location(self.write_key_list(images))
+        return {**dataset, **dict.fromkeys(("limit", "per_class", "seed", "slice")), "keys": keys}
+
+    def write_json(self, values: Mapping[str, Any]) -> str:
+        """Write the values of a step, and return their path in the run directory."""
         return self._write_hashed_file(json.dumps(values), "json")
 
-    def _write_key_list(self, images: Iterable[Sequence[Any]]) -> str:
+    def write_key_list(self, images: Iterable[Sequence[Any]]) -> str:
         """Write images as a file for `dataset.keys`, and return its path in the run directory."""
         image_ids = sorted({(shard, key) for shard, key, *_ in images})
         return self._write_hashed_file(format_key_list(image_ids), "txt")
@@ -116,7 +138,7 @@ class StepRunner:
     def _write_hashed_file(self, text: str, extension: str) -> str:
         """Write text to a file that is named by its hash, unless that file exists and is intact."""
         run, content = self.run, text.encode()
-        path = f"findings/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
+        path = f"{self.folder}/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
         with suppress(FileNotFoundError):
             if run.fs.cat_file(run.path(path)) == content:
                 return path

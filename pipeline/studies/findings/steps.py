@@ -21,8 +21,8 @@ from ...data import build_dataset
 from ...data.listings import share_listings
 from ...errors import UsageError
 from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
-from .concepts.verdicts import Concept, select_concept_findings
-from .cue_findings import attach_images, select_significant_cues
+from .concepts.verdicts import Concept, select_concept_findings, separate_contexts
+from .cue_findings import Finding, attach_images, attach_presence, select_significant_cues
 from .cue_groups import build_groups
 from .duplicates import find_copies
 from .features import DEFAULT_ENCODER, load_encoder
@@ -30,9 +30,10 @@ from .image_text import load_network
 from .locating.phrases import convert_to_phrase, names_an_object
 from .locating.plan import MIN_IMAGE_SIDE, ObjectSearch, attach_objects, build_step_input
 from .locating.table import save_box_table
+from .manifest import read_manifest
 from .object_check import check_objects, drop_objects
 from .options import FindingsOptions
-from .results import format_image_ids, load_concepts, read_images
+from .results import format_image_ids, load_concepts, load_swaps, read_images, select_findings
 from .rows import (
     EVIDENCE,
     MANIFEST_PATH,
@@ -45,18 +46,20 @@ from .rows import (
 )
 from .sampling import build_pool, find_stray_classes, select_independent, shuffle_images
 from .step_runner import Session, StepRunner
+from .stress_work import MAX_EXAMINED_MISTAKES, plan_stress
+from .swaps import ShortcutKind
+from .swaps.work import build_kinds, describe_kind, plan_swaps
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
-MAX_EXAMINED_MISTAKES = 32
-"""The number of images with one wrong prediction from which a context or concept is removed."""
-
+MAX_MARK_SHARE = 0.5
+"""A cue that covers more of an image is no mark, but a property of the whole image."""
 MAX_CURES_PER_FINDING = 8
 """The number of a finding's misclassified images for which a cure is searched."""
 RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
 """The settings of a run that the steps take over, besides `engine`."""
 SEARCH_OPTIONS = (
     *("images", "groups", "concepts", "encoder", "boxes", "masks"),
-    *("detector", "image_text_model", "phrases", "duplicates"),
+    *("detector", "image_text_model", "phrases", "duplicates", "kinds"),
 )
 """The options that decide which rows a search computes."""
 
@@ -85,9 +88,10 @@ def compute_findings(
         UsageError: If the model is no classifier, or if an option is invalid.
         RunError: If a step is stopped, or if too many of its rows fail.
     """
-    previous = RunDir(settings["out"], EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
+    previous = read_manifest(RunDir(settings["out"], EVIDENCE))
     previous_marks = previous.get("marks", {})
     options = _inherit_options(options or FindingsOptions(), previous.get("options", {}))
+    kinds = build_kinds(options.kinds, settings.get("plugins", ()))
     runner = StepRunner(build_step_settings(settings, options), session)
     manifest = runner.manifest
     manifest["options"] = _select_changed_options(options)
@@ -96,9 +100,11 @@ def compute_findings(
     search.keep_independent_images()
     if "stray_classes" in previous or not previous:  # An earlier release's search keeps its rows.
         search.set_stray_classes_aside()
+    manifest["seeks_foregrounds"] = previous.get("seeks_foregrounds", not previous)
     search.locate_objects()
     search.test_classes()
     search.test_cues()
+    search.test_swaps(kinds)
     concepts = load_concepts(runner.run, manifest, options.confidence)
 
     ids = {concept.id for concept in concepts}
@@ -135,6 +141,7 @@ class _Search:
         self._all_shuffled = self.shuffled
         self._units = Units()
         self._stray_classes = set[int]()
+        self._cues: list[Finding] = []
         self._object_search = ObjectSearch(runner, options)
         self._located = self._object_search.located
         provenance = runner.run.index_provenance()
@@ -167,6 +174,8 @@ class _Search:
             self.shuffled = drop_objects(self.shuffled, problems)
             return
         self._object_search.locate_sample(self.shuffled, self._reader.class_names, self._image_side)
+        if self.manifest.get("seeks_foregrounds"):
+            self._object_search.locate_foregrounds(self.shuffled, self._mistakes)
         self.manifest["located"] = self._located
         self.shuffled = attach_objects(self.shuffled, self._located["objects"])
 
@@ -191,7 +200,7 @@ class _Search:
                 self.manifest["no_concepts"] = f"The model exposes no feature map. {error}"
         if "no_concepts" in self.manifest:
             groups = []
-        self.manifest |= {"concept_groups": groups, "encoder": encoder}
+        self.manifest.update({"concept_groups": groups, "encoder": encoder})
         pool = build_donor_pool(self.shuffled, groups)
         self.runner.run_on_groups(
             "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder, **boxes
@@ -210,7 +219,7 @@ class _Search:
         )
         groups = all_groups[: self.options.groups]
         n_classes = len(pc.unique(self.evidence["prediction"]))
-        self.manifest |= {"groups": groups, "classes": n_classes}
+        self.manifest.update({"groups": groups, "classes": n_classes})
         self.manifest["untried"] = len(all_groups) - len(groups)
         targets = (group["predicted"] for group in groups)
         pool = build_pool(shuffled, targets, MAX_IMAGES_OF_OTHER_CLASSES)
@@ -224,16 +233,48 @@ class _Search:
         classes = {finding.target for finding in findings}
         cue_groups = [{**finding.group, "cue": finding.kind} for finding in findings]
         candidates = [image for image in self.images if image.prediction in classes]
-        runner.run_on_images("census", candidates, runner.write_group_file(cue_groups, pool))
+        step_file = runner.write_group_file(cue_groups, pool)
+        runner.run_on_images("census", candidates, step_file)
+        runner.run_on_images("presence", self.images, step_file)
 
         census = runner.read_rows("census")
+        confirmed = attach_images(findings, census, census.schema.empty_table())
+        self._cues = attach_presence(confirmed, runner.read_rows("presence"))
         mistakes = [
             (row["shard"], row["key"])
-            for finding in attach_images(findings, census, census.schema.empty_table())
+            for finding in self._cues
             for row in finding.misclassified_images[:MAX_CURES_PER_FINDING]
         ]
         if mistakes:
             runner.run_on_images("cures", mistakes, None)
+
+    def test_swaps(self, kinds: Mapping[str, ShortcutKind]) -> None:
+        """Test the edge and the plugins' kinds. A mark at the edge is not to be reported twice."""
+        marks = [cue for cue in self._cues if cue.row["share"] < MAX_MARK_SHARE]
+        marked = {image for cue in marks for image in cue.present_in}
+        unmarked = [image for image in self.shuffled if image[:2] not in marked]
+        groups, pool = plan_swaps(kinds, unmarked)
+        self.manifest["swap_groups"] = groups
+        self.manifest["kinds"] = {name: describe_kind(kind) for name, kind in kinds.items()}
+        needs_objects = any(kind.needs_objects for kind in kinds.values())
+        self.runner.run_on_groups(
+            "swaps",
+            groups,
+            pool,
+            kinds=self.options.kinds,
+            versions=[kind.version for kind in kinds.values()],
+            **build_step_input(self._located["objects"] if needs_objects else {}),
+        )
+
+    def _stress_findings(self) -> None:
+        """Run the stress test of all findings, including the concepts that the user has marked."""
+        run, confidence = self.runner.run, self.options.confidence
+        concepts = load_concepts(run, self.manifest, confidence)
+        swaps = load_swaps(run, self.manifest, concepts, confidence)
+        findings = sorted(select_findings(self._cues, concepts, swaps), key=lambda entry: entry.id)
+        objects = self._located["objects"] | self._located["mistakes"]
+        groups, pool = plan_stress(findings, self.shuffled, attach_objects(self._mistakes, objects))
+        self.runner.run_on_groups("stress", groups, pool, **build_step_input(objects))
 
     def describe_concepts(
         self, concepts: Sequence[Concept], on_verdict: Callable[[], object] | None
@@ -242,15 +283,18 @@ class _Search:
         # A concept of unknown role is examined too, because the user may mark it as context later.
         examined = [entry for entry in concepts if entry.is_relied_on and entry.role != "object"]
         mistakes = self._sample_mistakes({concept.target for concept in examined})
+        self._stress_findings()
+        contexts, parts = separate_contexts(concepts)
+        profile = partial(self._profile, examined=examined, mistakes=mistakes)
         steps = {
-            "context": partial(self._profile, "context", concepts, examined, mistakes),
+            "context": partial(profile, "context", "context", 0, contexts),
             "object": partial(self._test_postponed, concepts),
-            "concept": partial(self._profile, "concept", concepts, examined, mistakes),
+            "concept": partial(profile, "concept", "concepts", self.options.concepts, parts),
         }
         if on_verdict:
             needed = {finding.kind for finding in select_concept_findings(concepts)}
             for name in list(steps):
-                if name in needed or self.manifest["marks"]:  # Marks can make any concept count.
+                if name in needed or self.manifest.get("marks"):  # Marks can make anything count.
                     steps.pop(name)()
             self.save()
             on_verdict()
@@ -263,7 +307,7 @@ class _Search:
         """Test the concepts that are the object."""
         postponed = [concept for concept in concepts if concept.is_postponed]
         objectives = _list_objectives(postponed)
-        all_groups = self.manifest["concept_groups"]
+        all_groups = self.manifest.get("concept_groups", [])
         groups = [{**group, "postponed": objectives[group["predicted"]]} for group in all_groups]
         self.runner.run_on_groups(
             "object_concepts",
@@ -278,15 +322,17 @@ class _Search:
     def _profile(
         self,
         kind: str,
+        source_step: str,
+        n_concepts: int,
         concepts: Sequence[Concept],
         examined: Sequence[Concept],
         mistakes: Mapping[int, Sequence[ImageRecord]],
     ) -> None:
         """Name the contexts or the concepts, and remove those in `examined` from real mistakes."""
-        concepts = [concept for concept in concepts if concept.kind == kind]
         if not concepts:
             return
-        objectives = _list_objectives([concept for concept in examined if concept.kind == kind])
+        ids = {concept.id for concept in examined}
+        objectives = _list_objectives([concept for concept in concepts if concept.id in ids])
         targets = {concept.target for concept in concepts}
         all_groups = self.manifest[f"{kind}_groups"]
         groups = [
@@ -303,10 +349,10 @@ class _Search:
             f"{kind}_profiles",
             groups,
             build_donor_pool(self.shuffled, all_groups),
-            source=self.manifest.get("concepts" if kind == "concept" else "context"),
+            source=self.manifest.get(source_step),
             ids=[concept.id for concept in concepts],
-            concepts=self.options.concepts if kind == "concept" else 0,
-            encoder=self.manifest["encoder"],
+            concepts=n_concepts,
+            encoder=self.manifest.get("encoder"),
             image_text_model=self._namer,
             **build_step_input(self._located["objects"] | self._located["mistakes"]),
         )
@@ -324,17 +370,20 @@ class _Search:
         """The side of a square with as many pixels as the median image."""
         return math.sqrt(np.median(self.evidence["pixels"]))
 
+    @property
+    def _mistakes(self) -> list[ImageRecord]:
+        """The misclassified images in random order, with only one of each unit and class."""
+        wrong = (
+            image for image in self._all_shuffled if image.label not in (None, image.prediction)
+        )
+        independent = select_independent(wrong, self._units)
+        return drop_objects(independent, self.manifest.get("object_problems", {}))
+
     def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
         """Return a random sample of the images that wrongly get each class, with their objects."""
         mistakes = defaultdict[int, list[ImageRecord]](list)
-        wrong = (
-            image
-            for image in self._all_shuffled
-            if image.prediction in targets and image.label not in (None, image.prediction)
-        )
-        independent = select_independent(wrong, self._units)
-        independent = drop_objects(independent, self.manifest.get("object_problems", {}))
-        for image in attach_objects(independent, self._located["objects"]):
+        wrong = [image for image in self._mistakes if image.prediction in targets]
+        for image in attach_objects(wrong, self._located["objects"]):
             if len(mistakes[image.prediction]) < MAX_EXAMINED_MISTAKES:
                 mistakes[image.prediction].append(image)
         if self._located["objects"]:

@@ -11,11 +11,10 @@ from ...analysis.statistics.summary_files import build_typed_table
 from ...core.storage import RunDir
 from ..base import AggregationOptions, Study, StudySummary
 from . import tables
-from .cue_findings import Finding
+from .concepts.sentences import TEST_EXPLANATIONS
 from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
 from .section import build_section, build_tracker_samples, list_linked_images
-from .wording import TEST_EXPLANATIONS
 
 MAX_PRINTED_CLASSES = 20
 TEXT_WIDTH = 100
@@ -33,11 +32,10 @@ def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary
         findings or not, become concepts.parquet.
     """
     stored = load_findings(run, options)
-    concepts = [concept for concept in stored.concepts if concept.kind == "concept"]
     all_tables = {
         "findings": tables.build_cue_table(stored),
         "context": tables.build_context_table(stored),
-        "concepts": tables.build_concept_table(stored, concepts, "The concepts of each class"),
+        "concepts": tables.build_concept_table(stored, stored.parts, "The concepts of each class"),
         "outside": tables.build_outside_table(stored, options.confidence),
     }
     concept_records = [*all_tables["context"].records, *all_tables["concepts"].records]
@@ -69,11 +67,7 @@ def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table
     paragraphs = [stored.verdict]
     if all_tables["findings"].rows:
         paragraphs += [all_tables["findings"].to_text(), tables.CUE_LEGEND]
-    paragraphs += [
-        wrap(f"{finding.id}: {stored.describe(finding)}")
-        for finding in stored.findings
-        if not isinstance(finding, Finding) and finding.kind == "concept"
-    ]
+    paragraphs += [wrap(f"{finding.id}: {stored.describe(finding)}") for finding in stored.findings]
     if context_rows := all_tables["context"].rows:
         text = replace(all_tables["context"], rows=context_rows[:MAX_PRINTED_CLASSES]).to_text()
         if n_more := len(context_rows[MAX_PRINTED_CLASSES:]):

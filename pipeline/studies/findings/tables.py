@@ -4,14 +4,13 @@ from collections.abc import Sequence
 from typing import Any
 
 from ...analysis.report.tables import Table, format_interval
+from .concepts.sentences import CONTEXT_EXPLANATION, FEW_CLASSES_EXPLANATION
+from .concepts.sheet import EFFECT_HEADINGS, format_effect
 from .concepts.verdicts import Concept
-from .cue_findings import Finding, summarise_evidence_outside_boxes
-from .effects import TESTS, Effect
+from .cue_findings import summarise_evidence_outside_boxes
+from .effects import TESTS
 from .results import AnyFinding, StoredFindings
 from .wording import (
-    CONTEXT_EXPLANATION,
-    FEW_CLASSES_EXPLANATION,
-    format_log_odds,
     format_percent,
     quote_class_name,
 )
@@ -34,7 +33,6 @@ control: The same fraction after a comparable edit that should have no effect.
 moved: The same fraction when the cue is added at another position.
 cue removed: The fraction of images with the cue that keep this prediction when it is removed.
 misclassified: How many of the images that wrongly get this prediction have the cue."""
-EFFECT_HEADINGS = ("images", "get the class", "control", "difference", "change of log-odds")
 
 
 def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
@@ -49,8 +47,7 @@ def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
 
 def build_cue_table(stored: StoredFindings) -> Table:
     """Tabulate the cues that are findings."""
-    cues = [finding for finding in stored.findings if isinstance(finding, Finding)]
-    records = [build_record(stored, cue) for cue in cues]
+    records = [build_record(stored, cue) for cue in stored.cues]
     cells = [
         [
             record["class"],
@@ -74,7 +71,7 @@ def build_context_table(stored: StoredFindings) -> Table:
 
     The largest difference from the control comes first.
     """
-    contexts = [concept for concept in stored.concepts if concept.kind == "context"]
+    contexts = stored.contexts
     contexts.sort(key=lambda context: -context.effects["alone"].change.value)
     cells = [
         [
@@ -97,7 +94,7 @@ def describe_context_table(stored: StoredFindings) -> str:
         "with the control. The strength compares the change of log-odds with the change that whole "
         "images of the class make."
     )
-    contexts = [concept for concept in stored.concepts if concept.kind == "context"]
+    contexts = stored.contexts
     if any(context.is_too_faint for context in contexts):
         text += f" {FEW_CLASSES_EXPLANATION}"
     for context in contexts:
@@ -148,14 +145,3 @@ def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
     ]
     title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
     return Table(["prediction", "images", "outside"], cells, title, records)
-
-
-def format_effect(effect: Effect) -> list[str]:
-    """Format the result of one test, with a cell for each of the `EFFECT_HEADINGS`."""
-    return [
-        str(effect.n),
-        format_percent(effect.rate),
-        format_percent(effect.control_rate),
-        format_percent(effect.change, "+"),
-        format_log_odds(effect.log_odds_change),
-    ]

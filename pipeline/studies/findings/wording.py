@@ -1,53 +1,45 @@
 """Put the results of tests into sentences, for the terminal, the report, trackers and Python."""
 
 import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from ...analysis.statistics.intervals import Interval
 from ...core.system.counts import format_count
-from .concepts.verdicts import MIN_NORMALISED_EFFECT, Concept
-from .cue_findings import Finding
-from .cues import CUE_TYPES
-from .effects import Effect
+from .impact import Impact
+from .stress import Stress
 
-TEST_EXPLANATIONS = {
-    "alone": (
-        "The concept is shown on a blank image. The control shows the same region of an image of "
-        "another class."
-    ),
-    "removed": (
-        "The concept is hidden in its own image. The control hides a region of the same size and "
-        "shape elsewhere in that image."
-    ),
-    "added": (
-        "The concept is pasted onto an image of another class. The control pastes the same region "
-        "of a third image."
-    ),
-}
-"""The edit and the control of each test."""
-CONTEXT_EXPLANATION = (
-    "The control hides the same rectangles in images of other classes, whose own objects are "
-    "painted over."
-)
-FEW_CLASSES_EXPLANATION = (
-    "The model has few classes, and must give one of them even to an image without any object, so "
-    "the faintest hint can decide. A region therefore counts only if it changes the log-odds by at "
-    f"least {MIN_NORMALISED_EFFECT:.0%} of the change that whole images of the class make."
-)
-_EDITS = {
-    "alone": "Alone on a blank image, it gives {name} in {rate} of {n} images",
-    "removed": "When it is hidden, {rate} of {n} images are still classified as {name}",
-    "added": "Pasted onto {n} images of other classes, it turns {rate} of them into {name}",
-}
-_CONTROLS = {
-    "alone": "for the same region of an image of another class",
-    "removed": "when a region of the same shape is hidden elsewhere",
-    "added": "for the same region of a third image",
-}
-_MISTAKE_WORDS = {
-    "context": ("background", "swapping it for a similar one"),
-    "concept": ("concept", "hiding another region"),
-}
-"""What is removed from the mistakes, and the control, by the kind of finding."""
+DEFAULT_ADVICE = "For the next training, give the shortcut to all classes equally, or remove it."
+STRESS_CAVEAT = "This is a stress test on edited images, not a forecast."
+TOO_FEW_MISTAKES = "These mistakes are too few to tell whether it is a cause."
+
+
+@dataclass(frozen=True, kw_only=True)
+class Wording:
+    """The words in which the sentences about one kind of shortcut differ from those about others.
+
+    Attributes:
+        subject: What the model relies on, such as "the background". Findings with the same subject
+            form one statement of the verdict.
+        noun: One word for it, without an article.
+        removal: What happens to it in the images of its class in the stress test, as a predicate.
+        mistake_control: The control of removing it from a mistake.
+        controls: The control of each test.
+        edits: A clause on the edit of each test for which the usual clause does not do.
+        caption: What its stored pictures show.
+        advice: How to train a model without it.
+        headline: The heading of its sheet, with the fields `what` and `name`.
+    """
+
+    subject: str
+    noun: str
+    removal: str = "is removed"
+    mistake_control: str
+    controls: Mapping[str, str]
+    edits: Mapping[str, str] = field(default_factory=dict)
+    caption: str
+    advice: str = DEFAULT_ADVICE
+    headline: str = "The model relies on {what} to predict {name}"
 
 
 def quote_class_name(name: str) -> str:
@@ -69,111 +61,50 @@ def format_log_odds(interval: Interval) -> str:
     return "{:+z.1f} [{:+z.1f}, {:+z.1f}]".format(*interval)
 
 
-def describe_cue(finding: Finding, class_name: str) -> str:
-    """State the result of a cue's trial."""
-    summary = finding.summary
-    rate = Interval(summary["put"], summary["put_low"], summary["put_high"])
+def format_stress(stress: Stress, wording: Wording, class_name: str) -> str:
+    """Return a clause on one direction of a stress test, in which "it" is the shortcut."""
+    edit = {
+        "removed": f"images of {class_name} when it {wording.removal}",
+        "added": f"other images when it points to {class_name}",
+    }
     return (
-        f"The model relies on {finding.description} to predict {class_name}. Added to "
-        f"{summary['n']} images of other classes, it turns {format_percent(rate)} of them into "
-        f"{class_name}, against {summary['put_control']:.0%} for the control, which is "
-        f"{CUE_TYPES[finding.kind].control_description}."
+        f"{format_percent(stress.accuracy)} on {stress.n} {edit[stress.test]} "
+        f"(control: {stress.control_accuracy.value:.0%})"
     )
 
 
-def describe_concept(concept: Concept, class_name: str, *, with_caveats: bool = True) -> str:
-    """State the result of a context, or of the tests of a concept that decide about it."""
-    n_present, n_images = concept.counts
-    if concept.kind == "context":
-        effect = concept.effects["alone"]
-        sentences = [
-            f"With the object hidden, {n_present} of {n_images} images of {class_name} are still "
-            f"classified so: {format_percent(effect.rate)}, against "
-            f"{format_percent(effect.control_rate)} for the control.",
-            CONTEXT_EXPLANATION,
-            f"The context{format_name(concept)} changes the log-odds of the class by "
-            f"{format_log_odds(effect.log_odds_change)}, which is "
-            f"{concept.normalise_effect('alone'):z.0%} of the change that whole images of the "
-            "class make.",
-        ]
-        if concept.is_relied_on:
-            sentences.append(
-                "The model can therefore tell the class from its surroundings. This does not show "
-                "that the surroundings overrule a visible object."
-            )
-    else:
-        sentences = [
-            f"This concept{format_name(concept)} is in {n_present} of {n_images} held-out images "
-            f"that are classified as {class_name}.",
-            _describe_role(concept),
-            *(_describe_effect(effect, class_name) for effect in concept.decisive_effects),
-        ]
-        if not concept.effects:
-            sentences.append("It is too rare to be tested.")
-        elif not concept.significant_effects:
-            sentences.append("No test shows that the model relies on it.")
-    if concept.is_too_faint:
-        sentences.append(
-            "It changes predictions, but its effect on the log-odds is too faint to count."
-        )
-    if with_caveats:
-        sentences += list_caveats(concept, class_name)
-    return " ".join(sentences)
+def describe_stress(results: Sequence[Stress], wording: Wording, class_name: str) -> str:
+    """State both directions of a stress test. The text is empty if neither was tested."""
+    clauses = ", and ".join(format_stress(stress, wording, class_name) for stress in results)
+    return clauses and f"The accuracy is {clauses}. {STRESS_CAVEAT}"
 
 
-def describe_impact(finding: Finding | Concept, class_name: str) -> str:
-    """Say how many real mistakes a finding causes. One that causes none is called a risk."""
-    impact = finding.impact
-    if impact is None or impact.kind == "unknown":
+def describe_impact(impact: Impact | None, wording: Wording, class_name: str) -> str:
+    """Say how many real mistakes the edits correct, and whether that shows a cause."""
+    if impact is None or (impact.total and not impact.examined and not impact.absent):
         return "Whether it causes mistakes is unknown, because no labelled mistake was examined."
-    risk = "This is a risk that causes no mistake here"
+    noun, sentences = wording.noun, []
     if not impact.total:
-        return f"{risk}: no image is wrongly called {class_name}."
-    noun, control = _MISTAKE_WORDS.get(finding.kind, ("cue", "a comparable harmless edit"))
-    images = f"{format_count(impact.examined, 'images')} wrongly called {class_name}"
-    if impact.examined < impact.total:
-        images += f" ({impact.total - impact.examined} more not examined)"
-    if not impact.present:
-        return f"{risk}: the {noun} is in none of {images}."
-    text = (
-        f"The {noun} is in {impact.present} of {images}. Removing the {noun} corrects "
-        f"{impact.corrected} of them, and {control} corrects {impact.corrected_control}."
-    )
-    return f"{text} It is a cause of mistakes." if impact.caused else f"{risk}. {text}"
-
-
-def format_name(concept: Concept) -> str:
-    """Return the name of a concept or a context in brackets after a space, or "" without one."""
-    return f" ({concept.name}, model-labelled)" if concept.name else ""
-
-
-def list_caveats(concept: Concept, class_name: str) -> list[str]:
-    """List the caveats on how a concept was tested, such as the correction for multiple tests."""
-    caveats = []
-    if concept.kind == "concept" and concept.effects and not concept.significant_effects:
-        caveats.append("The tests are corrected for their number.")
-    if concept.is_too_faint:
-        caveats.append(FEW_CLASSES_EXPLANATION)
-    if concept.is_class_of_blank and "alone" in concept.effects:
-        caveats.append(
-            f"A blank image is classified as {class_name}, so a region counts for that class only "
-            "if it alone gives higher log-odds than the blank image."
+        sentences.append(f"No image is wrongly called {class_name} here.")
+    elif impact.examined:
+        images = f"{format_count(impact.examined, 'images')} wrongly called {class_name}"
+        if impact.examined < impact.total:
+            images += f" ({impact.total - impact.examined} more not examined)"
+        sentences.append(f"The {noun} is in {impact.present or 'none'} of {images}.")
+    if impact.present:
+        sentences.append(
+            f"Removing the {noun} corrects {impact.corrected} of them, and "
+            f"{wording.mistake_control} corrects {impact.corrected_control}."
         )
-    return caveats
-
-
-def _describe_role(concept: Concept) -> str:
-    """Return a sentence on whether a concept is the object."""
-    role = "context" if concept.role == "context" else "the object"
-    if concept.mark:
-        return f"You have marked it as {role}."
-    if concept.role == "unknown":
-        return "It may be the object or context."
-    outside = concept.row["outside"]
-    return f"It counts as {role}, because {outside:.0%} of it lies outside the annotated objects."
-
-
-def _describe_effect(effect: Effect, class_name: str) -> str:
-    """Return a sentence on one test of a concept."""
-    edit = _EDITS[effect.test].format(name=class_name, n=effect.n, rate=format_percent(effect.rate))
-    return f"{edit}, against {effect.control_rate.value:.0%} {_CONTROLS[effect.test]}."
+    if impact.absent:
+        sentences.append(
+            f"Added to {format_count(impact.absent, 'misclassified images')} of {class_name} "
+            f"without it, the {noun} corrects {impact.restored}, and its control "
+            f"{impact.restored_control}."
+        )
+    conclusions = {
+        "cause": "It is a cause of mistakes.",
+        "unknown": TOO_FEW_MISTAKES,
+        "risk": "No mistake here was traced to it, but it is a risk on other data.",
+    }
+    return " ".join([*sentences, conclusions[impact.kind]])

@@ -1,6 +1,6 @@
 """The base classes of the steps: work on single images, and work on whole groups or classes."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
@@ -14,10 +14,12 @@ from ...inference.players import View
 from ...inference.players.label_maps import stamp_folder
 from ..base.work import Row, Work
 from .cells import pool_to_cells
+from .concepts.edits import AnnotatedImage
 from .map_store import MapStore
 from .mask_files import MaskFolder
 from .objects import ObjectLocator
 from .rows import EVIDENCE, Group, ImageRecord
+from .trios import Trio
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,3 +102,27 @@ class GroupWork(StepWork):
         group = self.groups[shard, key]
         row = super().build_row(shard, key, method_name, facet)
         return row | {"finding": group["name"], "prediction": group["predicted"]}
+
+    def find_ref(self, record: ImageRecord) -> SampleRef:
+        """Look up where an image is stored, or raise a `ValueError` if the dataset has lost it."""
+        if (record.shard, record.key) not in self.refs:
+            raise ValueError(
+                f"{record.shard} no longer has the image {record.key}. Restore the image, or run "
+                f"{self.kind.job} again."
+            )
+        return self.refs[record.shard, record.key]
+
+    def read_annotated(self, record: ImageRecord) -> AnnotatedImage:
+        """Read an image of this step, and its object if the evidence step has found one.
+
+        An image or annotations that can no longer be read raise a `ValueError`.
+        """
+        view = self.read_view(self.find_ref(record))
+        has_object = record.object_share is not None
+        object_HW = self.objects.locate(view, record.prediction) if has_object else None
+        return AnnotatedImage(view.image_CHW, object_HW)
+
+    def read_trios(self, trios: Iterable[Sequence[int]]) -> Iterator[Trio[AnnotatedImage]]:
+        """Read the images of each trio, which are given as indices into the pool."""
+        for indices in trios:
+            yield Trio(*(self.read_annotated(self.pool[index]) for index in indices))

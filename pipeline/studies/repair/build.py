@@ -1,7 +1,7 @@
 """Build the work of one step from the settings that `source` sends to the workers."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cache
 from typing import Any
 
@@ -28,12 +28,10 @@ class _RepairStepOptions(StepOptions):
     Attributes:
         source: The run directory of the findings. `out` is the run directory of the step's rows.
         moved_shards: The new location of the findings' images, or None if they have not moved.
-        plugins: Other packages whose classes the stored settings may name.
     """
 
     source: str
     moved_shards: Any = None
-    plugins: list[str] = field(default_factory=list)
 
 
 def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> StepWork:

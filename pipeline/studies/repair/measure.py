@@ -8,13 +8,11 @@ import numpy as np
 
 from ...analysis.statistics.intervals import Interval, compute_difference_interval
 from ...analysis.statistics.paired_proportions import estimate_rate_difference
-from ..findings.concepts.verdicts import Concept
-from ..findings.cues import CUE_TYPES
+from ..findings.editor import UNUSED_EDITS
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from .cross_fitting import CrossFit
-from .edits import UNUSED_EDITS
 from .features import ImageFeatures, PairFeatures
 from .rates import compare_rates
 from .result import Example, Measurement, Topic
@@ -28,11 +26,6 @@ EDITS = {
     "faint": "added more faintly to images of other classes",
     "added": "added to images of other classes",
     "removed": "hidden in images of the class",
-}
-REGION_CONTROLS = {
-    "alone": "the same region of an image of another class",
-    "added": "the same region of an image of another class",
-    "removed": "hiding a region of the same shape elsewhere in the image",
 }
 
 
@@ -95,9 +88,9 @@ class ShortcutComparison:
             if is_decisive or verdict == HAS_GROWN:
                 summary.append(f"{finding.id}: {verdict} {outcome}")
             measurements = [edited, control, effect]
-            if is_chosen and not isinstance(finding, Concept):
+            if is_chosen and not finding.needs_partners:
                 measurements += self._measure_edited_accuracy(f"{edited.name}/accuracy", pairs)
-            text = f"{verdict} {outcome} The control is {describe_control(finding, test)}."
+            text = f"{verdict} {outcome} The control is {finding.wording.controls[test]}."
             examples = self._select_examples(finding.target, test, pairs)
             topics.append(
                 Topic(heading=heading, text=text, measurements=measurements, examples=examples)
@@ -160,16 +153,7 @@ class ShortcutComparison:
 
 def describe_edit(finding: AnyFinding, test: str) -> str:
     """Describe the image edit of a shortcut test, as a clause that can follow "When"."""
-    if finding.kind == "context" and test == "alone":
-        return "the object is hidden and only its context is visible"
-    return f"{finding.description} is {EDITS[test]}"
-
-
-def describe_control(finding: AnyFinding, test: str) -> str:
-    """Say what the control of a test is."""
-    if isinstance(finding, Concept):
-        return REGION_CONTROLS[test]
-    return CUE_TYPES[finding.kind].control_description
+    return finding.wording.edits.get(test, f"{finding.description} is {EDITS[test]}")
 
 
 def _estimate_effect_change(change_M: np.ndarray, confidence: float) -> Interval:

@@ -5,7 +5,6 @@ from itertools import cycle
 from typing import NamedTuple
 
 from ...errors import UsageError
-from ..findings.concepts.verdicts import Concept
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import has_context, select_independent, shuffle_images
@@ -93,7 +92,7 @@ def select_findings(verdict: Verdict, options: RepairOptions) -> list[AnyFinding
     except UsageError as error:
         raise UsageError(f"findings={error}") from None
     for finding in chosen:
-        if isinstance(finding, Concept) and finding.role == "object":
+        if finding.role == "object":
             raise UsageError(
                 f"findings={finding.id}: This concept is the object itself, on which the model "
                 "should rely. If it is not, mark it with `pixel-quorum findings out=<run> "
@@ -117,7 +116,7 @@ def plan_images(
     shuffled = _list_images(stored)
     sampled = set(shuffled[:n_images])
     selected = set(sampled)
-    for finding in [*chosen, *(other for other in others if isinstance(other, Concept))]:
+    for finding in [*chosen, *(other for other in others if other.needs_partners)]:
         members = [image for image in shuffled if get_class(image) == finding.target]
         selected.update(members[:MAX_CLASS_IMAGES])
     images = [image for image in shuffled if image in selected]
@@ -126,7 +125,7 @@ def plan_images(
     cue_sources = {
         ImageRecord(*values)
         for finding in chosen
-        if not isinstance(finding, Concept)
+        if not finding.needs_partners
         for values in finding.group["tried"]
     }
     stratified = sorted(
@@ -172,14 +171,14 @@ def _iter_edits(
         for index, image in images.items()
         if finding.target not in (image.prediction, image.label)
     ]
-    if not isinstance(finding, Concept):
+    if not finding.needs_partners:
         tested = set(others[:n_tests])
         yield from ((index, Edit(finding.id, index in tested)) for index in images)
         return
 
     def is_usable(index: int) -> bool:
         """Return whether an image has the annotations that the finding's tests need."""
-        return not finding.row["cut_object"] or has_context(images[index])
+        return not finding.needs_objects or has_context(images[index])
 
     members = [index for index, image in images.items() if get_class(image) == finding.target]
     donors = list(filter(is_usable, others))

@@ -18,13 +18,13 @@ from ...core.system.credentials import redact_secrets
 from ...data.moving import relocate_dataset
 from ...errors import UsageError
 from ..audit.rows import AUDIT, ROW_NAME
-from ..findings.concepts.verdicts import Concept
+from ..findings.manifest import is_trusted, read_manifest
 from ..findings.options import FindingsOptions
 from ..findings.results import AnyFinding, StoredFindings
-from ..findings.rows import EVIDENCE, MANIFEST_PATH, MIN_TRUSTED_VERSION
+from ..findings.rows import EVIDENCE
+from ..findings.shortcut import Outcomes
 from ..findings.step_runner import Session
 from ..findings.steps import build_step_settings
-from ..findings.wording import quote_class_name
 from .rows import REPAIR
 from .source import FindingsSource, compute_step
 
@@ -32,8 +32,6 @@ RETESTS_DIRECTORY = "shortcuts"
 """The run directory of the retests, inside the directory of the re-evaluations."""
 CHECKPOINTS_FILE = "checkpoints.json"
 WEIGHTS_DIGITS = 8
-Outcomes = Mapping[str, Sequence[Sequence[bool]]]
-"""For each pair of each test, whether the edited image and its control get the finding's class."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -232,31 +230,9 @@ def get_finding_key(finding: AnyFinding) -> str:
     return f"{finding.id} {finding.row['fingerprint']}"
 
 
-def get_original_outcomes(finding: AnyFinding) -> Outcomes:
-    """Return the stored results, image by image, of the tests that established a finding.
-
-    Returns:
-        For each test that showed the model's reliance, such as `added`, one pair for each image:
-        whether the edited image got the finding's class, and whether its control did.
-    """
-    row = finding.row
-    if not isinstance(finding, Concept):
-        return {"added": list(zip(row["put"], row["put_control"], strict=True))}
-    return {
-        test: [(pair["hit"], pair["hit_control"]) for pair in row["pairs"] if pair["test"] == test]
-        for test in (effect.test for effect in finding.decisive_effects)
-    }
-
-
-def name_target(source: FindingsSource, finding: AnyFinding) -> str:
-    """Name the class of a finding for a sentence."""
-    return quote_class_name(source.stored.format_class(finding.target))
-
-
 def _has_search(run: str) -> bool:
     """Return whether a directory has a finished search whose findings can be trusted."""
-    manifest = RunDir(run, EVIDENCE).read_optional_json(MANIFEST_PATH, dict)
-    return manifest.get("version", 0) >= MIN_TRUSTED_VERSION
+    return is_trusted(read_manifest(Storage(run)))
 
 
 def _open_audit(out: str, weights: str | None, plugins: Sequence[str]) -> FindingsSource | None:
@@ -290,5 +266,5 @@ def _describe_search(source: FindingsSource) -> Checkpoint:
         weights=source.weights_hash[:WEIGHTS_DIGITS],
         settings=source.settings["model"],
         sources=[source.run.location().rstrip("/")],
-        outcomes={get_finding_key(finding): get_original_outcomes(finding) for finding in findings},
+        outcomes={get_finding_key(finding): finding.outcomes for finding in findings},
     )

@@ -1,7 +1,5 @@
 """Open the findings of a run, and let the workers compute rows about them."""
 
-import hashlib
-import json
 import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -11,12 +9,11 @@ import pyarrow as pa
 
 from ...core.components import check_targets
 from ...core.storage import RunDir
-from ...data.key_lists import format_key_list
 from ...errors import UsageError
 from ..base import AggregationOptions
 from ..findings.results import StoredFindings, load_findings
 from ..findings.rows import EVIDENCE, METHOD
-from ..findings.step_runner import Session
+from ..findings.step_runner import Session, StepInputs
 from .rows import REPAIR
 
 EXECUTION_SETTINGS = ("cluster", "lock", "retry", "max_failed", "plugins")
@@ -93,21 +90,12 @@ def compute_step(
         RunError: If the step is stopped, or if too many of its rows fail.
     """
     run = RunDir(settings["out"], REPAIR)
-    selection: dict[str, Any] = dict.fromkeys(("limit", "per_class", "seed", "slice"))
-    selection["keys"] = run.location(_write_input(run, format_key_list(sorted(images)), "txt"))
-    step_file = _write_input(run, json.dumps(content), "json")
-    dataset = settings["dataset"] | selection
+    inputs = StepInputs(run, "inputs")
+    dataset = inputs.select_images(settings["dataset"], images)
+    step_file = inputs.write_json(content)
     outcome = session.complete_step(
         {**settings, "step": step, "step_file": step_file, "dataset": dataset},
         "findings" if step == "retest" else "images",
         stage=step.replace("_", " ").capitalize(),
     )
     return run.read(fingerprint=outcome.fingerprints[METHOD], status="ok")
-
-
-def _write_input(run: RunDir, text: str, extension: str) -> str:
-    """Write text to a file that is named by its hash, and return its path in the run directory."""
-    content = text.encode()
-    path = f"inputs/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
-    run.write(run.path(path), content)
-    return path

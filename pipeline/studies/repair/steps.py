@@ -15,14 +15,13 @@ from ...core.storage import Storage
 from ...errors import UsageError
 from ...models import Model
 from ..base import AggregationOptions
-from ..findings.concepts.verdicts import Concept
+from ..findings.editor import UNUSED_EDITS
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding
 from ..findings.step_runner import Session
 from ..verdict.results import Verdict, build_verdict
 from .balanced_fit import MAX_CLASSES, BalancedSearch
 from .cross_fitting import CrossFit, LayerSearch, cross_fit
-from .edits import UNUSED_EDITS
 from .export import export_training_images
 from .features import ImageFeatures, list_image_names
 from .folds import NO_FOLD, check_subject_count, describe_folds
@@ -205,7 +204,7 @@ class _Repair:
         """Return the search that the labels allow, and the number of views that it needs."""
         model, original = network.model, network.read_layer()
         n_classes = len(original.weight_KD)
-        regions = {entry.id: entry.target for entry in self.chosen if isinstance(entry, Concept)}
+        regions = {entry.id: entry.target for entry in self.chosen if entry.needs_partners}
         invariant = InvariantSearch(
             model=model,
             original=original,
@@ -245,6 +244,8 @@ class _Repair:
         groupings = list(self.groupings)
         with_cue = list_image_names(rows.select(["shard", "key"]).filter(rows["has_cue"]))
         if with_cue and not self.options.groups:
+            cues = {finding.id for finding in self.chosen if not finding.needs_partners}
+            groupings = [grouping for grouping in groupings if grouping.name not in cues]
             conditions = ["without the cue", "with the cue"]
             groupings.append(Grouping("cue", conditions, dict.fromkeys(with_cue, 1)))
         return groupings or [Grouping("all", [""])]

@@ -20,12 +20,11 @@ from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ..base.work import Row
 from ..findings.class_probe import ClassProbe
-from ..findings.concepts.verdicts import Concept
+from ..findings.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.replay import FindingReplay
 from ..findings.tiles import TILE_SIDE_PIXELS
 from ..findings.work import StepWork
-from .edits import UNUSED_EDITS, CueEditor, Pair, RegionEditor, RegionImages
-from .plan import Edit, PlannedImage, get_class
+from .plan import Edit, PlannedImage, get_class, has_label
 from .rows import REPAIR
 
 CROP_FRACTIONS = (0.85, 0.7)
@@ -49,7 +48,7 @@ class PlannedWork(StepWork):
     plan: Sequence[PlannedImage]
     chosen: Sequence[str]
     open_replay: Callable[[str], FindingReplay]
-    _editors: dict[str, CueEditor | RegionEditor] = field(default_factory=dict, init=False)
+    _replays: dict[str, FindingReplay] = field(default_factory=dict, init=False)
 
     @cached_property
     def _planned_by_name(self) -> Mapping[tuple[str, str], PlannedImage]:
@@ -73,22 +72,24 @@ class PlannedWork(StepWork):
             )
         return planned, np.random.default_rng(zlib.crc32(sample.key.encode()))
 
-    def _load_editor(self, finding_id: str) -> CueEditor | RegionEditor:
-        """Return the editor of a finding, which is built on first use."""
-        if finding_id not in self._editors:
-            replay = self.open_replay(finding_id)
-            editor_type = RegionEditor if isinstance(replay.finding, Concept) else CueEditor
-            self._editors[finding_id] = editor_type(replay)
-        return self._editors[finding_id]
+    def _load_replay(self, finding_id: str) -> FindingReplay:
+        """Return the replay of a finding, which is opened on first use."""
+        if finding_id not in self._replays:
+            self._replays[finding_id] = self.open_replay(finding_id)
+        return self._replays[finding_id]
 
-    def _locate_region(
-        self, editor: RegionEditor, view: View, planned: PlannedImage, edit: Edit
-    ) -> EngineCoroutine[RegionImages | None]:
-        """Read the partners of an edit, and find its region in the image."""
-        assert edit.donor is not None and edit.host is not None
-        donor, host = self.plan[edit.donor], self.plan[edit.host]
-        views = [_assign_class(view, planned), self._read_planned(donor), self._read_planned(host)]
-        return (yield from editor.locate(*views))
+    def _prepare_edit(
+        self, edit: Edit, view: View, mirrored_CHW: Tensor, rng: np.random.Generator
+    ) -> EngineCoroutine[RepairImages | None]:
+        """Locate the shortcut and read any partners, or return None if they have nothing to get."""
+        editor = self._load_replay(edit.finding).editor
+        image = editor.annotate(view)
+        region_HW = yield from editor.locate(image)
+        planned = [self.plan[index] for index in (edit.donor, edit.host) if index is not None]
+        if planned and region_HW is None:
+            return None
+        partners = [editor.annotate(self._read_planned(partner)) for partner in planned]
+        return RepairImages(image, mirrored_CHW, region_HW, partners, rng)
 
     def _read_planned(self, planned: PlannedImage) -> View:
         """Read an image of the plan, with its class as its label."""
@@ -106,26 +107,22 @@ class FeatureWork(PlannedWork):
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Run the model on the first `n_views` views, the counter-examples and the tests."""
         planned, rng = self._look_up(image)
+        image = _assign_class(image, planned)
         views = _build_views(image.image_CHW, rng)
         pairs: list[tuple[str, Pair]] = []
         has_cue = False
         for edit in planned.edits:
-            editor = self._load_editor(edit.finding)
-            is_chosen = edit.finding in self.chosen
+            images = yield from self._prepare_edit(edit, image, views[1], rng)
+            if images is None:
+                continue
+            replay, is_chosen = self._load_replay(edit.finding), edit.finding in self.chosen
             new_pairs: list[Pair] = []
-            if isinstance(editor, CueEditor):
-                is_detected = editor.detect(image.image_CHW)
-                if is_chosen:
-                    has_cue |= is_detected
-                    new_pairs += editor.build_counter_examples(views[0], views[1], rng)
-                if edit.is_tested and not is_detected:
-                    added, faint = editor.build_test_pairs(image.image_CHW, rng)
-                    new_pairs += [added, faint] if is_chosen else [added]
-            elif images := (yield from self._locate_region(editor, image, planned, edit)):
-                if is_chosen:
-                    new_pairs += editor.build_counter_examples(images, self.model.normalise(0))
-                if edit.is_tested:
-                    new_pairs += editor.build_test_pairs(images)
+            if is_chosen:
+                has_cue |= images.region_HW is not None and not images.partners
+                new_pairs += replay.editor.build_counter_examples(images)
+            if edit.is_tested:
+                tests = replay.editor.build_test_pairs(images, replay.finding.outcomes)
+                new_pairs += [pair for pair in tests if is_chosen or pair.test != "faint"]
             pairs += [(edit.finding, pair) for pair in new_pairs]
 
         # A view that is also one side of a pair is evaluated only once.
@@ -157,25 +154,22 @@ class TrainingImageWork(PlannedWork):
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Edit the image for each finding that is repaired."""
         planned, rng = self._look_up(image)
-        label = get_class(planned.record)
+        image = _assign_class(image, planned)
         edited: list[tuple[str, str, int, Tensor]] = []
+        limits = self.model.normalise(0), self.model.normalise(1)
         for edit in planned.edits if planned.is_exported else ():
             if edit.finding not in self.chosen:
                 continue
-            editor = self._load_editor(edit.finding)
-            if isinstance(editor, CueEditor):
-                image_CHW = image.image_CHW
-                pair, _ = editor.build_counter_examples(image_CHW, image_CHW.flip(-1), rng)
-                if not editor.detect(image_CHW):
-                    edited.append((edit.finding, "added", label, pair.edited_CHW))
-                elif planned.record.label == label:  # The shortcut may have caused a prediction.
-                    edited.append((edit.finding, "removed", label, pair.control_CHW))
-            elif images := (yield from self._locate_region(editor, image, planned, edit)):
-                assert edit.host is not None
-                replaced_CHW, host_CHW = editor.build_training_images(images)
-                host_label = get_class(self.plan[edit.host].record)
-                edited.append((edit.finding, "replaced", label, replaced_CHW))
-                edited.append((edit.finding, "added", host_label, host_CHW))
+            images = yield from self._prepare_edit(edit, image, image.image_CHW.flip(-1), rng)
+            if images is None:
+                continue
+            editor = self._load_replay(edit.finding).editor
+            host = planned if edit.host is None else self.plan[edit.host]
+            for name, pixels_CHW, shows_host in editor.build_training_images(images):
+                owner = (host if shows_host else planned).record
+                # The shortcut may have caused the prediction that stands in for a missing label.
+                if name != "removed" or has_label(owner):
+                    edited.append((edit.finding, name, get_class(owner), pixels_CHW.clamp(*limits)))
         training_images = [
             {"finding": finding_id, "edit": name, "label": label}
             | {"png": _encode_png(image.with_image(edited_CHW))}

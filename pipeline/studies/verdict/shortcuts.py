@@ -2,14 +2,18 @@
 
 import re
 import shlex
+from collections.abc import Sequence
+from itertools import chain, zip_longest
 
-from ...analysis.statistics.intervals import Interval
 from ...core.system.counts import format_count
 from ..findings.coverage import describe_untested_contexts
-from ..findings.cue_findings import Finding
+from ..findings.locating.phrases import may_need_another_phrase
+from ..findings.manifest import get_located
 from ..findings.results import AnyFinding
 from ..findings.rows import BOXES_FILE
-from ..findings.wording import describe_impact, format_name, format_percent
+from ..findings.wording import (
+    format_stress,
+)
 from .results import Verdict
 from .statements import (
     MAX_LISTED_ENTRIES,
@@ -19,40 +23,19 @@ from .statements import (
     truncate_statements,
 )
 
+MAX_WARNINGS = 3
+
 
 def describe_finding(verdict: Verdict, finding: AnyFinding) -> str:
-    """Return the result of a finding's main test, and the mistakes that the finding causes."""
+    """Return the results of a finding's main test and stress test, and the mistakes it causes."""
     name = quote_class(verdict, finding.target)
-    if isinstance(finding, Finding):
-        summary = finding.summary
-        rate = format_percent(Interval(summary["put"], summary["put_low"], summary["put_high"]))
-        test = (
-            f"The model takes {finding.description} for {name}. Added to other images, it gives "
-            f"{rate} of them that class, against {summary['put_control']:.0%} for a harmless edit."
-        )
-    elif finding.kind == "context":
-        effect = finding.effects["alone"]
-        test = (
-            f"The model tells {name} by the background{format_name(finding)}. With the object "
-            f"hidden, {format_percent(effect.rate)} of its images are still called {name}, but "
-            f"only {effect.control_rate.value:.0%} of other images are."
-        )
-    else:
-        test = f"The model tells {name} by something{format_name(finding)} that is not the object."
-    return f"{test} {describe_impact(finding, name)}"
+    return f"{finding.state(name)} {finding.describe_cost(name)}"
 
 
 def state_findings(verdict: Verdict) -> list[Statement]:
-    """Return a statement for each finding, and for each reason why contexts were not tested."""
+    """Return a statement for each kind of finding, and each reason for untested contexts."""
     stored = verdict.stored
-    statements = [
-        Statement(
-            f"{finding.id}: {describe_finding(verdict, finding)}",
-            tiles=finding.row["shown"],
-            caption=_TILE_CAPTIONS.get(finding.kind, "other images, with the cue added"),
-        )
-        for finding in verdict.findings
-    ]
+    statements = [_state_kind(verdict, findings) for findings in _group_findings(verdict)]
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     return [
         *(truncate_statements(statements, "findings.csv") or [Statement(stored.verdict)]),
@@ -60,33 +43,61 @@ def state_findings(verdict: Verdict) -> list[Statement]:
     ]
 
 
-_TILE_CAPTIONS = {
-    "context": "still get the class, with the object hidden",
-    "concept": "the concept",
-}
+def _group_findings(verdict: Verdict) -> list[list[AnyFinding]]:
+    """Return the findings that differ only in their class together, the most costly first."""
+    by_subject: dict[str, list[AnyFinding]] = {}
+    for finding in verdict.findings:
+        by_subject.setdefault(finding.wording.subject, []).append(finding)
+    return list(by_subject.values())
+
+
+def _state_kind(verdict: Verdict, findings: Sequence[AnyFinding]) -> Statement:
+    """State the most costly finding of a kind in full, and the others by their stress tests."""
+    first, *others = findings
+    text = f"{first.id}: {describe_finding(verdict, first)}"
+    if others:
+        listed = [_abridge(verdict, finding) for finding in others[:MAX_LISTED_ENTRIES]]
+        if n_more := len(others) - len(listed):
+            listed.append(f"{n_more} more in findings.csv")
+        text += f" The model also relies on {first.wording.subject} for {', '.join(listed)}."
+    tiles = chain.from_iterable(zip_longest(*(finding.row["shown"] for finding in findings)))
+    return Statement(text, tiles=list(filter(None, tiles)), caption=first.wording.caption)
+
+
+def _abridge(verdict: Verdict, finding: AnyFinding) -> str:
+    """Return the class of a finding, with its ID and its cost in brackets."""
+    details = [finding.id]
+    for _, _, accuracy, control, _ in finding.stress[:1]:
+        details.append(f"{accuracy.value:.0%} right under stress against {control.value:.0%}")
+    if finding.impact and finding.impact.caused:
+        details.append("a cause of mistakes")
+    return f"{quote_class(verdict, finding.target)} ({'; '.join(details)})"
 
 
 def advise_on_boxes(verdict: Verdict) -> list[Statement]:
     """Return how to get the untested contexts tested, and how to check located boxes."""
     stored = verdict.stored
-    located = stored.manifest.get("located", {})
+    located = get_located(stored.manifest)
     advice = []
-    if located.get("objects") and verdict.findings:
+    if located["objects"] and verdict.findings:
         text = (
-            "A detector drew the boxes around the objects. Look at them in the report, and if they "
+            "A network drew the boxes around the objects. Look at them in the report, and if they "
             f"miss the objects, correct {BOXES_FILE} and give it as dataset.boxes."
         )
         advice.append(Statement(text))
     if stored.manifest.get("object_problems"):
         advice.append(Statement("Correct the boxes or masks as described above, and audit again."))
-    elif stored.untested_contexts and not (located.get("objects") and verdict.findings):
+    elif stored.untested_contexts and not (located["objects"] and verdict.findings):
         text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
-        if located.get("classes") and not located["problem"]:
-            target = next(iter(stored.untested_contexts))
+        problems = {int(label): entry["problem"] for label, entry in located["classes"].items()}
+        targets = [label for label in problems if may_need_another_phrase(problems[label])]
+        if targets and not located["problem"]:
+            target = targets[0]
             name = verdict.name_class(target)
             key = name if re.fullmatch(r"\w+", name) else target
-            setting = shlex.quote(f"findings.phrases.{key}=small dog")
-            advice.append(Statement(f"{text}, or say what the object is, as in:", setting))
+            setting = shlex.quote(f"findings.phrases.{key}=<what the object is>")
+            text += ". If the images are photographs of everyday objects, you can name these:"
+            advice.append(Statement(text, setting))
         elif stored.evidence["object_share"].null_count == len(stored.evidence):
             advice.append(Statement(f"{text}."))
     return advice
@@ -99,16 +110,25 @@ def list_causes(verdict: Verdict) -> list[AnyFinding]:
 
 def list_shortcut_warnings(verdict: Verdict) -> list[str]:
     """Return short sentences on the shortcuts, which stand directly below the headline."""
-    n_findings = len(verdict.findings)
-    return [f"The model relies on {format_count(n_findings, 'shortcuts')}."] if n_findings else []
+    warnings, kinds = [], _group_findings(verdict)
+    for findings in kinds[:MAX_WARNINGS]:
+        first, n_classes = findings[0], len({finding.target for finding in findings})
+        name = quote_class(verdict, first.target)
+        classes = name if n_classes == 1 else format_count(n_classes, "classes")
+        text = f"The model tells {classes} by {first.wording.subject}."
+        if first.stress:
+            result = format_stress(first.stress[0], first.wording, name)
+            text += f" In a stress test, the accuracy is {result}."
+        warnings.append(text)
+    if subjects := [findings[0].wording.subject for findings in kinds[MAX_WARNINGS:]]:
+        warnings.append(f"The model also relies on {', and on '.join(subjects)}.")
+    return warnings
 
 
 def advise_on_findings(verdict: Verdict) -> list[Statement]:
     """Return how to get rid of the shortcuts. There must be a finding."""
-    advice, causes = [], list_causes(verdict)
-    if causes and not verdict.failure_groups:
-        text = "For the next training, give the shortcut to all classes equally, or remove it."
-        advice.append(Statement(text))
+    texts = dict.fromkeys(finding.wording.advice for finding in verdict.findings)
+    advice, causes = list(map(Statement, texts)), list_causes(verdict)
     text = "To weaken the shortcut without retraining, refit the last layer:"
     if not causes:
         text = f"The shortcut may cause mistakes on other data, so watch it there. {text}"

@@ -322,7 +322,9 @@ def test_a_finding_is_repeated_on_another_model_with_the_same_images(stored, out
 
         shard, key, *_ = finding.group["tried"][finding.row["pairs"][0]["image"]]
         view = same.work.read_view(same.work.refs[shard, key])
-        rest_CHW = view.image_CHW * ~run_coroutine(same, same.locate_region(view))
+        rest_CHW = view.image_CHW * ~run_coroutine(
+            same, same.editor.locate(same.editor.annotate(view))
+        )
         assert int(rest_CHW.any(0).sum()) == OBJECT_SIDE**2 and rest_CHW[1].max() < 0.01
     with pytest.raises(UsageError, match=r"No finding or concept has this ID.*context-0"):
         stored.find("context-7")

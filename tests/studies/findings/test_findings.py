@@ -477,7 +477,7 @@ def test_a_cue_is_added_removed_and_tested_again(tmp_path):
     refs = list(replay.work.data.index())[9:11]
     pixels_BCHW = torch.stack([replay.work.read_view(ref).image_CHW for ref in refs])
     images = ImageBatch(pixels_BCHW, torch.zeros(2, CELLS_PER_SIDE, CELLS_PER_SIDE))
-    detector = replay.fitted_cue.detector
+    detector = replay.editor.detector
     assert detector.detect(images).tolist() == [True, False]
     edited = [detector.cue.remove_from(images[:1]), detector.cue.add_to(images[1:])]
     assert MODEL.logits(torch.cat([pixels_BCHW, *edited])).argmax(1).tolist() == [1, 0, 0, 1]

@@ -7,6 +7,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from pipeline.models import Model
+from pipeline.studies.findings.cues.overlay import Overlay
 from pipeline.studies.findings.rows import ImageRecord
 from pipeline.studies.repair.balanced_fit import BalancedSearch, balance_groups
 from pipeline.studies.repair.cross_fitting import cross_fit
@@ -14,7 +15,6 @@ from pipeline.studies.repair.features import ImageFeatures, PairFeatures
 from pipeline.studies.repair.invariant_fit import InvariantSearch
 from pipeline.studies.repair.layer import Layer
 from pipeline.studies.repair.options import RepairTolerance
-from pipeline.studies.repair.overlay import Overlay
 from pipeline.studies.repair.plan import N_FOLDS, Edit, PlannedImage
 
 pytestmark = pytest.mark.usefixtures("one_thread")

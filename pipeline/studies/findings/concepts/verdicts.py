@@ -4,7 +4,8 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from itertools import compress
+from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
@@ -14,8 +15,15 @@ from PIL import Image
 from ....analysis.statistics.intervals import estimate_mean, estimate_proportion
 from ....core.components import compute_fingerprint
 from ..cells import pool_to_cells, upsample_grid
-from ..effects import LOG_ODDS_DECIMALS, TESTS, Effect, correct_p_values, estimate_effect
-from ..impact import Impact, build_impact_columns
+from ..effects import (
+    LOG_ODDS_DECIMALS,
+    MIN_NORMALISED_EFFECT,
+    TESTS,
+    Effect,
+    correct_p_values,
+    estimate_effect,
+)
+from ..impact import Impact
 from ..rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -24,17 +32,18 @@ from ..rows import (
     Group,
     ImageRecord,
 )
+from ..shortcut import Outcomes, Row, Shortcut
 from ..tiles import decode_tile
+from ..wording import Wording, format_percent
+from . import sentences
+from .sheet import render_concept_sheet, render_context_sheet
 
-Row = Mapping[str, Any]
-
-MIN_NORMALISED_EFFECT = 0.3
-"""A model with few classes must give one of them to an image without any object, so the faintest
-hint decides. A region must then have at least this normalised effect to count."""
+if TYPE_CHECKING:
+    from ..results import StoredFindings
 
 
 @dataclass(frozen=True, kw_only=True)
-class Concept:
+class Concept(Shortcut):
     """A concept of a class, or the class's whole context, with the results of its tests.
 
     Attributes:
@@ -55,10 +64,7 @@ class Concept:
         is_postponed: Whether it is the object, and its tests therefore run after the verdict.
     """
 
-    group: Group = field(repr=False)
-    row: Row = field(repr=False)
     effects: Mapping[str, Effect]
-    confidence: float
     usual_log_odds: float
     n_choices: int | None
     p_values: Mapping[str, float] = field(default_factory=dict)
@@ -72,21 +78,18 @@ class Concept:
     @property
     def kind(self) -> str:
         """`context` for everything outside the object, or `concept`."""
-        return "context" if self.row["objective"] == "context" else "concept"
+        return "concept"
 
     @property
-    def target(self) -> int:
-        """The class."""
-        return self.group["predicted"]
-
-    @cached_property
     def id(self) -> str:
         """A name such as `context-701` or `concept-701-3fa2`.
 
         The last part changes with the concept's regions, so an ID never means two concepts.
         """
-        if self.kind == "context":
-            return f"context-{self.target}"
+        return self._id
+
+    @cached_property
+    def _id(self) -> str:
         first_key = ImageRecord(*self.group["tried"][0]).key
         digest = compute_fingerprint([first_key, self.row["objective"], self.row["regions"]])
         return f"concept-{self.target}-{digest[:ID_DIGITS]}"
@@ -110,13 +113,12 @@ class Concept:
         """What it does to real mistakes, or None without labels or if that was not examined."""
         if self.n_mistakes is None or (self.n_mistakes and self.profile.get("mistakes") is None):
             return None
-        return Impact.count(self.n_mistakes, self.profile.get("mistakes") or ())
+        misses = self._select_stress_pairs("absent")
+        return Impact.count(self.n_mistakes, self.profile.get("mistakes") or (), misses)
 
     @property
     def description(self) -> str:
         """The concept in a few words."""
-        if self.kind == "context":
-            return "the context around the object"
         return "a concept that is not the object" if self.role == "context" else "a concept"
 
     @property
@@ -204,8 +206,6 @@ class Concept:
         These are the held-out images for a concept. For a context, they are the tested images, and
         those count that keep their class without the object.
         """
-        if self.kind == "context":
-            return sum(pair["hit"] for pair in self.row["pairs"]), len(self.row["pairs"])
         regions = self.row["regions"]
         return sum(map(bool, regions[len(regions) // 2 :])), self.row["held_out"]
 
@@ -221,13 +221,10 @@ class Concept:
 
         They have the keys of the census rows of a cue.
         """
-        hits = {pair["image"] for pair in self.row["pairs"] if pair["hit"]}
         images: list[Row] = []
-        for member, cells in enumerate(self.row["regions"]):
-            if not cells or (self.kind == "context" and member not in hits):
-                continue
+        for member in self._list_members():
             region_hw = torch.zeros(self.row["grid"])
-            region_hw.view(-1)[cells] = 1
+            region_hw.view(-1)[self.row["regions"][member]] = 1
             size = [CELLS_PER_SIDE * side for side in region_hw.shape]
             record = ImageRecord(*self.group["tried"][member])._asdict()
             images.append(
@@ -259,7 +256,7 @@ class Concept:
             "p": min(self.p_values.values(), default=None),
         }
         if self.is_relied_on and self.role != "object":
-            columns |= build_impact_columns(self.impact)
+            columns |= self._summarise_cost()
         if n_images and self.kind == "concept":
             presence = estimate_proportion(n_present, n_images, self.confidence)
             columns |= presence.to_columns("present")
@@ -269,6 +266,138 @@ class Concept:
                 columns[f"{test}_normalised"] = self.normalise_effect(test)
         return columns
 
+    @property
+    def wording(self) -> Wording:
+        """The words from which the common sentences about it are built."""
+        return sentences.CONCEPT_WORDING
+
+    @property
+    def carriers(self) -> list[ImageRecord]:
+        """The tested images that have a region of it."""
+        return list(compress(super().carriers, self.row["regions"]))
+
+    @property
+    def outcomes(self) -> Outcomes:
+        """The results of the tests that show the model's reliance."""
+        pairs = self.row["pairs"]
+        return {
+            test: [(pair["hit"], pair["hit_control"]) for pair in pairs if pair["test"] == test]
+            for test in (effect.test for effect in self.decisive_effects)
+        }
+
+    @property
+    def is_measurable(self) -> bool:
+        """Whether it has a direction in the space of the model's features."""
+        return bool(self.profile.get("direction"))
+
+    def measure_presence(self, rows: pa.Table) -> np.ndarray | None:
+        """Score images along its direction, from halfway between its class and the others."""
+        direction_D = np.array(self.profile["direction"], np.float32)
+        score_n, start = np.full(len(rows), np.nan), 0
+        for chunk in rows["embedding"].chunks:
+            embeddings_nD = np.asarray(chunk.flatten(), np.float32).reshape(-1, len(direction_D))
+            score_n[start + np.flatnonzero(chunk.is_valid())] = embeddings_nD @ direction_D
+            start += len(chunk)
+        is_own_n = np.asarray(rows["label"]) == self.target
+        if is_own_n.all() or not is_own_n.any():
+            return None
+        own, other = np.nanmedian(score_n[is_own_n]), np.nanmedian(score_n[~is_own_n])
+        return score_n - (own + other) / 2 if own > other else None
+
+    def state(self, class_name: str) -> str:
+        """Say in one sentence that the model relies on it."""
+        name = sentences.format_name(self)
+        return f"The model tells {class_name} by something{name} that is not the object."
+
+    def describe(self, class_name: str) -> str:
+        """Give the results of the tests that decide about it, with their caveats."""
+        caveats = sentences.list_caveats(self, class_name)
+        return " ".join([sentences.describe_concept(self, class_name), *caveats])
+
+    def describe_presence(self, class_name: str) -> tuple[str, str]:
+        """Name the images that have it, and those that lack it."""
+        name = f"{self.id}{sentences.format_name(self)}"
+        return f"with {name}", f"without {name}"
+
+    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
+        """Return the HTML with its cut-outs and its tests."""
+        return render_concept_sheet(stored, self, has_images=has_images)
+
+    def _list_members(self) -> list[int]:
+        """Return the indices of `images` among the tested images."""
+        return [member for member, cells in enumerate(self.row["regions"]) if cells]
+
+
+class Context(Concept):
+    """Everything outside the objects of a class. It has only the test `alone`."""
+
+    @property
+    def kind(self) -> str:
+        """The word `context`."""
+        return "context"
+
+    @property
+    def id(self) -> str:
+        """A name such as `context-701`."""
+        return f"context-{self.target}"
+
+    @property
+    def description(self) -> str:
+        """The context in a few words."""
+        return "the context around the object"
+
+    @property
+    def wording(self) -> Wording:
+        """The words from which the common sentences about it are built."""
+        return sentences.CONTEXT_WORDING
+
+    @property
+    def counts(self) -> tuple[int, int]:
+        """The images that keep their class without the object, and all tested images."""
+        return len(self._list_members()), len(self.row["pairs"])
+
+    def state(self, class_name: str) -> str:
+        """Give the rate of the class with the object hidden."""
+        effect = self.effects["alone"]
+        return (
+            f"The model tells {class_name} by the background{sentences.format_name(self)}. With "
+            f"the object hidden, {format_percent(effect.rate)} of its images are still called "
+            f"{class_name}, but only {effect.control_rate.value:.0%} of other images are."
+        )
+
+    def describe(self, class_name: str) -> str:
+        """Give the result of its test, with its caveats."""
+        caveats = sentences.list_caveats(self, class_name)
+        return " ".join([sentences.describe_context(self, class_name), *caveats])
+
+    def describe_presence(self, class_name: str) -> tuple[str, str]:
+        """Name the images that have this background, and those that lack it."""
+        name = sentences.format_name(self)
+        return (
+            f"on the usual background of {class_name}{name}",
+            f"without their usual background{name and f' (not {self.name}, model-labelled)'}",
+        )
+
+    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
+        """Return the HTML with its pictures and the concepts that lie in it."""
+        return render_context_sheet(stored, self, has_images=has_images)
+
+    def _list_members(self) -> list[int]:
+        return sorted(pair["image"] for pair in self.row["pairs"] if pair["hit"])
+
+
+def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[Concept]]:
+    """Return the contexts, and the concepts proper."""
+    return (
+        [concept for concept in concepts if isinstance(concept, Context)],
+        [concept for concept in concepts if not isinstance(concept, Context)],
+    )
+
+
+def count_tests(concepts: Sequence[Concept]) -> int:
+    """Count the planned tests, whether they have finished or not."""
+    return sum(len(concept.unfinished_tests.union(concept.effects)) for concept in concepts)
+
 
 def judge_concepts(
     steps: Sequence[tuple[Sequence[Group], pa.Table]],
@@ -276,6 +405,7 @@ def judge_concepts(
     marks: Mapping[str, str],
     confidence: float,
     postponed_rows: Sequence[Row] = (),
+    n_other_tests: int = 0,
 ) -> list[Concept]:
     """Estimate the effects of all contexts and concepts, and correct for the number of tests.
 
@@ -288,6 +418,7 @@ def judge_concepts(
         marks: The role that the user has given to concepts, by their ID.
         confidence: The confidence level of the intervals.
         postponed_rows: The rows of the step `object_concepts`.
+        n_other_tests: The number of swaps, which belong to the same family of tests.
 
     Returns:
         The contexts, and the concepts that some image has, by class.
@@ -301,7 +432,7 @@ def judge_concepts(
                 continue
             pairs = later_pairs.get((row["finding"], row["objective"])) or row["pairs"]
             measured = [pair for pair in pairs if pair["hit"] is not None]
-            concept = Concept(
+            concept = (Context if row["objective"] == "context" else Concept)(
                 group=groups_by_name[row["finding"]],
                 row=row | {"pairs": measured},
                 effects=_estimate_effects(measured, confidence),
@@ -313,16 +444,15 @@ def judge_concepts(
             )
             concepts.append(replace(concept, mark=marks.get(concept.id)))
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
-    return _add_suspicion(_add_p_values(concepts))
+    return _add_suspicion(_add_p_values(concepts, count_tests(concepts) + n_other_tests))
 
 
-def _add_p_values(concepts: Sequence[Concept]) -> list[Concept]:
+def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
     """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
 
     The postponed tests count in the number of tests. Their results do not loosen the correction of
     the other tests, so the verdict is the same before and after they have run.
     """
-    n_tests = sum(len(concept.unfinished_tests.union(concept.effects)) for concept in concepts)
     finished = {
         (index, test): effect.p_value
         for index, concept in enumerate(concepts)

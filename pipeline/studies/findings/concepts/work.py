@@ -4,7 +4,7 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice, zip_longest
+from itertools import zip_longest
 from typing import Any, ClassVar
 
 import numpy as np
@@ -20,12 +20,11 @@ from ...base.work import KnownRows, RequestedRows, Row
 from ..class_probe import ClassProbe, compute_log_odds
 from ..effects import MIN_PAIRS, TESTS
 from ..features import FeatureMapProgram, load_encoder
-from ..futility import is_futile, plan_looks
 from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord
 from ..sampling import select_others
 from ..tiles import encode_tile
 from ..work import GroupWork
-from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
+from .edits import ImagePair, hide_region, paste_region
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
 from .plan import MAX_CLASS_IMAGES
 
@@ -155,25 +154,6 @@ class ClassWork(GroupWork):
         """Read the images of the class that `ref` represents."""
         return ClassImages(self, self.groups[ref.shard, ref.key])
 
-    def find_ref(self, record: ImageRecord) -> SampleRef:
-        """Look up where an image is stored, or raise a `ValueError` if the dataset has lost it."""
-        if (record.shard, record.key) not in self.refs:
-            raise ValueError(
-                f"{record.shard} no longer has the image {record.key}. Restore the image, or run "
-                f"{self.kind.job} again."
-            )
-        return self.refs[record.shard, record.key]
-
-    def read_annotated(self, record: ImageRecord) -> AnnotatedImage:
-        """Read an image of this step, and its object if the evidence step has found one.
-
-        An image or annotations that can no longer be read raise a `ValueError`.
-        """
-        view = self.read_view(self.find_ref(record))
-        has_object = record.object_share is not None
-        object_HW = self.objects.locate(view, record.prediction) if has_object else None
-        return AnnotatedImage(view.image_CHW, object_HW)
-
     def _run_tests(
         self, probe: ClassProbe, images: ClassImages, row: Row
     ) -> EngineCoroutine[list[Row]]:
@@ -182,11 +162,7 @@ class ClassWork(GroupWork):
         for test in TESTS:
             planned = [pair for pair in row["pairs"] if pair["test"] == test]
             edits = images.iter_pairs(row | {"pairs": planned}, self.model.device)
-            outcomes: list[Row] = []
-            for n_pairs in plan_looks(len(planned)):
-                if outcomes and is_futile(test, outcomes, len(planned)):
-                    break
-                outcomes += yield from probe.compare_pairs(islice(edits, n_pairs - len(outcomes)))
+            outcomes = yield from probe.run_test(test, edits, len(planned))
             pairs += [
                 pair | outcome for pair, outcome in zip_longest(planned, outcomes, fillvalue={})
             ]

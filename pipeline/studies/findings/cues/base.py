@@ -24,6 +24,8 @@ class Cue(ABC):
         min_distinctness: The number of standard deviations by which the cue must be more present
             in the group than in the test images.
         min_images: The number of images that a group needs for this kind of cue to be fitted.
+        has_many_positions: Whether `add_to` puts the cue elsewhere in each image of a batch.
+        is_translucent: Whether the image shows through the cue.
     """
 
     description: ClassVar[str]
@@ -33,6 +35,8 @@ class Cue(ABC):
     may_define_class: ClassVar[bool] = False
     min_distinctness: ClassVar[float] = 0.5
     min_images: ClassVar[int] = 2
+    has_many_positions: ClassVar[bool] = False
+    is_translucent: ClassVar[bool] = False
 
     @classmethod
     @abstractmethod

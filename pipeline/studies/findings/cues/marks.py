@@ -143,6 +143,7 @@ class FixedMark(Cue):
 class MovingMark(FixedMark):
     """The same pixels at a different position in each image, near the image's decisive region."""
 
+    has_many_positions = True
     description = "a mark in any place"
     ranking_weight = 0.95
 

@@ -35,6 +35,7 @@ class OverlaidPattern(Cue):
         edges_ICHW: The saturated edges of each image of the group, in float16.
     """
 
+    is_translucent = True
     description = "a pattern {where}"
     ranking_weight = 0.75
     occurs_in_objects = True

@@ -55,6 +55,15 @@ class DetectionImage:
         assert self.view.sample is not None
         return self.view.sample
 
+    def mark_boxes(self, boxes_N4: np.ndarray) -> tuple[list[list[int]], Tensor]:
+        """Return boxes in pixels, as a table of annotations gives them, and their mask (H, W)."""
+        sample = self.sample
+        frame = {"units": "fractions", "upright": sample.exif is not False}
+        pixels_N4 = np.array(fit_boxes_to_image(boxes_N4.tolist(), frame, sample))
+        rounded_N4 = np.hstack([np.floor(pixels_N4[:, :2]), np.ceil(pixels_N4[:, 2:])])
+        corners = drop_enclosed_boxes(rounded_N4.astype(int)).tolist()
+        return corners, rasterise_boxes(corners, "xyxy", sample, self.view.preprocessing)
+
 
 @dataclass(frozen=True, kw_only=True)
 class DetectionWork(StepWork):
@@ -92,7 +101,7 @@ class DetectionWork(StepWork):
         boxes_N4 = widen_boxes(found_N5[found_N5[:, 0] >= min_score, 1:])
         for _ in range(MAX_REPEATED_SEARCHES):
             try:
-                corners, object_HW = self._mark_boxes(image, boxes_N4)
+                corners, object_HW = image.mark_boxes(boxes_N4)
             except ValueError:
                 return [{"object_error": "The object lies outside the model's input."} | probe.cost]
             row = {
@@ -110,17 +119,6 @@ class DetectionWork(StepWork):
                 return [row | probe.cost]
             boxes_N4 = np.vstack([boxes_N4, widen_boxes(new_N4)])
         return [{"object_error": "The detector keeps finding further objects."} | probe.cost]
-
-    def _mark_boxes(
-        self, image: DetectionImage, boxes_N4: np.ndarray
-    ) -> tuple[list[list[int]], Tensor]:
-        """Return boxes in pixels, as a table of annotations gives them, and their mask (H, W)."""
-        sample = image.sample
-        frame = {"units": "fractions", "upright": sample.exif is not False}
-        pixels_N4 = np.array(fit_boxes_to_image(boxes_N4.tolist(), frame, sample))
-        rounded_N4 = np.hstack([np.floor(pixels_N4[:, :2]), np.ceil(pixels_N4[:, 2:])])
-        corners = drop_enclosed_boxes(rounded_N4.astype(int)).tolist()
-        return corners, rasterise_boxes(corners, "xyxy", sample, self.model.preprocessing)
 
     def _search_again(
         self, image: DetectionImage, boxes_N4: np.ndarray, min_score: float

@@ -56,6 +56,8 @@ UNSUITABLE_IMAGES = {
 }
 """The kinds of images in which a class is not an object in front of a background."""
 
+_UNREADABLE = "which the detector cannot read"
+
 
 def convert_to_phrase(class_name: str) -> str:
     """Return the words of a name such as `001.Black_footed_Albatross` or `tench, Tinca tinca`."""
@@ -79,10 +81,15 @@ def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
     unsuitable_T = np.median(unsuitable_IT, 0)
     if unsuitable_T.max() >= MIN_UNSUITABLE_MATCH:
         kind = list(UNSUITABLE_IMAGES.values())[unsuitable_T.argmax()]
-        return f"The images look like {kind} (model-labelled), which the detector cannot read."
+        return f"The images look like {kind} (model-labelled), {_UNREADABLE}."
     if match_I1.mean() < max(MIN_MATCH, meaningless_IT.mean() + MIN_LEAD):
         return f"An image-text model does not see “{phrase}” in the images."
     return None
+
+
+def may_need_another_phrase(problem: str | None) -> bool:
+    """Check whether a class has no boxes for another reason than the kind of its images."""
+    return problem is not None and _UNREADABLE not in problem
 
 
 class PhraseCheck(NamedTuple):

@@ -1,13 +1,4 @@
-"""Run the steps that locate objects, and decide for which classes the boxes can be trusted.
-
-The result is the key `located` of the manifest, whose own keys are:
-
-- `problem`: Why no object was located at all, or None.
-- `classes`: For each label, as text, its `phrase` and the `problem` that leaves it without boxes.
-- `objects`: The `label`, `boxes` and `share` of each image of the random sample in which the object
-  was found, by `format_image_id`.
-- `mistakes`: The same for misclassified images outside that sample.
-"""
+"""Run the steps that locate objects, and decide for which classes the boxes can be trusted."""
 
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
@@ -16,11 +7,14 @@ from typing import Any
 
 from ....errors import UsageError
 from ....inference.players.bounding_boxes import find_model_classes
-from ..concepts.plan import MIN_CONTEXT_IMAGES
+from ..concepts.plan import MAX_CLASS_IMAGES, MIN_CONTEXT_IMAGES
+from ..features import DEFAULT_ENCODER, load_encoder
 from ..image_text import Network, count_excess_tokens, load_network
+from ..manifest import Located, LocatedObject
 from ..options import FindingsOptions
-from ..rows import ImageRecord, format_image_id
+from ..rows import Group, ImageRecord, format_image_id
 from ..step_runner import StepRunner
+from ..stress_work import MAX_EXAMINED_MISTAKES
 from .phrases import N_CHECKED_IMAGES, convert_to_phrase, names_an_object
 
 MAX_LOCATED_IMAGES = 48
@@ -46,12 +40,12 @@ class ObjectSearch:
     Attributes:
         runner: The runner of the steps.
         options: The options of the search for findings.
-        located: The result so far, as the module's description explains it.
+        located: The result so far.
     """
 
     runner: StepRunner
     options: FindingsOptions
-    located: dict[str, Any] = field(
+    located: Located = field(
         default_factory=lambda: {"problem": None, "classes": {}, "objects": {}, "mistakes": {}}
     )
 
@@ -59,10 +53,7 @@ class ObjectSearch:
         self, shuffled: Sequence[ImageRecord], class_names: Sequence[str], image_side: float
     ) -> None:
         """Locate the objects of a random sample of each class whose name allows it."""
-        samples = defaultdict[int, list[ImageRecord]](list)
-        for image in shuffled:
-            if image.label is not None and len(samples[image.label]) < MAX_LOCATED_IMAGES:
-                samples[image.label].append(image)
+        samples = _sample_classes(shuffled, MAX_LOCATED_IMAGES)
         self.located["problem"] = self._find_general_problem(bool(samples), image_side)
         if self.located["problem"]:
             return
@@ -78,6 +69,61 @@ class ObjectSearch:
         if not self._has_two_classes():
             self.located["objects"] = {}
 
+    def locate_foregrounds(
+        self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
+    ) -> None:
+        """Look for the foregrounds of the classes that `locate_sample` has left without boxes."""
+        groups = self._plan_foregrounds(shuffled, mistakes)
+        if not groups or (len(groups) == 1 and not self.located["objects"]):
+            return
+        try:
+            load_encoder(DEFAULT_ENCODER)
+        except UsageError:
+            for group in groups:
+                self._add_problem(group, f"Foregrounds need {DEFAULT_ENCODER} from the hub.")
+            return
+        self.runner.run_on_groups("foregrounds", groups, [])
+        rows = self.runner.read_rows("foregrounds").to_pylist()
+        foregrounds = {row["finding"]: row["foregrounds"] for row in rows}
+        for group in groups:
+            self._accept_foregrounds(group, foregrounds.get(group["name"], []))
+
+    def _plan_foregrounds(
+        self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
+    ) -> list[Group]:
+        """Return a sample of each class without boxes, and its mistakes outside that sample."""
+        boxed = {entry["label"] for entry in self.located["objects"].values()}
+        samples = _sample_classes(shuffled, MAX_CLASS_IMAGES)
+        wrong = _sample_classes(mistakes, MAX_EXAMINED_MISTAKES)
+        return [
+            {
+                "name": str(label),
+                "predicted": label,
+                "tried": samples[label],
+                "mistakes": [image for image in wrong[label] if image not in samples[label]],
+            }
+            for label in map(int, self.located["classes"])
+            if label not in boxed and len(samples[label]) >= MIN_CONTEXT_IMAGES
+        ]
+
+    def _accept_foregrounds(self, group: Group, foregrounds: Sequence[Any]) -> None:
+        """Store the foregrounds of a class if enough of its sample has a trusted mask."""
+        n_sampled = len(group["tried"])
+        if sum(map(bool, foregrounds[:n_sampled])) < MIN_FOUND_SHARE * n_sampled:
+            self._add_problem(group, "No clear foreground was found without a name either.")
+            return
+        self.located["classes"][group["name"]].update(problem=None, is_foreground=True)
+        images = (*group["tried"], *group["mistakes"])
+        for number, (image, entry) in enumerate(zip(images, foregrounds, strict=False)):
+            if entry:
+                found = self.located["objects" if number < n_sampled else "mistakes"]
+                found[format_image_id(*image[:2])] = LocatedObject(label=image.label, **entry)
+
+    def _add_problem(self, group: Group, problem: str) -> None:
+        """Append a reason to that for which the detector has given a class no boxes."""
+        first = self.located["classes"][group["name"]]["problem"] or self.located["problem"]
+        self._reject_class(group["predicted"], f"{first} {problem}")
+
     def locate_mistakes(self, mistakes: Sequence[ImageRecord]) -> None:
         """Locate the objects of misclassified images, for which the detector has not run yet."""
         missing = [
@@ -86,13 +132,17 @@ class ObjectSearch:
             if image.label in self._phrases
             if format_image_id(image.shard, image.key) not in self.located["objects"]
         ]
-        self.located["mistakes"] = self._detect("mistaken_objects", missing, self._phrases)
+        self.located["mistakes"] |= self._detect("mistaken_objects", missing, self._phrases)
 
     @property
     def _phrases(self) -> dict[int, str]:
-        """The phrase of each class that has no problem so far."""
+        """The phrase of each class that the detector has no problem with so far."""
         classes = self.located["classes"].items()
-        return {int(label): entry["phrase"] for label, entry in classes if not entry["problem"]}
+        return {
+            int(label): entry["phrase"]
+            for label, entry in classes
+            if not entry["problem"] and not entry.get("is_foreground")
+        }
 
     def _reject_class(self, label: int, problem: str) -> None:
         """Record why a class gets no boxes."""
@@ -200,7 +250,7 @@ class ObjectSearch:
 
     def _detect(
         self, step: str, images: Sequence[ImageRecord], phrases: Mapping[int, str]
-    ) -> dict[str, dict[str, Any]]:
+    ) -> dict[str, LocatedObject]:
         """Return the label, the boxes and their share for each image whose object is found."""
         if not images:
             return {}
@@ -220,8 +270,19 @@ class ObjectSearch:
         }
 
 
+def _sample_classes(
+    shuffled: Sequence[ImageRecord], limit: int
+) -> defaultdict[int, list[ImageRecord]]:
+    """Return the first images of each label."""
+    samples = defaultdict[int, list[ImageRecord]](list)
+    for image in shuffled:
+        if image.label is not None and len(samples[image.label]) < limit:
+            samples[image.label].append(image)
+    return samples
+
+
 def attach_objects(
-    images: Sequence[ImageRecord], objects: Mapping[str, Mapping[str, Any]]
+    images: Sequence[ImageRecord], objects: Mapping[str, LocatedObject]
 ) -> list[ImageRecord]:
     """Return the images, with the `object_share` of those that are among the located objects."""
     entries = (objects.get(format_image_id(image.shard, image.key)) for image in images)
@@ -231,7 +292,7 @@ def attach_objects(
     ]
 
 
-def build_step_input(objects: Mapping[str, Mapping[str, Any]]) -> dict[str, Any]:
+def build_step_input(objects: Mapping[str, LocatedObject]) -> dict[str, Any]:
     """Return the entry of a step's file from which `ObjectLocator` gets the boxes, if any."""
     boxes = {image: entry["boxes"] for image, entry in objects.items()}
     return {"located": boxes} if boxes else {}

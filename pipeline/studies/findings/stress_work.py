@@ -1,0 +1,113 @@
+"""The stress step: let each finding point to a wrong class, and undo it in real mistakes."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import ClassVar
+
+import torch
+
+from ...inference.game.session import EngineCoroutine
+from ...inference.players import View
+from ..base.work import Row
+from .class_probe import ClassProbe
+from .concepts.edits import AnnotatedImage, ImagePair
+from .editor import Editor
+from .rows import METHOD, Group, ImageRecord
+from .shortcut import Shortcut
+from .trios import Trio, TrioPlanner, index_trios
+from .work import GroupWork
+
+MAX_STRESSED_IMAGES = 48
+MAX_EXAMINED_MISTAKES = 32
+"""The number of a class's false positives that are edited, and also that of its misses."""
+
+
+def plan_stress(
+    findings: Sequence[Shortcut], shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
+) -> tuple[list[Group], list[ImageRecord]]:
+    """Return a group for each finding, and the pool. Only labelled images are edited."""
+    labelled = [image for image in shuffled if image.label is not None and image.label >= 0]
+    planners = {
+        needs: [TrioPlanner(images, needs_objects=needs) for images in (labelled, mistakes)]
+        for needs in {finding.needs_objects for finding in findings}
+    }
+    groups: list[Group] = []
+    pool: dict[ImageRecord, int] = {}
+    for finding, anchor in zip(findings if labelled else (), shuffled, strict=False):
+        (planner, wrong), target = planners[finding.needs_objects], finding.target
+        members = planner.by_class[target]
+        false_positives = [image for image in wrong.images if image.prediction == target]
+        plans = {
+            "removed": (members[:MAX_STRESSED_IMAGES], members),
+            "added": (planner.list_others(target, MAX_STRESSED_IMAGES), finding.carriers),
+            "present": (false_positives[:MAX_EXAMINED_MISTAKES], members),
+            # A miss gets the shortcut only as often as the images of its class have it.
+            "absent": (wrong.by_class[target][:MAX_EXAMINED_MISTAKES], members),
+        }
+        groups.append(
+            {
+                "name": finding.id,
+                "predicted": target,
+                "tried": [anchor],  # Each row needs an image of its own to be stored under.
+                "source": {
+                    key: finding.row[key] for key in ("fingerprint", "finding", "objective")
+                },
+                "trios": {
+                    test: index_trios(planner.draw(target, *plans[test]), pool)
+                    for test in finding.stress_tests
+                },
+            }
+        )
+    return groups, list(pool)
+
+
+@dataclass(frozen=True, kw_only=True)
+class StressWork(GroupWork):
+    """The work that computes the column `stress` of each finding.
+
+    Attributes:
+        open_editor: Takes the `source` of a group, and returns the editor of its finding.
+    """
+
+    forwards_per_row: ClassVar[int] = 4 * MAX_STRESSED_IMAGES
+    has_heavy_host_steps: ClassVar[bool] = False  # Opening an editor runs the model.
+    open_editor: Callable[[Row], Editor]
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each finding."""
+        return [(METHOD, "stress")]
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Record for each trio whether the edited image and its control get the image's label."""
+        assert image.sample is not None
+        group = self.groups[image.sample.shard, image.sample.key]
+        editor = self.open_editor(group["source"])
+        probe = ClassProbe(self.model, group["predicted"])
+        outcomes: list[Row] = []
+        for test, trios in group["trios"].items():
+            for (index, *_), trio in zip(trios, self.read_trios(trios), strict=True):
+                pair = yield from _edit(editor, probe, test, trio)
+                is_right = [False, False]
+                if pair is not None:
+                    logits_2K = yield from probe.run_model(torch.stack(pair))
+                    is_right = (logits_2K.argmax(1) == self.pool[index].label).tolist()
+                results = dict(zip(("corrected", "corrected_control"), is_right, strict=True))
+                outcomes.append({"test": test, "present": pair is not None, **results})
+        return [{"stress": outcomes} | probe.cost]
+
+
+def _edit(
+    editor: Editor, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage]
+) -> EngineCoroutine[ImagePair | None]:
+    """Add or remove the shortcut as a test demands. The result is None for unsuitable images."""
+    if test in ("present", "absent"):
+        is_present = yield from editor.detect(probe, trio)
+        if is_present != (test == "present"):
+            return None
+    is_added = test in ("added", "absent")
+    region_HW = yield from editor.locate(trio.carrier if is_added else trio.image)
+    if region_HW is None:
+        return None
+    return editor.add(trio, region_HW) if is_added else editor.remove(trio, region_HW)

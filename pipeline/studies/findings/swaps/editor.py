@@ -1,0 +1,76 @@
+"""Build all edited images of a `ShortcutKind` from its method `transfer`."""
+
+from collections.abc import Iterable, Iterator
+
+import torch
+from torch import Tensor
+
+from ....core.storage import RunDir
+from ....inference.game.session import EngineCoroutine
+from ..class_probe import ClassProbe
+from ..concepts.edits import AnnotatedImage, ImagePair
+from ..editor import Editor, Pair, RepairImages, TrainingImage, build_added_pairs
+from ..shortcut import Row
+from ..trios import Trio
+from .work import SwapWork
+
+
+class SwapEditor(Editor):
+    """Moves the edge, or what a plugin's kind defines, from one image to another."""
+
+    def __init__(self, work: SwapWork, run: RunDir, row: Row):
+        super().__init__(work, run, row)
+        self._work = work
+        self._kind = work.kinds[self.group["kind"]]
+
+    def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
+        """Rebuild the pairs of the test `added`."""
+        return (("added", pair) for pair in self._work.iter_pairs(self._kind, self.group["trios"]))
+
+    def locate(self, image: AnnotatedImage) -> EngineCoroutine[Tensor | None]:
+        """Return the whole image, because a kind need not be a region."""
+        yield from ()
+        return torch.ones_like(image.pixels_CHW[0], dtype=torch.bool)
+
+    def detect(self, probe: ClassProbe, trio: Trio[AnnotatedImage]) -> EngineCoroutine[bool]:
+        """Check whether the image's part acts more like the carrier's than like the other's."""
+        _, carrier, other = trio
+        neutral = carrier._replace(pixels_CHW=(carrier.pixels_CHW + other.pixels_CHW) / 2)
+        edits = [self._kind.transfer(neutral, source) for source in trio]
+        _, log_odds_3 = yield from probe.measure(torch.stack(edits))
+        return bool(log_odds_3[0] > log_odds_3[1:].mean())
+
+    def add(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
+        """Take it from the carrier, and for the control from the other image."""
+        return self._transfer_both(trio.image, trio.carrier, trio.other)
+
+    def remove(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
+        """Take it from the other image, and for the control from the carrier."""
+        return self._transfer_both(trio.image, trio.other, trio.carrier)
+
+    def build_test_pairs(self, images: RepairImages, tests: Iterable[str]) -> list[Pair]:
+        """Give it to the host, at full strength and more faintly."""
+        donor, host = images.partners
+        return build_added_pairs(host.pixels_CHW, self._transfer_both(host, images.image, donor))
+
+    def build_counter_examples(self, images: RepairImages) -> list[Pair]:
+        """Show it on a blank image, and exchange it between two classes."""
+        image, (donor, host) = images.image, images.partners
+        blank = image._replace(pixels_CHW=torch.zeros_like(image.pixels_CHW))
+        replaced, added = self.build_training_images(images)
+        return [
+            Pair("region", *self._transfer_both(blank, image, donor)),
+            Pair("object", replaced.pixels_CHW, image.pixels_CHW),
+            Pair("foreign", added.pixels_CHW, host.pixels_CHW),
+        ]
+
+    def build_training_images(self, images: RepairImages) -> list[TrainingImage]:
+        """Exchange it between two classes."""
+        donor, host = images.partners
+        return [
+            TrainingImage("replaced", self._kind.transfer(images.image, donor)),
+            TrainingImage("added", self._kind.transfer(host, images.image), shows_host=True),
+        ]
+
+    def _transfer_both(self, image: AnnotatedImage, *sources: AnnotatedImage) -> ImagePair:
+        return ImagePair(*(self._kind.transfer(image, source) for source in sources))

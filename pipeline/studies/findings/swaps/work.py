@@ -1,0 +1,126 @@
+"""The swap step: give images of other classes the edge, or another part, of a class's images."""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import ClassVar
+
+from ....core.components import build_component
+from ....errors import UsageError
+from ....inference.game.session import EngineCoroutine
+from ....inference.players import View
+from ...base.work import Row
+from ..class_probe import ClassProbe
+from ..concepts.edits import ImagePair
+from ..concepts.plan import MAX_CLASS_IMAGES
+from ..concepts.work import SHEET_TILES
+from ..cues import CUE_TYPES
+from ..manifest import KindRecord
+from ..rows import METHOD, Group, ImageRecord
+from ..tiles import encode_tile
+from ..trios import TrioPlanner, index_trios
+from ..work import GroupWork
+from .edge import Edge
+from .kind import ShortcutKind
+
+BUILT_IN_KINDS = (Edge(),)
+MIN_SWAPS = 12
+"""A class needs this many images, and as many of other classes."""
+
+
+def build_kinds(paths: Sequence[str], plugins: Sequence[str]) -> dict[str, ShortcutKind]:
+    """Return our kinds and those of the setting `kinds` by name, or raise UsageError."""
+    kinds: dict[str, ShortcutKind] = {kind.name: kind for kind in BUILT_IN_KINDS}
+    for path in paths:
+        kind = build_component({"_target_": path}, "kinds", plugins)
+        if not isinstance(kind, ShortcutKind) or not hasattr(kind, "description"):
+            raise UsageError(f"kinds={path}: Give a subclass of ShortcutKind with a description.")
+        taken = [*kinds, *CUE_TYPES, "context", "concept", "group"]
+        if not re.fullmatch(r"[a-z_]+", getattr(kind, "name", "")) or kind.name in taken:
+            raise UsageError(
+                f"kinds={path}: Its name must be one word in lower case, and none of "
+                f"{', '.join(taken)}."
+            )
+        kinds[kind.name] = kind
+    return kinds
+
+
+def describe_kind(kind: ShortcutKind) -> KindRecord:
+    """Return what is stored about a kind, so that its results can be read without its code."""
+    return {
+        "description": kind.description,
+        "advice": kind.advice,
+        "reference": kind.reference.description if kind.reference else None,
+        "needs_objects": kind.needs_objects,
+        "version": kind.version,
+    }
+
+
+def plan_swaps(
+    kinds: Mapping[str, ShortcutKind], shuffled: Sequence[ImageRecord]
+) -> tuple[list[Group], list[ImageRecord]]:
+    """Return a group for each kind and class, and the pool. Trio i has the carrier `tried[i]`."""
+    groups: dict[tuple[str, str], Group] = {}
+    pool: dict[ImageRecord, int] = {}
+    predictions = {image.prediction for image in shuffled}
+    for name, kind in kinds.items() if len(predictions) > 1 else ():
+        planner = TrioPlanner(shuffled, needs_objects=kind.needs_objects)
+        for target, carriers in sorted(kind.propose(dict(planner.by_class)).items()):
+            hosts = planner.list_others(target, min(len(carriers), MAX_CLASS_IMAGES))
+            trios = planner.draw(target, hosts, carriers)
+            # A row is stored under its first image, which no other kind may have taken.
+            trios = [trio for trio in trios if trio.carrier[:2] not in groups]
+            if target in predictions and len(trios) >= MIN_SWAPS:
+                groups[trios[0].carrier[:2]] = {
+                    "name": f"{name}-{target}",
+                    "kind": name,
+                    "predicted": target,
+                    "tried": [trio.carrier for trio in trios],
+                    "trios": index_trios(trios, pool),
+                }
+    return list(groups.values()), list(pool)
+
+
+@dataclass(frozen=True, kw_only=True)
+class SwapWork(GroupWork):
+    """The work that tests one kind for one class, and then the kind's reference."""
+
+    forwards_per_row: ClassVar[int] = MAX_CLASS_IMAGES
+    kinds: Mapping[str, ShortcutKind]
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each group."""
+        return [(METHOD, "swap")]
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Return the `pairs` of the tests `added` and `reference`, and pictures of the flips."""
+        assert image.sample is not None
+        group = self.groups[image.sample.shard, image.sample.key]
+        kind, trios = self.kinds[group["kind"]], group["trios"]
+        probe = ClassProbe(self.model, group["predicted"])
+        added = yield from probe.run_test("added", self.iter_pairs(kind, trios), len(trios))
+        tests = {"added": added}
+        if kind.reference and len(added) == len(trios):
+            edits = self.iter_pairs(kind.reference, trios)
+            tests["reference"] = yield from probe.compare_pairs(edits)
+        flipped = [trios[i] for i, pair in enumerate(added) if pair["hit"] > pair["hit_control"]]
+        row = {
+            "cut_object": kind.needs_objects,
+            "pairs": [
+                {"test": test, "image": index, **outcome}
+                for test, outcomes in tests.items()
+                for index, outcome in enumerate(outcomes)
+            ],
+            "shown": [
+                encode_tile(image.with_image(probe.clip(pair.edited_CHW)))
+                for pair in self.iter_pairs(kind, flipped[:SHEET_TILES])
+            ],
+        }
+        return [row | probe.cost]
+
+    def iter_pairs(self, kind: ShortcutKind, trios: Sequence[Sequence[int]]) -> Iterator[ImagePair]:
+        """Build the edited image and the control of each trio."""
+        for image, carrier, other in self.read_trios(trios):
+            yield ImagePair(kind.transfer(image, carrier), kind.transfer(image, other))
