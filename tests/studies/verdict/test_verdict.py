@@ -68,7 +68,7 @@ def test_a_context_that_causes_no_mistake_is_called_a_risk():
     assert verdict["accuracy"] == 1 and not verdict["failure_groups"]
     impacts = {entry["id"]: entry["impact"] for entry in verdict["findings"]}
     assert "context-0" in impacts and set(impacts.values()) == {"risk"}
-    assert "This is a risk that causes no mistake here" in verdict["text"]
+    assert "No mistake here was traced to it, but it is a risk" in verdict["text"]
     assert "hides pixels with the mean colour" in Path("run/report/index.html").read_text()
 
 
