@@ -11,6 +11,8 @@ defaults:
   - _self_
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
+train: null  # The training images, which are searched for copies of the audited images and for their subjects. null uses the dataset's training split, if it has one, and none does not.
+threshold: null  # The probability above which the second of two classes, or a label of a multi-label model, counts as predicted. null is 0.5.
 evidence:
   enabled: true  # Whether to search for the evidence of each image after the verdict, which takes seconds for each image.
   log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two fills.

@@ -4,6 +4,9 @@ The verdict comes first. It gives the accuracy, the groups of images on which th
 the shortcuts behind its mistakes. It is printed, and written to the report and to
 <out>/report/verdict.json. Without boxes, a detector locates each object from its class name.
 
+Of a dataset with splits, the held-out images are judged. The training split, or train=<path>, is
+searched for copies of them and for their subjects, which dataset.identity names.
+
 The evidence of single images follows, beginning with the misclassified ones. It is a small set of
 patches that alone gives the predicted class, and is tested under another fill and against a wrong
 class. After Ctrl-C, the report covers the finished images, and the same command continues the
@@ -13,6 +16,7 @@ after the verdict.
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
     pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.enabled=false
+    pixel-quorum audit val.csv train=train.csv model=mine.onnx dataset.identity=patient
     pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
@@ -22,9 +26,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
-from pixel_quorum.core.components.limits import at_least, between, one_of, setting, up_to
+from pixel_quorum.core.components.limits import at_least, between, inside, one_of, setting, up_to
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count, format_subject
+from pixel_quorum.core.system.logged_warnings import collect_warnings
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.schema import (
@@ -47,9 +52,12 @@ if TYPE_CHECKING:
     from pixel_quorum.runtime.run.session import Preview, RunSession
     from pixel_quorum.runtime.run.worklist import Worklist
     from pixel_quorum.studies.base import StudySummary
+    from pixel_quorum.studies.verdict.audited_data import AuditedData
 
 MAX_COUNTED_IMAGES = 1000
 """No further shard is indexed before the start, once this many images have been counted."""
+SETUP_LOGGERS = ("pixel_quorum.models", "pixel_quorum.data.packers.list_labels")
+"""Their warnings cast doubt on the predictions or the labels, so the verdict repeats them."""
 FINDINGS_ANNOUNCEMENT = "Looking for failure groups and shortcuts ..."
 
 
@@ -83,6 +91,8 @@ class AuditConfig:
     players: Any = MISSING
     masking: Any = None
     second_masking: Any = None
+    train: str | None = None
+    threshold: float | None = setting(None, inside(0, 1))
     evidence: EvidenceConfig = field(default_factory=EvidenceConfig)
     findings: AuditFindingsConfig = field(default_factory=AuditFindingsConfig)
     engine: EngineConfig = field(default_factory=EngineConfig)
@@ -117,10 +127,17 @@ def main(settings: dict[str, Any]) -> None:
             "findings.enabled=false and evidence.enabled=false leave nothing to compute. Remove "
             "one of them."
         )
+    if config.threshold is not None and not config.findings.enabled:
+        raise UsageError(
+            "threshold needs the scores that findings.enabled=false leaves out. Remove one of them."
+        )
     run.check_run_directory(settings)
     tracking.check_tracker_available(settings)
-    data = build_dataset(settings)
-    n_images, is_counted = _count_images(data)
+    with share_listings():
+        parts = _divide_data(settings)
+        settings = {**settings, "dataset": parts.computed}
+        data = build_dataset(settings)
+        n_images, is_counted = _count_images(data)
     is_new = not RunDir(config.out, AUDIT).list_parts()
     announcer = AuditAnnouncer(data, total_images=n_images, is_counted=is_counted)
     reported: dict[str, RowScope | None] = {}
@@ -150,7 +167,7 @@ def main(settings: dict[str, Any]) -> None:
                 on_scope=lambda scope: reported.update(audit=scope),
             ) as session,
         ):
-            settings = _check_and_record_settings(session, settings, announcer)
+            settings = _check_and_record_settings(session, settings, announcer, parts)
             if not config.evidence.enabled:
                 _compute_findings(session, settings, on_verdict=lambda: None)
                 write_report(settings, {"findings": None})
@@ -210,6 +227,17 @@ def _aggregate(
     return report_path, summaries
 
 
+def _divide_data(settings: Mapping[str, Any]) -> "AuditedData":
+    """Choose the held-out images, and the training images."""
+    from pixel_quorum.studies.verdict.audited_data import NO_TRAINING, divide_data
+
+    path = settings["train"]
+    if path in (None, NO_TRAINING):
+        return divide_data(settings, None)
+    location = path if "/" in path else f"./{path}"  # A plain word could be taken for a preset.
+    return divide_data(settings, main.settings([f"dataset={location}"])["dataset"])
+
+
 def _count_images(data: "Shards") -> tuple[int, bool]:
     """Count the images of the first shards, and return whether the dataset has no further shard.
 
@@ -251,19 +279,26 @@ def _select_preview(
 
 
 def _check_and_record_settings(
-    session: "RunSession", settings: dict[str, Any], announcer: "AuditAnnouncer"
+    session: "RunSession",
+    settings: dict[str, Any],
+    announcer: "AuditAnnouncer",
+    parts: "AuditedData",
 ) -> dict[str, Any]:
-    """Complete the settings for the model, and check them before the long work of the verdict."""
-    model = session.load_model(settings)
-    from pixel_quorum.studies.audit.build import build, choose_masking, keep_stored_definition
+    """Complete the settings for the model, check them, and find the subjects and the leaks."""
+    with collect_warnings(*SETUP_LOGGERS) as warnings:
+        model = session.load_model(settings)
+        from pixel_quorum.studies.audit.build import build, choose_masking, keep_stored_definition
+        from pixel_quorum.studies.verdict.steps import check_threshold, record_setup
 
-    settings = choose_masking(keep_stored_definition(settings), model)
-    work = build(settings, model=model)
+        settings = choose_masking(keep_stored_definition(settings), model)
+        work = build(settings, model=model)
     work.check_settings()
+    check_threshold(settings["threshold"], model)
     announcer.introduce(model)
-    session.check_labels(settings, work)
+    warnings += [work.classes.warning, *session.check_labels(settings, work)]
     session.lock_run_directory(settings, record_settings=False)
     record_command([settings])
+    record_setup(session, settings, parts, model, warnings)
     return settings
 
 
@@ -272,12 +307,18 @@ def _compute_findings(
 ) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
     from pixel_quorum.studies.findings.steps import compute_findings
+    from pixel_quorum.studies.verdict.steps import record_looks
+
+    def finish_verdict() -> None:
+        """Add the looks to the stored findings, and report the verdict."""
+        record_looks(session, settings)
+        on_verdict()
 
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
     try:
         options = read_options(FindingsOptions, settings["findings"])
         with session.switch_to_helper_study("findings"):
-            compute_findings(settings, session, options, on_verdict)
+            compute_findings(settings, session, options, finish_verdict)
     except UsageError as error:
         if not settings["evidence"]["enabled"]:
             raise

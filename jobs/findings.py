@@ -49,6 +49,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.verdict.presentation import load_verdict
     from pixel_quorum.studies.verdict.records import save_json
     from pixel_quorum.studies.verdict.sentences import format_verdict
+    from pixel_quorum.studies.verdict.steps import record_looks, record_subjects
 
     config = read_options(FindingsConfig, settings)
     run_settings = _read_run_settings(config.out, config.method)
@@ -57,7 +58,10 @@ def main(settings: dict[str, Any]) -> None:
         listen_for_stop(run_settings) as stop,
         RunSession("findings", stop, record=_keep_recorded_settings, record_scope=False) as session,
     ):
+        session.lock_run_directory(run_settings, record_settings=False)
+        record_subjects(run_settings)
         compute_findings(run_settings, session, config)
+        record_looks(session, run_settings)
     run = RunDir(config.out, EVIDENCE)
     options = AggregationOptions(confidence=config.confidence, plugins=config.plugins)
     summary = summarise_findings(run, options)

@@ -384,6 +384,15 @@ class Shards:
         for index, positions in self.select_samples():
             yield from index.iter_refs(positions)
 
+    def list_annotated_classes(self, unknown: Collection[int], n_unnamed: int) -> list[int]:
+        """Return the classes that the labels cover, without the label columns in `unknown`.
+
+        The labels of a dataset without class names are taken to cover `n_unnamed` classes.
+        """
+        own = (i for i in range(len(self._data_class_names) or n_unnamed) if i not in unknown)
+        mapping = self._class_mapping
+        return [index for i in own for index in ((i,) if mapping is None else mapping[i])]
+
     def read_labels(self) -> np.ndarray:
         """Return the dataset's own class index of each sample of `index`, or -1 if it has none."""
         labels = [self._read_labels(index, positions) for index, positions in self.select_samples()]

@@ -44,8 +44,8 @@ class LabelCheck:
         return UsageError(" ".join([*self.report.warnings, OVERRULING_ADVICE]))
 
 
-def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) -> None:
-    """Check a model against its labels, and print the warnings.
+def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) -> list[str]:
+    """Check a model against its labels, and print and return the warnings.
 
     Raises:
         UsageError: If another set-up is far better, unless the run continues stored rows.
@@ -53,8 +53,10 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
     result = check_labels(settings, model, data)
     if result.stops and not _has_stored_rows(settings["out"], model, data):
         raise result.build_error()
-    for warning in [*result.model_warnings, *result.report.warnings]:
+    warnings = [*result.model_warnings, *result.report.warnings]
+    for warning in warnings:
         print(f"warning: {warning}", flush=True)
+    return warnings
 
 
 def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> LabelCheck:

@@ -164,6 +164,8 @@ class RunImageReader:
 
     def format_class(self, index: int) -> str:
         """Return a name such as "goldfish (1)", or "class 1" if the name is unknown."""
+        if index < 0:
+            return "no label"
         if self._class_names is None or index >= len(self._class_names):
             return f"class {index}"
         return f"{self._class_names[index]} ({index})"

@@ -21,8 +21,10 @@ import pyarrow.compute as pc
 from ...core.components import build_component
 from ...core.storage import RunDir
 from ...data import SampleRef
+from ...data.identities import read_identities
 from ...data.members import read_sample_members
 from ...errors import UsageError
+from .units import ImageName, Units, group_images, list_image_names
 
 logger = logging.getLogger(__name__)
 
@@ -81,6 +83,23 @@ def read_attribute(
     return rows[name].to_pylist()
 
 
+def read_units(run: RunDir, rows: pa.Table, plugins: Sequence[str]) -> list[ImageName] | None:
+    """Name the unit of each row, or return None if the run knows no copies and no subjects."""
+    stored = Units.load(run)
+    subjects = stored.subjects or [
+        group
+        for settings in _list_dataset_settings(run, rows)
+        if settings.get("identity")
+        for group in group_images(
+            read_identities(build_component(settings, "dataset", plugins)).values
+        )
+    ]
+    if not (stored.copies or subjects):
+        return None
+    units = Units(stored.copies, subjects)
+    return [units.get_representative(*image) for image in list_image_names(rows)]
+
+
 def _select_by_correctness(rows: pa.Table, subset: str) -> np.ndarray:
     """Mark the labelled rows whose prediction is `correct` or `wrong`."""
     is_correct = pc.equal(rows["prediction"], rows["label"])  # This is null without a label.
@@ -131,8 +150,8 @@ def _list_dataset_settings(run: RunDir, rows: pa.Table) -> list[Any]:
     metadata_by_fingerprint = run.index_provenance()
     distinct = {}
     for fingerprint in pc.unique(rows["fingerprint"]).to_pylist():
-        if fingerprint in metadata_by_fingerprint:
-            dataset_settings = metadata_by_fingerprint[fingerprint]["config"]["dataset"]
+        config = metadata_by_fingerprint.get(fingerprint, {}).get("config") or {}
+        if dataset_settings := config.get("dataset"):
             distinct[json.dumps(dataset_settings, sort_keys=True)] = dataset_settings
     return list(distinct.values())
 

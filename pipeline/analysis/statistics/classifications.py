@@ -45,9 +45,15 @@ class Classifications:
     threshold: float = DEFAULT_THRESHOLD
 
     @classmethod
-    def from_rows(cls, rows: pa.Table, unit_n: np.ndarray, *, is_multi_label: bool) -> Self:
-        """Read `label`, `prediction`, and any `class_log_odds` and `truth`."""
-        truth_nK = read_matrix(rows, "truth") if is_multi_label else None
+    def from_rows(cls, rows: pa.Table, unit_n: np.ndarray) -> Self:
+        """Read `label`, `prediction`, and any `class_log_odds` and `truth`.
+
+        A model with independent labels counts as multi-label unless every image has one label.
+        """
+        truth_nK = read_matrix(rows, "truth")
+        if truth_nK is not None:
+            n_labels_m = (truth_nK == 1).sum(1)[(truth_nK != UNKNOWN).any(1)]
+            truth_nK = truth_nK if n_labels_m.any() and (n_labels_m != 1).any() else None
         if truth_nK is None:
             label_n = np.array(rows["label"].fill_null(NO_CLASS).to_pylist(), int)
         else:  # The stored label depends on the prediction.

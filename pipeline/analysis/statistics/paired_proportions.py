@@ -14,6 +14,7 @@ Where images share units, all counts are divided by their design effect (Rao and
 """
 
 import math
+from typing import NamedTuple
 
 import numpy as np
 from scipy.optimize import brentq
@@ -27,6 +28,32 @@ PRIOR_UNITS = 0.25
 """Each group gets this many imagined units with each of the four outcomes. Its rates then have
 Jeffreys' prior, and a small group in which nothing has changed still leaves some doubt."""
 OUTCOMES_24 = np.array([[0, 0, 1, 1], [0, 1, 0, 1]])
+
+
+class PairedOutcomes(NamedTuple):
+    """Whether a model was right on each image before a change, and whether it is right now."""
+
+    was_right_n: np.ndarray
+    is_right_n: np.ndarray
+    unit_n: np.ndarray
+
+    @property
+    def loss_n(self) -> np.ndarray:
+        """1 for each new mistake, -1 for each corrected mistake, and otherwise 0."""
+        return self.was_right_n.astype(float) - self.is_right_n
+
+    def select(self, is_selected_n: np.ndarray) -> "PairedOutcomes":
+        """Keep some of the images."""
+        return PairedOutcomes(*(values_n[is_selected_n] for values_n in self))
+
+    def count_mistakes(self) -> dict[str, int]:
+        """Count the `images`, the mistakes `before`, and those `corrected` and `introduced`."""
+        masks = {
+            "before": ~self.was_right_n,
+            "corrected": self.loss_n < 0,
+            "introduced": self.loss_n > 0,
+        }
+        return {"images": len(self.unit_n)} | {name: int(x_n.sum()) for name, x_n in masks.items()}
 
 
 def estimate_rate_difference(

@@ -9,6 +9,7 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 from scipy.cluster.hierarchy import DisjointSet
 
 from ...core.compat.old_members import serve_old_members
@@ -16,8 +17,10 @@ from ...core.storage import Storage
 from .intervals import Interval, estimate_mean, estimate_proportion
 
 COPIES_PATH = "findings/duplicates.json"
+SIBLINGS_PATH = "findings/siblings.json"
 SUBJECTS_PATH = "findings/subjects.json"
-"""The files in a run directory that list the shard and key of each image of each group."""
+"""The files in a run directory that list the shard and key of each image of each group. Siblings
+are copies of one training image."""
 
 ImageName = tuple[str, str]
 """The shard and the key of an image."""
@@ -34,24 +37,19 @@ class Units:
     """
 
     def __init__(self, copies: ImageGroups = (), subjects: ImageGroups = ()):
-        self.copies, self.subjects = (
-            [[(shard, key) for shard, key in group] for group in groups]
-            for groups in (copies, subjects)
-        )
-        groups = [*self.copies, *self.subjects]
-        sets = DisjointSet(image for group in groups for image in group)
-        for first, *others in groups:
-            for image in others:
-                sets.merge(first, image)
-        self._representatives = {image: sets[image] for image in sets}
+        self.copies, self.subjects = _merge_groups(copies), _merge_groups(subjects)
+        units = _merge_groups([*self.copies, *self.subjects])
+        self._representatives = {image: unit[0] for unit in units for image in unit}
 
     @classmethod
-    def load(cls, run: Storage) -> "Units":
-        """Read the groups that the last audit or search has stored. There may be none."""
-        files: list[Any] = [
-            run.read_optional_json(path, dict) for path in (COPIES_PATH, SUBJECTS_PATH)
-        ]
-        return cls(*(content.get("groups", ()) for content in files))
+    def load(cls, run: Storage, copies: ImageGroups | None = None) -> "Units":
+        """Read the stored groups, if any. `copies` replaces those of the last search."""
+
+        def read(path: str) -> Any:
+            return run.read_optional_json(path, dict).get("groups", ())
+
+        own = read(COPIES_PATH) if copies is None else copies
+        return cls([*own, *read(SIBLINGS_PATH)], read(SUBJECTS_PATH))
 
     def get_representative(self, shard: str, key: str) -> ImageName:
         """Return the image that stands for the unit of an image."""
@@ -67,8 +65,13 @@ class Units:
 
 
 def save_groups(run: Storage, path: str, groups: ImageGroups) -> None:
-    """Replace the file `COPIES_PATH` or `SUBJECTS_PATH`."""
+    """Replace one of the files that `Units.load` reads."""
     run.write(run.path(path), json.dumps({"groups": groups}).encode())
+
+
+def list_image_names(rows: pa.Table) -> list[ImageName]:
+    """Return the shard and key of each row."""
+    return list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
 
 
 def group_images(values: Mapping[ImageName, Hashable]) -> list[list[ImageName]]:
@@ -115,3 +118,13 @@ def estimate_rate(flag_n: np.ndarray, unit_n: np.ndarray | None, confidence: flo
 def assign_folds(unit_n: np.ndarray, n_folds: int) -> np.ndarray:
     """Deal the units to folds in turn. Images that are sorted by class give stratified folds."""
     return number_values(unit_n.tolist()) % n_folds
+
+
+def _merge_groups(groups: ImageGroups) -> list[list[ImageName]]:
+    """Join the groups that share an image, and keep the order of first appearance."""
+    named = [[(shard, key) for shard, key in group] for group in groups]
+    sets = DisjointSet(image for group in named for image in group)
+    for first, *others in named:
+        for image in others:
+            sets.merge(first, image)
+    return group_images({image: sets[image] for image in sets})

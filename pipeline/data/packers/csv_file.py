@@ -19,7 +19,7 @@ from .directories import require_directory
 from .entries import Entry, build_unrestricted_entry, derive_key
 from .image_locator import ImageLocator
 from .lines import build_line_error
-from .list_labels import ListLabels, advise_on_label_columns, read_list_labels
+from .list_labels import UNKNOWN_LABELS_FIELD, ListLabels, advise_on_label_columns, read_list_labels
 from .list_tables import OPTIONAL_COLUMNS, read_list_table
 from .table import SourceTable
 
@@ -239,8 +239,10 @@ class CsvFile:
             split = find_split_directory(PurePosixPath(path))
         if split in _WATERBIRDS_SPLITS and _WATERBIRDS_COLUMNS.issubset(self._table.header):
             split = _WATERBIRDS_SPLITS[split]
+        unknown = self._labels.get_unknown(fields)
         return replace(
             entry.with_labels(self._labels.get_labels(fields)),
+            details={UNKNOWN_LABELS_FIELD: unknown} if unknown else {},
             split="" if is_missing_value(split) else split,
             identity=fields[columns["identity"]] or None if "identity" in columns else None,
             attributes={

@@ -18,6 +18,8 @@ from .table import SourceTable
 
 logger = logging.getLogger(__name__)
 
+UNKNOWN_LABELS_FIELD = "unknown_labels"
+"""The field of a sample's JSON that lists the label columns which say neither yes nor no."""
 ROBOFLOW_LIST_NAME = "_classes.csv"
 _PRESENT = frozenset({"1", "1.0", "1,0", "true"})
 _ABSENT = frozenset({"0", "0.0", "0,0", "false"})
@@ -31,11 +33,13 @@ class ListLabels:
         get_labels: Returns the class indices of a row from its fields.
         class_names: The names by class index. It is empty if the labels are unnamed numbers.
         columns: The indices of the columns that the labels come from.
+        get_unknown: Returns the classes of which a row says neither yes nor no.
     """
 
     get_labels: Callable[[list[str]], tuple[int, ...]]
     class_names: list[str]
     columns: Sequence[int]
+    get_unknown: Callable[[list[str]], list[int]] = lambda fields: []
 
 
 def read_list_labels(
@@ -168,7 +172,15 @@ def _read_class_columns(table: SourceTable, columns: Sequence[int]) -> ListLabel
         """Return the classes whose columns are set in a row."""
         return tuple(label for label, i in enumerate(columns) if fields[i].lower() in _PRESENT)
 
-    return ListLabels(get_labels, [table.header[column] for column in columns], columns)
+    def get_unknown(fields: list[str]) -> list[int]:
+        """Return the columns with -1 or the like. A blank means no, unless the row is all blank."""
+        cells = [fields[column].lower() for column in columns]
+        answers = _PRESENT | _ABSENT | ({""} if any(cells) else set())
+        return [label for label, cell in enumerate(cells) if cell not in answers]
+
+    return ListLabels(
+        get_labels, [table.header[column] for column in columns], columns, get_unknown
+    )
 
 
 def _warn_about_doubtful_labels(

@@ -10,8 +10,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.paired_proportions import compute_score
-from ...analysis.statistics.units import Units
+from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.classifications import Classifications
+from ...analysis.statistics.paired_proportions import PairedOutcomes, compute_score
+from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count
 from ...studies.findings.wording import quote_class_name
 from .image_groups import ImageGroups
@@ -28,34 +30,31 @@ MIN_KEPT_SHARE = 0.5
 
 
 class _Subset(NamedTuple):
-    """All labelled images, a class or a failure group, with m distinct images that are compared."""
+    """All labelled images, a class or a failure group, as far as they could be compared."""
 
     kind: str
     subject: str
     title: str
-    was_right_m: np.ndarray
-    is_right_m: np.ndarray
+    outcomes: PairedOutcomes
     n_missing: int
-
-    @property
-    def loss_m(self) -> np.ndarray:
-        """The loss of each image."""
-        return self.was_right_m.astype(float) - self.is_right_m
 
     @property
     def is_testable(self) -> bool:
         """Whether the baseline has enough images for a test of this subset."""
-        return self.kind == ACCURACY or len(self.loss_m) + self.n_missing >= MIN_SUBSET_IMAGES
+        return (
+            self.kind == ACCURACY or len(self.outcomes.loss_n) + self.n_missing >= MIN_SUBSET_IMAGES
+        )
 
     def describe(self) -> str:
         """State the accuracy before and now, and the mistakes that make the difference."""
-        before, now = self.was_right_m.mean(), self.is_right_m.mean()
+        before, now = self.outcomes.was_right_n.mean(), self.outcomes.is_right_n.mean()
+        counts = self.outcomes.count_mistakes()
         change = f"{'rose' if now > before else 'fell'} from {before:.1%} to {now:.1%}"
         return (
             f"{self.title}: The accuracy {f'stayed at {now:.1%}' if now == before else change} on "
-            f"{format_count(len(self.loss_m), 'distinct images')}, with "
-            f"{format_count(int((self.loss_m < 0).sum()), 'mistakes')} corrected and "
-            f"{(self.loss_m > 0).sum()} introduced."
+            f"{format_count(counts['images'], 'images')}, with "
+            f"{format_count(counts['corrected'], 'mistakes')} corrected and "
+            f"{counts['introduced']} introduced."
         )
 
 
@@ -66,11 +65,13 @@ class PredictionCheck(NamedTuple):
         quantities: The changed predictions, and the losses of accuracy.
         changes: Sentences on the accuracy before and now.
         notes: Sentences on what was left out.
+        metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
     """
 
     quantities: list[Quantity]
     changes: list[str]
     notes: list[str]
+    metrics: dict[str, list[MetricRecord]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -78,14 +79,16 @@ class PredictionTests:
     """The tests that the predictions of a checkpoint must pass against one baseline.
 
     Attributes:
-        groups: The baseline's near-duplicates and failure groups.
+        groups: The baseline's units and failure groups.
         format_class: Returns the display name of a class.
         tolerance: The tolerances for "flips", "accuracy" and "group_accuracy". None skips a kind.
+        confidence: The confidence level of the metrics.
     """
 
     groups: ImageGroups
     format_class: Callable[[int], str]
     tolerance: Mapping[str, float | None]
+    confidence: float = 0.95
 
     def check(self, pairs: PairedPredictions, *, has_same_weights: bool = False) -> PredictionCheck:
         """Collect the quantities of a checkpoint, and describe its gains and losses."""
@@ -108,10 +111,18 @@ class PredictionTests:
             )
         if n_small := sum(not subset.is_testable for subset in subsets):
             notes.append(
-                f"A class or group with fewer than {MIN_SUBSET_IMAGES} distinct images has no test "
+                f"A class or group with fewer than {MIN_SUBSET_IMAGES} images has no test "
                 f"of its own. This applies to {n_small} of {len(subsets) - 1}."
             )
-        return PredictionCheck(quantities, _describe_changes(subsets), notes)
+        sides = self._read_sides(pairs)
+        if pairs.threshold != self.groups.threshold:
+            notes.append("warning: The audit's threshold is not applied, as the rows lack scores.")
+        if any(side.is_multi_label for side in sides.values()):
+            notes.append(
+                "warning: Only each image's top label is tested. The metrics cover all labels."
+            )
+        metrics = self._tabulate_metrics(pairs, sides)
+        return PredictionCheck(quantities, _describe_changes(subsets), notes, metrics)
 
     def is_healthy(self, pairs: PairedPredictions, target: int, rule: DecisionRule) -> bool:
         """Return whether a checkpoint still recognises the images, above all the class `target`.
@@ -128,11 +139,49 @@ class PredictionTests:
         quantities = list(self._iter_accuracy_quantities(list(self._iter_subsets(pairs)), False))
         return all(verdict.word != REGRESSION for verdict in decide_quantities(quantities, rule))
 
+    def _read_sides(self, pairs: PairedPredictions) -> dict[str, Classifications]:
+        """Return what both checkpoints say about the compared images."""
+        unit_m = self.groups.units.number_images(pairs.names)[pairs.is_compared_n]
+        return {
+            side: Classifications.from_rows(rows, unit_m).apply_threshold(pairs.threshold)
+            for side, rows in zip(("baseline", "now"), pairs.compared_rows, strict=True)
+        }
+
+    def _tabulate_metrics(
+        self, pairs: PairedPredictions, sides: Mapping[str, Classifications]
+    ) -> dict[str, list[MetricRecord]]:
+        """Return the table of each side that has labels."""
+        groups = {
+            name: mask_n[pairs.is_compared_n] for name, mask_n in self._mark_groups(pairs).items()
+        }
+        return {
+            name: tabulate_metrics(
+                side.select(side.is_labelled_n),
+                {group: mask_m[side.is_labelled_n] for group, mask_m in groups.items()},
+                self.format_class,
+                self.confidence,
+            )
+            for name, side in sides.items()
+            if side.is_labelled_n.any() and side.is_multi_label == sides["now"].is_multi_label
+        }
+
+    def _mark_groups(self, pairs: PairedPredictions) -> dict[str, np.ndarray]:
+        """Return the mask of each failure group, by its ID."""
+        masks = {}
+        for group_id, (_, images) in self.groups.failure_groups.items():
+            members = set(map(tuple, images))
+            masks[group_id] = np.array([name in members for name in pairs.names])
+        return masks
+
     def _has_improved(self, subsets: list[_Subset]) -> bool:
         """Return whether the overall accuracy is tested, and has risen beyond chance."""
-        if self.tolerance[ACCURACY] is None or not subsets or subsets[0].loss_m.sum() >= 0:
+        if self.tolerance[ACCURACY] is None or not subsets or subsets[0].outcomes.loss_n.sum() >= 0:
             return False
-        return compute_score(subsets[0].loss_m, 0) < -MIN_IMPROVEMENT_SCORE
+        loss_n, unit_n = subsets[0].outcomes.loss_n, subsets[0].outcomes.unit_n
+        return (
+            compute_score(loss_n, 0, estimate_design_effect(loss_n, unit_n))
+            < -MIN_IMPROVEMENT_SCORE
+        )
 
     def _iter_flip_quantities(
         self, pairs: PairedPredictions, has_same_weights: bool, has_improved: bool
@@ -150,6 +199,7 @@ class PredictionTests:
             subject="",
             tolerance=tolerance,
             values_n=is_flipped_n[pairs.is_compared_n].astype(float),
+            unit_n=self.groups.units.number_images(pairs.names)[pairs.is_compared_n],
             is_binary=True,
             has_same_rows=has_same_weights and not is_flipped_n.any(),
             n_missing=int((~pairs.is_compared_n).sum()),
@@ -166,33 +216,32 @@ class PredictionTests:
                     kind=subset.kind,
                     subject=subset.subject,
                     tolerance=tolerance,
-                    values_n=subset.loss_m,
+                    values_n=subset.outcomes.loss_n,
                     has_same_rows=has_same_weights,
-                    was_right_n=subset.was_right_m,
+                    was_right_n=subset.outcomes.was_right_n,
+                    unit_n=subset.outcomes.unit_n,
                     is_subset=subset.kind != ACCURACY,
                     n_missing=subset.n_missing,
                 )
 
     def _iter_subsets(self, pairs: PairedPredictions) -> Iterator[_Subset]:
         """Yield all labelled images, each failure group and each class."""
-        duplicates = Units(self.groups.duplicates or ())
+        unit_n = self.groups.units.number_images(pairs.names)
+        outcomes = PairedOutcomes(pairs.was_right_n, pairs.is_right_n, unit_n)
         is_compared_n, is_labelled_n = pairs.is_compared_n, pairs.is_labelled_n
 
         def select(kind: str, subject: str, title: str, is_member_n: np.ndarray) -> _Subset:
-            """Keep the first member of each group of near-duplicates."""
-            first_members = {}
-            for index in np.flatnonzero(is_member_n & is_labelled_n).tolist():
-                first_members.setdefault(duplicates.get_representative(*pairs.names[index]), index)
-            kept = [index for index in first_members.values() if is_compared_n[index]]
-            outcomes = (pairs.was_right_n[kept], pairs.is_right_n[kept])
-            return _Subset(kind, subject, title, *outcomes, len(first_members) - len(kept))
+            is_counted_n = is_member_n & is_labelled_n
+            compared = outcomes.select(is_counted_n & is_compared_n)
+            return _Subset(
+                kind, subject, title, compared, int((is_counted_n & ~is_compared_n).sum())
+            )
 
         if not is_labelled_n.any():
             return
         yield select(ACCURACY, "", "Overall", is_labelled_n)
-        for group_id, (description, images) in self.groups.failure_groups.items():
-            members = set(map(tuple, images))
-            is_member_n = np.array([name in members for name in pairs.names])
+        for group_id, is_member_n in self._mark_groups(pairs).items():
+            description, _ = self.groups.failure_groups[group_id]
             yield select(GROUP_ACCURACY, group_id, f"{description} ({group_id})", is_member_n)
         for label in np.unique(pairs.label_n[is_labelled_n]).tolist():
             name = self.format_class(label)
@@ -202,18 +251,18 @@ class PredictionTests:
 
 def _describe_changes(subsets: list[_Subset]) -> list[str]:
     """Describe all images, the failure groups from the worst, and the class that has lost most."""
-    measured = [subset for subset in subsets if subset.is_testable and len(subset.loss_m)]
+    measured = [subset for subset in subsets if subset.is_testable and len(subset.outcomes.loss_n)]
     overall, groups, classes = (
         [subset for subset in measured if subset.kind == kind]
         for kind in (ACCURACY, GROUP_ACCURACY, CLASS_ACCURACY)
     )
-    groups.sort(key=lambda group: group.was_right_m.mean())
-    classes.sort(key=lambda subset: -subset.loss_m.mean())
-    losing = [subset for subset in classes[:1] if subset.loss_m.mean() > 0]
+    groups.sort(key=lambda group: group.outcomes.was_right_n.mean())
+    classes.sort(key=lambda subset: -subset.outcomes.loss_n.mean())
+    losing = [subset for subset in classes[:1] if subset.outcomes.loss_n.mean() > 0]
     lines = [subset.describe() for subset in (*overall, *groups, *losing)]
     if overall and groups:
-        gain, cost = -groups[0].loss_m.mean(), overall[0].loss_m.mean()
-        if gain > cost > 0 and all(group.loss_m.mean() <= 0 for group in groups):
+        gain, cost = -groups[0].outcomes.loss_n.mean(), overall[0].outcomes.loss_n.mean()
+        if gain > cost > 0 and all(group.outcomes.loss_n.mean() <= 0 for group in groups):
             lines.append(
                 f"The baseline's worst group gained {100 * gain:.1f} points, while the overall "
                 f"accuracy lost {100 * cost:.1f}. A small loss can be the price of removing a "

@@ -1,4 +1,4 @@
-"""Find the near-duplicates and the failure groups among a baseline's images.
+"""Find the copies, the subjects and the failure groups among a baseline's images.
 
 Each night stores them in `<out>/groups/<weights>.json`. A promoted checkpoint thus inherits the
 failure groups of its baseline, including the groups on which it no longer fails.
@@ -9,12 +9,14 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
 
+import pyarrow as pa
+
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.units import ImageName
+from ...analysis.statistics.units import ImageName, Units, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...studies.base import AggregationOptions
-from ...studies.findings.duplicates import group_duplicates, make_thumbnail
+from ...studies.findings.duplicates import find_copies, make_thumbnail
 from ...studies.repair.source import FindingsSource
 from ...studies.verdict.results import build_verdict
 from .baselines import Baseline
@@ -32,10 +34,19 @@ class ImageGroups:
     Attributes:
         duplicates: The groups of near-duplicates, or None if they have not been sought.
         failure_groups: The description and the images of each failure group, by its ID.
+        subjects: The images of each subject, or None if they have not been read.
+        threshold: The decision threshold of the audit, if it was given one.
     """
 
     duplicates: Sequence[Images] | None = None
     failure_groups: dict[str, tuple[str, Images]] = field(default_factory=dict)
+    subjects: Sequence[Images] | None = None
+    threshold: float | None = None
+
+    @property
+    def units(self) -> Units:
+        """The units that the copies and the subjects form."""
+        return Units(self.duplicates or (), self.subjects or ())
 
 
 def load_image_groups(baseline: Baseline, sources: Sequence[FindingsSource]) -> ImageGroups:
@@ -48,7 +59,9 @@ def load_image_groups(baseline: Baseline, sources: Sequence[FindingsSource]) -> 
         for group in verdict.failure_groups:
             groups.failure_groups[group.id] = (group.description, group.images)
         if verdict.columns is not None:  # The search has described and compared its images.
-            groups.duplicates = verdict.duplicates.groups
+            groups.duplicates = verdict.units.copies
+        groups.subjects = verdict.units.subjects or groups.subjects
+        groups.threshold = verdict.setup.threshold
     return groups
 
 
@@ -67,7 +80,7 @@ def find_duplicates(
     rows = predictions.rows.filter(predictions.rows["label"].is_valid())
     columns = (rows[name].to_pylist() for name in ("shard", "key", "content"))
     contents = {(shard, key): content for shard, key, content in zip(*columns, strict=True)}
-    path = f"{GROUPS_DIRECTORY}/duplicates-{compute_fingerprint(sorted(contents.items()))}.json"
+    path = f"{GROUPS_DIRECTORY}/copies-{compute_fingerprint(sorted(contents.items()))}.json"
     if cached := out.read_optional_json(path, dict):
         return cached["groups"]
     thumbnails: dict[ImageName, bytes] = {}
@@ -75,9 +88,12 @@ def find_duplicates(
         with suppress(ValueError):  # An unreadable image is reported as not compared.
             reader.read(*image)
             thumbnails[image] = make_thumbnail(reader.view.pixels_HWC)
-    images = list(thumbnails)
-    indices = group_duplicates(list(thumbnails.values()))
-    groups = [[images[index] for index in group] for group in indices]
-    if len(images) == len(contents):
+    labels = dict(zip(list_image_names(rows), rows["label"].to_pylist(), strict=True))
+    described = [
+        {"shard": shard, "key": key, "label": labels[shard, key], "thumbnail": thumbnail}
+        for (shard, key), thumbnail in thumbnails.items()
+    ]
+    groups = find_copies(pa.Table.from_pylist(described), reader) if described else []
+    if len(described) == len(contents):
         out.write(out.path(path), json.dumps({"groups": groups}).encode())
     return groups

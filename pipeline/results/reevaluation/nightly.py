@@ -14,9 +14,12 @@ from markupsafe import Markup
 from ...analysis.report import Section, page
 from ...analysis.report.gallery import DrawItems
 from ...analysis.report.image_reader import RunImageReader
+from ...analysis.report.metric_tables import render_metric_comparison
 from ...analysis.report.templates import render_template
+from ...analysis.statistics.units import group_images
 from ...core.storage import RowKind, RowScope, RunDir, Storage
 from ...core.system.credentials import redact_secrets
+from ...data.identities import read_identities
 from ...errors import UsageError
 from ...studies.repair.retests import Checkpoint, Reference, read_predictions
 from ..comparison.agreement import Agreement, save_comparison, summarize_agreement
@@ -124,17 +127,21 @@ def compare_with_baseline(
     images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
     most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
     checkpoint = build_baseline(run, checkpoint_filter, "checkpoint")
-    tolerance, check = options.tolerance, PredictionCheck([], [], [])
+    tolerance, check = options.tolerance, PredictionCheck([], [], [], {})
+    units = None
     if night and night.before.are_classes:
         tolerance = {**tolerance, "flips": None}  # The check of the classifier counts them.
+        tests = _build_prediction_tests(options, baseline, night)
+        units = tests.groups.units
         check = _check_classifier(
             options,
+            tests,
             (baseline, checkpoint),
             night,
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-    quantities = [*collect_quantities(drift, tolerance), *check.quantities]
+    quantities = [*collect_quantities(drift, tolerance, units), *check.quantities]
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
     result = NightlyResult(
         baseline=baseline,
@@ -145,6 +152,7 @@ def compare_with_baseline(
         changed=["/".join(image) for image, _ in most_changed],
         notes=[*notes, *check.notes],
         changes=check.changes,
+        metrics=check.metrics,
     )
 
     inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
@@ -179,6 +187,7 @@ def compare_with_findings_baseline(
     )
     check = _check_classifier(
         options,
+        _build_prediction_tests(options, baseline, night),
         (baseline, checkpoint),
         night,
         rows,
@@ -192,6 +201,7 @@ def compare_with_findings_baseline(
         strict=options.strict,
         notes=[*night.notes, *check.notes],
         changes=check.changes,
+        metrics=check.metrics,
     )
     inputs = {"sides": [retest.predictions, baseline.weights], "images": n_images}
     history, is_new = _record_result(options, result, inputs, check.quantities)
@@ -202,6 +212,7 @@ def compare_with_findings_baseline(
 
 def _check_classifier(
     options: NightlyOptions,
+    tests: PredictionTests,
     sides: tuple[Baseline, Baseline],
     night: NightInputs,
     rows: pa.Table,
@@ -212,10 +223,9 @@ def _check_classifier(
     `rows` has the checkpoint's predictions, and `read_earlier` reads those of an earlier night.
     """
     baseline, checkpoint = sides
-    tests = _build_prediction_tests(options, baseline, night)
     save_image_groups(tests.groups, baseline, checkpoint)
     check = tests.check(
-        pair_predictions(night.before.rows, rows),
+        pair_predictions(night.before.rows, rows, tests.groups.threshold),
         has_same_weights=checkpoint.weights == baseline.weights,
     )
     tolerance = options.tolerance["shortcuts"]
@@ -224,7 +234,7 @@ def _check_classifier(
 
     def is_healthy(earlier: Checkpoint, target: int) -> bool:
         """Return whether the checkpoint of an earlier night has kept the baseline's accuracy."""
-        pairs = pair_predictions(night.before.rows, read_earlier(earlier))
+        pairs = pair_predictions(night.before.rows, read_earlier(earlier), tests.groups.threshold)
         return tests.is_healthy(pairs, target, options.rule)
 
     shortcuts = check_shortcuts(
@@ -238,7 +248,7 @@ def _check_classifier(
 def _build_prediction_tests(
     options: NightlyOptions, baseline: Baseline, night: NightInputs
 ) -> PredictionTests:
-    """Collect the baseline's groups and class names. Near-duplicates are sought if necessary."""
+    """Collect the baseline's groups and class names. The units are sought if necessary."""
     config = night.before.provenance["config"]
     provenance = {**night.before.provenance, "config": {**config, "dataset": night.dataset}}
     reader = RunImageReader("baseline", {"baseline": provenance}, options.plugins)
@@ -247,8 +257,13 @@ def _build_prediction_tests(
         is_wanted = config.get("findings", {}).get("duplicates", True)
         out = Storage(options.out)
         groups.duplicates = find_duplicates(out, night.before, reader) if is_wanted else []
+    if groups.subjects is None and not reader.open_error:
+        groups.subjects = group_images(read_identities(reader.data).values)
     return PredictionTests(
-        groups=groups, format_class=reader.format_class, tolerance=options.tolerance
+        groups=groups,
+        format_class=reader.format_class,
+        tolerance=options.tolerance,
+        confidence=options.rule.confidence,
     )
 
 
@@ -365,6 +380,7 @@ def build_verdict_section(result: NightlyResult, history: Sequence[HistoryRecord
         changes=result.changes,
         notes=result.format_notes(),
         quantities=result.build_table(),
+        metrics=render_metric_comparison(result.metrics),
         n_records=len(history),
         trend=plot_trend(history),
     )

@@ -8,14 +8,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.units import ImageName
+from ...analysis.statistics.classifications import NO_CLASS, Classifications
+from ...analysis.statistics.units import ImageName, list_image_names
 from ...core.storage import RunDir
 from ...data.content import IMAGE_INPUT, have_different_inputs
+from ...studies.findings.rows import SCORE_COLUMNS
 from ...studies.repair.retests import Checkpoint, Reference, open_retests
 
 COLUMNS = ["shard", "key", "content", "label", "prediction"]
-NO_CLASS = -1
-"""Stands for a missing label or a missing prediction."""
 
 
 class Predictions(NamedTuple):
@@ -75,6 +75,8 @@ class PairedPredictions:
         now_n: The checkpoint's predictions, or `NO_CLASS` if an image has changed or has failed.
         was_right_n: Whether the baseline predicts one of the image's labels.
         is_right_n: Whether the checkpoint does.
+        compared_rows: The rows of the compared images, from the baseline and from the checkpoint.
+        threshold: The decision threshold, if one was given and both sides have scores.
     """
 
     names: list[ImageName]
@@ -83,6 +85,8 @@ class PairedPredictions:
     now_n: np.ndarray
     was_right_n: np.ndarray
     is_right_n: np.ndarray
+    compared_rows: tuple[pa.Table, pa.Table]
+    threshold: float | None
 
     @property
     def is_compared_n(self) -> np.ndarray:
@@ -95,8 +99,14 @@ class PairedPredictions:
         return self.label_n != NO_CLASS
 
 
-def pair_predictions(baseline_rows: pa.Table, rows: pa.Table) -> PairedPredictions:
+def pair_predictions(
+    baseline_rows: pa.Table, rows: pa.Table, threshold: float | None = None
+) -> PairedPredictions:
     """Match two tables with the `COLUMNS` by the name, the bytes and the label of each image."""
+    if threshold is not None and all(map(_has_scores, (baseline_rows, rows))):
+        baseline_rows, rows = (_apply_threshold(side, threshold) for side in (baseline_rows, rows))
+    else:
+        threshold = None
     before = _index_by_image(baseline_rows)
     now = {
         name: row
@@ -124,6 +134,8 @@ def pair_predictions(baseline_rows: pa.Table, rows: pa.Table) -> PairedPredictio
         now_n=now_n,
         was_right_n=before_n == old_label_n,
         is_right_n=is_right_n,
+        compared_rows=(_take_images(baseline_rows, sorted(now)), _take_images(rows, sorted(now))),
+        threshold=threshold,
     )
 
 
@@ -131,3 +143,21 @@ def _index_by_image(rows: pa.Table) -> dict[ImageName, dict[str, Any]]:
     """Return one row with a prediction for each image."""
     classified = rows.select(COLUMNS).filter(rows["prediction"].is_valid())
     return {(row["shard"], row["key"]): row for row in classified.to_pylist()}
+
+
+def _take_images(rows: pa.Table, images: list[ImageName]) -> pa.Table:
+    """Return the label, the prediction and any scores of some classified images."""
+    columns = [name for name in (*COLUMNS, *SCORE_COLUMNS) if name in rows.column_names]
+    rows = rows.select(columns).filter(rows["prediction"].is_valid())
+    positions = {image: index for index, image in enumerate(list_image_names(rows))}
+    return rows.take(np.array([positions[image] for image in images], int))
+
+
+def _has_scores(rows: pa.Table) -> bool:
+    return "class_log_odds" in rows.column_names and not rows["class_log_odds"].null_count
+
+
+def _apply_threshold(rows: pa.Table, threshold: float) -> pa.Table:
+    """Replace the predictions of a model with two classes."""
+    decided = Classifications.from_rows(rows, np.arange(len(rows))).apply_threshold(threshold)
+    return rows.drop_columns("prediction").append_column("prediction", [decided.prediction_n])

@@ -2,12 +2,14 @@
 
 import json
 import math
-from collections.abc import Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
 from typing import Any
 from xml.etree import ElementTree
 
+from ...analysis.report.metric_tables import build_metric_comparison
 from ...analysis.report.tables import Table, format_number
+from ...analysis.statistics.class_metrics import MetricRecord
 from ...core.storage import Storage
 from ...core.system.markdown_text import escape_markdown
 from .accuracy import CLASS_ACCURACY
@@ -42,6 +44,7 @@ class NightlyResult:
         changed: The images that changed most, as `<shard>/<key>`.
         notes: Messages about rows and images that were left out.
         changes: Sentences on the accuracy before and now.
+        metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
     """
 
     baseline: Baseline
@@ -52,6 +55,7 @@ class NightlyResult:
     changed: Sequence[str] = ()
     notes: Sequence[str] = ()
     changes: Sequence[str] = ()
+    metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
 
     @property
     def verdict(self) -> Verdict:
@@ -94,6 +98,8 @@ class NightlyResult:
     def to_text(self) -> str:
         """Return the output for the terminal, which ends with the accuracy and the verdict."""
         table = self.build_table().to_text()
+        if self.metrics:
+            table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
         return "\n".join([table, *self.format_notes(), "", *self.changes, *self.format_summary()])
 
     def format_summary(self) -> list[str]:
@@ -146,6 +152,7 @@ class NightlyResult:
             "changed_most": list(self.changed),
             "changes": list(self.changes),
             "notes": list(self.notes),
+            "metrics": dict(self.metrics),
         }
 
     def to_markdown(self) -> str:

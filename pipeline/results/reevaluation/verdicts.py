@@ -28,8 +28,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import numpy as np
-from scipy.special import ndtr
-from scipy.stats import binom
+from scipy.special import betainc, ndtr
 
 from ...analysis.statistics.intervals import (
     EPSILON,
@@ -47,6 +46,7 @@ from ...analysis.statistics.paired_proportions import (
     compute_score,
     compute_score_interval,
 )
+from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count, format_subject
 
 MIN_IMAGES = 8
@@ -84,6 +84,7 @@ class Quantity:
         is_subset: Whether the quantity is the loss of accuracy of one class or failure group.
         n_missing: The number of further images of the baseline that could not be compared. The
             quantity does not pass if a difference of 1 for these images would exceed the tolerance.
+        unit_n: The unit of each image, or None if the images are independent.
     """
 
     kind: str
@@ -98,6 +99,12 @@ class Quantity:
     was_right_n: np.ndarray | None = field(default=None, repr=False)
     is_subset: bool = False
     n_missing: int = 0
+    unit_n: np.ndarray | None = field(default=None, repr=False)
+
+    @property
+    def design_effect(self) -> float:
+        """How many images count as one independent image."""
+        return estimate_design_effect(self.values_n, self.unit_n)
 
     @property
     def is_accuracy(self) -> bool:
@@ -202,11 +209,12 @@ def compute_p_value(quantity: Quantity) -> float:
     if not exceeds_tolerance:
         return 1.0
     if quantity.is_binary:
-        return min(1.0, 2 * float(binom.sf(values_n.sum() - 1, len(values_n), tolerance)))
+        n = len(values_n) / quantity.design_effect  # This is the binomial tail for any real n.
+        return min(1.0, 2 * float(betainc(mean * n, (1 - mean) * n + 1, tolerance)))
     if quantity.is_accuracy:
-        return 2 * float(ndtr(-compute_score(values_n, tolerance)))
+        return 2 * float(ndtr(-compute_score(values_n, tolerance, quantity.design_effect)))
     limit = 0.0 if quantity.has_fixed_size else math.copysign(tolerance, mean)
-    return estimate_mean(values_n).compute_p_value(limit)
+    return estimate_mean(values_n, quantity.unit_n).compute_p_value(limit)
 
 
 def decide_quantity(
@@ -234,7 +242,7 @@ def decide_quantity(
         n_needed = MIN_IMAGES
     elif quantity.is_accuracy and mean <= quantity.tolerance:
         verdict, reason = PASS, "the accuracy has not fallen by more than the tolerance"
-    elif quantity.is_subset and low <= 0 and may_pass:
+    elif quantity.is_subset and may_pass and _may_be_chance(values_n, rule):
         verdict, reason = PASS, "the loss may be chance"
     else:
         floor = -quantity.tolerance if quantity.two_sided else -math.inf
@@ -271,6 +279,11 @@ def decide_quantity(
     )
 
 
+def _may_be_chance(loss_n: np.ndarray, rule: DecisionRule) -> bool:
+    """Return whether a loss is small even for independent images. Few units never excuse a loss."""
+    return compute_score_interval(loss_n, rule.confidence)[0] <= 0
+
+
 def _depends_on_missing_images(quantity: Quantity) -> bool:
     """Return whether the images that were not compared could put the mean beyond the tolerance."""
     n_missing, values_n = quantity.n_missing, quantity.values_n
@@ -299,11 +312,13 @@ def compute_mean_interval(quantity: Quantity, rule: DecisionRule) -> Range:
     """Compute the interval of a quantity's mean difference, which is NaN for too few images."""
     values_n = quantity.values_n
     if quantity.is_accuracy:
-        return compute_score_interval(values_n, rule.confidence)
+        return compute_score_interval(values_n, rule.confidence, quantity.design_effect)
     if quantity.is_binary and len(values_n) and not quantity.has_same_rows:
-        n_changed = int(values_n.sum())
-        return compute_changed_fraction_interval(n_changed, len(values_n), rule.confidence)
-    return compute_difference_interval(values_n, confidence=rule.confidence, within=quantity.within)
+        n = len(values_n) / quantity.design_effect
+        return compute_changed_fraction_interval(float(values_n.mean()) * n, n, rule.confidence)
+    return compute_difference_interval(
+        values_n, quantity.unit_n, confidence=rule.confidence, within=quantity.within
+    )
 
 
 def estimate_images_needed(
@@ -316,12 +331,13 @@ def estimate_images_needed(
     tolerance = quantity.tolerance
     gap = abs(tolerance - (abs(mean) if quantity.two_sided else mean))
     n = len(quantity.values_n)
-    sd_at_tolerance = sd
+    widening = math.sqrt(quantity.design_effect)
+    sd = sd_at_tolerance = widening * sd
     if quantity.is_binary:
-        sd_at_tolerance = math.sqrt(tolerance * (1 - tolerance))
-        sd = math.sqrt(mean * (1 - mean))
+        sd_at_tolerance = widening * math.sqrt(tolerance * (1 - tolerance))
+        sd = widening * math.sqrt(mean * (1 - mean))
     elif quantity.is_accuracy and gap:
-        score = compute_score(quantity.values_n, tolerance)
+        score = compute_score(quantity.values_n, tolerance, quantity.design_effect)
         sd_at_tolerance = gap * math.sqrt(n) / max(abs(score), EPSILON)
     n_needed = estimate_sample_size(gap, sd, sd_at_tolerance, rule.confidence, rule.power)
     return None if n_needed >= MAX_IMAGES_NEEDED else max(n + 1, math.ceil(n_needed))

@@ -270,8 +270,10 @@ class RunSession(ExitStack):
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
 
-    def check_labels(self, settings: Settings, work: "Work") -> None:
-        """Check each model against each dataset once. Steps have no `label_check`, and skip it.
+    def check_labels(self, settings: Settings, work: "Work") -> list[str]:
+        """Check each model against each dataset once, and return the new warnings.
+
+        Steps have no `label_check`, and skip it.
 
         Raises:
             UsageError: If another class order or preprocessing fits the labels far better.
@@ -279,9 +281,11 @@ class RunSession(ExitStack):
         from ...preflight.label_check import check_before_run
 
         setup = repr([self._model_key, {**settings["dataset"], "slice": None, "limit": None}])
-        if "label_check" in settings and setup not in self._checked_setups:
-            check_before_run(settings, work.model, work.data)
-            self._checked_setups.add(setup)
+        if "label_check" not in settings or setup in self._checked_setups:
+            return []
+        warnings = check_before_run(settings, work.model, work.data)
+        self._checked_setups.add(setup)
+        return warnings
 
     def complete_step(self, settings: Settings, unit: str = "images", stage: str = "") -> Outcome:
         """Do one step of a longer command, with a progress display that counts only this step.

@@ -20,7 +20,7 @@ class AggregationOptions:
             comparison with the best method.
         margin: The largest difference at which two methods count as equally good.
         cluster: An attribute whose equal values mark images that are not independent, such as the
-            identity of a face. None treats all images as independent.
+            identity of a face. None goes by the run's copies and by `dataset.identity`.
         by: An attribute for whose values separate means are computed.
         cheap: The method of a two-phase estimate that ran on all images.
         exact: The method of a two-phase estimate that ran on a random sample of the images.

@@ -1,10 +1,12 @@
 """Group the images that are copies of one photograph: saved again, resized, brighter or mirrored.
 
 Two images are compared by their thumbnails. They must agree in every cell, not only on average, so
-that different objects in front of the same backdrop stay different images.
+that different objects in front of the same backdrop stay different images. The pair is then
+verified in its fine detail, which tells apart the parts before a fixed camera.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cache, lru_cache
 
 import numpy as np
 import pyarrow as pa
@@ -13,10 +15,15 @@ from scipy import fft, ndimage
 from scipy.cluster.hierarchy import DisjointSet
 from scipy.spatial import KDTree
 
+from ...analysis.copies.pictures import read_picture
+from ...analysis.copies.search import are_copies
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.units import ImageName, group_images
+from ...analysis.statistics.units import ImageName, group_images, list_image_names
 
 THUMBNAIL_SIDE = 16
+MIN_VERIFIED_SIDE = 64
+"""A smaller image has little detail that its thumbnail lacks."""
+MAX_CACHED_PICTURES = 2048
 
 N_FREQUENCIES = 4
 """Candidates are the nearest neighbours in this many of the lowest frequencies along each axis."""
@@ -48,17 +55,33 @@ def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
 
 def find_copies(rows: pa.Table, reader: RunImageReader) -> list[list[ImageName]]:
     """Group the copies among rows with a `thumbnail`. Images with different labels stay apart."""
-    names = list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
+    names = list_image_names(rows)
     thumbnails = dict(zip(names, rows["thumbnail"].to_pylist(), strict=True))
     labels = dict(zip(names, map(str, rows["label"].to_pylist()), strict=True))
-    return [
-        [members[index] for index in group]
-        for members in group_images(labels)
-        for group in group_duplicates([thumbnails[name] for name in members])
-    ]
+
+    @lru_cache(MAX_CACHED_PICTURES)
+    def read(image: ImageName) -> np.ndarray:
+        ref = reader.find_sample(*image)
+        assert ref is not None
+        return read_picture(reader.data.read(ref), reader.transform.channels)
+
+    def group_class(members: Sequence[ImageName]) -> list[list[ImageName]]:
+        @cache
+        def verify(first: int, second: int) -> bool:
+            pictures = read(members[first]), read(members[second])
+            return min(entry.size for entry in pictures) < MIN_VERIFIED_SIDE**2 or are_copies(
+                *pictures
+            )
+
+        groups = group_duplicates([thumbnails[name] for name in members], verify)
+        return [[members[index] for index in group] for group in groups]
+
+    return [group for members in group_images(labels) for group in group_class(members)]
 
 
-def group_duplicates(thumbnails: Sequence[bytes]) -> list[list[int]]:
+def group_duplicates(
+    thumbnails: Sequence[bytes], verify: Callable[[int, int], bool] = lambda first, second: True
+) -> list[list[int]]:
     """Return the indices of each group of two or more near-duplicates, in ascending order.
 
     Each image is compared with a few neighbours only. A group can be larger than their number, so
@@ -80,8 +103,10 @@ def group_duplicates(thumbnails: Sequence[bytes]) -> list[list[int]]:
                 remaining[position],
                 remaining[np.asarray(neighbours_nk)[position, rank]],
             )
-            if not groups.connected(first, second) and _are_copies(
-                thumbnails_nHWC[first], thumbnails_nHWC[second]
+            if (
+                not groups.connected(first, second)
+                and _look_alike(thumbnails_nHWC[first], thumbnails_nHWC[second])
+                and verify(min(first, second), max(first, second))
             ):
                 groups.merge(first, second)
         if groups.n_subsets == len(remaining):
@@ -107,8 +132,8 @@ def _compute_signature(thumbnail_HWC: np.ndarray) -> np.ndarray:
     return lowest_FF.flatten()
 
 
-def _are_copies(first_HWC: np.ndarray, second_HWC: np.ndarray) -> bool:
-    """Return whether two thumbnails show the same picture, possibly mirrored."""
+def _look_alike(first_HWC: np.ndarray, second_HWC: np.ndarray) -> bool:
+    """Return whether two thumbnails may show the same picture, possibly mirrored."""
     first_HWC, first_colour_C, first_contrast = _standardise(first_HWC)
     second_HWC, second_colour_C, second_contrast = _standardise(second_HWC)
     contrasts = (first_contrast, second_contrast)

@@ -74,11 +74,15 @@ class CrossFit:
 
     def predict(self, features_BD: Tensor, fold_B: Tensor) -> Tensor:
         """Return the classes (2, B) that images of some folds get before and after the repair."""
-        class_2B = self.original.compute_logits(features_BD).argmax(1).repeat(2, 1)
+        return self.compute_logits(features_BD, fold_B).argmax(2)
+
+    def compute_logits(self, features_BD: Tensor, fold_B: Tensor) -> Tensor:
+        """Return the logits (2, B, K) behind `predict`."""
+        logits_2BK = self.original.compute_logits(features_BD).repeat(2, 1, 1)
         for fold, layer in enumerate(self.fold_layers):
             is_inside_B = fold_B == fold
-            class_2B[1, is_inside_B] = layer.compute_logits(features_BD[is_inside_B]).argmax(1)
-        return class_2B
+            logits_2BK[1, is_inside_B] = layer.compute_logits(features_BD[is_inside_B])
+        return logits_2BK
 
 
 def cross_fit(search: LayerSearch, original: Layer, images: ImageFeatures) -> CrossFit:

@@ -11,7 +11,7 @@ import pyarrow as pa
 import torch
 from torch import Tensor
 
-from ...analysis.statistics.units import ImageName
+from ...analysis.statistics.units import ImageName, list_image_names
 from .groups import Grouping
 from .plan import PlannedImage, get_class, has_label
 
@@ -136,8 +136,3 @@ class ImageFeatures:
         """
         is_known_N = self.has_label_N if self.has_label_N.any() else ~self.has_cue_N
         return is_known_N & (self.class_N == target)
-
-
-def list_image_names(rows: pa.Table) -> list[ImageName]:
-    """Return the shard and key of each row."""
-    return list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))

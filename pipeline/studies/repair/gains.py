@@ -1,12 +1,15 @@
 """Measure what a repair gains and loses on unedited images that its layers have not seen."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
 import numpy as np
 
+from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.classifications import convert_to_log_odds
+from ...analysis.statistics.paired_proportions import PairedOutcomes
 from ...core.system.counts import format_count
 from ..findings.wording import quote_class_name
 from ..verdict.results import Verdict
@@ -77,6 +80,11 @@ class AccuracyComparison:
         """Measure the mistakes, the groups, the accuracy and the recalls of some classes."""
         mistakes = self._count_mistakes()
         summary = [_describe_mistakes(mistakes)] if mistakes else []
+        if self.verdict.threshold is not None:
+            summary.append(
+                "The repair is fitted and judged by the most probable class. Only the table of "
+                f"metrics uses the audit's threshold of {self.verdict.threshold}."
+            )
         topics: list[Topic] = []
         worst_group = group_mean = None
         groups = self._list_groups()
@@ -110,6 +118,31 @@ class AccuracyComparison:
             summary=summary,
         )
 
+    def tabulate_metrics(self) -> dict[str, list[MetricRecord]]:
+        """Return the verdict's table `before` and `after` the repair, for the random sample."""
+        images, verdict = self.images, self.verdict
+        labelled = set(verdict.labelled.names)
+        counted = [
+            index
+            for index, name in enumerate(images.names)
+            if name in labelled and images.is_sampled_N[index]
+        ]
+        if not counted:
+            return {}
+        positions = verdict.labelled.locate(images.names[index] for index in counted)
+        known = verdict.labelled.outcomes.select(np.array(positions))
+        groups = {name: is_member_N[counted] for name, _, is_member_N in self._list_groups()}
+        logits_2BK = self.fit.compute_logits(images.views_NVD[counted, 0], images.fold_N[counted])
+        tables = {}
+        for side, logits_BK in zip(("before", "after"), logits_2BK.numpy(), strict=True):
+            log_odds_BK = logits_BK if known.is_multi_label else convert_to_log_odds(logits_BK)
+            outcomes = replace(known, prediction_n=logits_BK.argmax(1), log_odds_nK=log_odds_BK)
+            outcomes = outcomes.apply_threshold(verdict.threshold)
+            tables[side] = tabulate_metrics(
+                outcomes, groups, verdict.name_class, verdict.confidence
+            )
+        return tables
+
     @cached_property
     def _is_right_2N(self) -> np.ndarray:
         """Whether each image gets its class, before and after the repair."""
@@ -129,14 +162,8 @@ class AccuracyComparison:
     def _count_mistakes(self) -> dict[str, int]:
         """Count the mistakes in the labelled images of the random sample, if there are any."""
         is_counted_N = (self.images.is_sampled_N & self.images.has_label_N).numpy()
-        before_B, after_B = self._is_right_2N[:, is_counted_N]
-        masks = {
-            "images": is_counted_N,
-            "before": ~before_B,
-            "corrected": after_B & ~before_B,
-            "introduced": before_B & ~after_B,
-        }
-        return {name: int(mask.sum()) for name, mask in masks.items()} if len(before_B) else {}
+        outcomes = PairedOutcomes(self._is_right_2N[0], self._is_right_2N[1], self._unit_N)
+        return outcomes.select(is_counted_N).count_mistakes() if is_counted_N.any() else {}
 
     def _list_groups(self) -> list[_Subset]:
         """Return the failure groups, and those groups of each class that do not repeat another."""

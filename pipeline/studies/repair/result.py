@@ -9,8 +9,10 @@ from pathlib import Path
 from typing import Literal, NamedTuple, Self
 
 from ...analysis.report import Section, page
+from ...analysis.report.metric_tables import build_metric_comparison, render_metric_comparison
 from ...analysis.report.tables import Table
 from ...analysis.report.templates import render_template
+from ...analysis.statistics.class_metrics import MetricRecord
 from ...core.storage import Storage
 
 logger = logging.getLogger(__name__)
@@ -134,6 +136,8 @@ class RepairResult:
         confidence: The confidence level of the intervals.
         topics: The tables of rates before and after the repair, with their explanations. There is
             one for the groups, one for the accuracy and the recalls, and one for each test.
+        metrics: The rows of the verdict's table of metrics, `before` and `after` the repair. It is
+            empty without labels.
     """
 
     status: Literal["repaired", "refused", "exported"]
@@ -153,10 +157,12 @@ class RepairResult:
     regularisation: Mapping[str, float] = field(default_factory=dict)
     confidence: float = 0.95
     topics: Sequence[Topic] = ()
+    metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
 
     def __str__(self) -> str:
         legend = [textwrap.fill(self.legend, TEXT_WIDTH)] if self.topics else []
-        return "\n\n".join(["\n".join(self.summary), *map(str, self.topics), *legend])
+        metrics = [build_metric_comparison(self.metrics).to_text()] if self.metrics else []
+        return "\n\n".join(["\n".join(self.summary), *metrics, *map(str, self.topics), *legend])
 
     @classmethod
     def load(cls, directory: Storage) -> Self | None:
@@ -233,7 +239,11 @@ class RepairResult:
         Returns:
             The path or URL of the page.
         """
-        html = render_template(Path(__file__).with_name("section.html"), result=self)
+        html = render_template(
+            Path(__file__).with_name("section.html"),
+            result=self,
+            metrics=render_metric_comparison(self.metrics),
+        )
         return page.write_report(
             Storage(self.directory),
             [Section(html=html, models=[self.model], datasets=[self.dataset])],

@@ -1,6 +1,6 @@
 """The verdict of an audit: how good the model is, where it fails, why, and what to do next.
 
-Everything here is computed from stored rows, and nothing runs the model.
+Apart from `steps`, everything here is computed from stored rows.
 
 Terms:
     split: A way to pick some images without looking at the model's mistakes, such as `camera = B`.
@@ -8,11 +8,15 @@ Terms:
         other images of the same classes.
 
 Modules:
+    audited_data: Chooses the held-out images and the training images.
+    steps: Finds the subjects, leaks and looks, which `audit_setup` stores.
+    leaks, subjects, giveaways: Whether the images can show the accuracy.
+    thresholds: Whether another decision threshold would remove many mistakes.
     accuracy: The accuracy overall and by class, and the confusions.
-    group_kinds: The splits by the user's columns, by contexts and concepts, and by image quality.
+    group_kinds: The splits by the user's columns, by shortcuts, by image quality and by look.
     failure_groups: Chooses failure groups on half of the images, and confirms them on the rest.
     results: The `Verdict`.
-    sentences: The verdict in words.
+    sentences: The verdict in words, from `metric_sentences`, `data_sentences` and `shortcuts`.
     records: The verdict as JSON and as tables.
     presentation: The verdict in the report and in trackers.
 """

@@ -1,14 +1,23 @@
 """Measure how often a model is right, overall and for each class, and what it confuses."""
 
 from collections import defaultdict
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import compress
 from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics.units import ImageName, Units, assign_folds, estimate_rate
+from ...analysis.statistics.classifications import NO_CLASS, Classifications
+from ...analysis.statistics.units import (
+    ImageName,
+    Units,
+    assign_folds,
+    estimate_rate,
+    list_image_names,
+)
 from ..findings.sampling import draw_sort_key
 
 
@@ -37,37 +46,61 @@ class LabelledImages:
     Attributes:
         rows: Their rows, with at least `shard`, `key`, `label` and `prediction`.
         names: The shard and key of each image.
-        label_n: Their labels.
-        prediction_n: Their predictions.
-        unit_n: The number of the unit of each image.
+        outcomes: Their labels, predictions, scores and units.
         confidence: The confidence level of the intervals.
     """
 
     rows: pa.Table
     names: Sequence[ImageName]
-    label_n: np.ndarray
-    prediction_n: np.ndarray
-    unit_n: np.ndarray
+    outcomes: Classifications
     confidence: float
 
     @classmethod
-    def select(cls, rows: pa.Table, units: Units, confidence: float) -> "LabelledImages":
+    def select(
+        cls, rows: pa.Table, units: Units, confidence: float, threshold: float | None = None
+    ) -> "LabelledImages":
         """Keep the rows that have a label."""
-        rows = rows.filter(rows["label"].is_valid())
-        names = list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
-        return cls(
-            rows=rows,
-            names=names,
-            label_n=np.array(rows["label"].to_pylist(), int),
-            prediction_n=np.array(rows["prediction"].to_pylist(), int),
-            unit_n=units.number_images(names),
-            confidence=confidence,
+        names = list_image_names(rows)
+        outcomes = Classifications.from_rows(rows, units.number_images(names)).apply_threshold(
+            threshold
         )
+        images = cls(rows=rows, names=names, outcomes=outcomes, confidence=confidence)
+        return images.keep(outcomes.is_labelled_n)
 
     @property
+    def label_n(self) -> np.ndarray:
+        """The class of each image. With several labels, it is the first or `NO_CLASS`."""
+        return self.outcomes.label_n
+
+    @property
+    def unit_n(self) -> np.ndarray:
+        """The number of the unit of each image."""
+        return self.outcomes.unit_n
+
+    @cached_property
     def is_wrong_n(self) -> np.ndarray:
         """Whether each image is misclassified."""
-        return self.label_n != self.prediction_n
+        return ~self.outcomes.is_right_n
+
+    def keep(self, is_kept_n: np.ndarray) -> "LabelledImages":
+        """Return some of the images."""
+        if is_kept_n.all():
+            return self
+        rows, names = self.rows.filter(is_kept_n), list(compress(self.names, is_kept_n))
+        return replace(self, rows=rows, names=names, outcomes=self.outcomes.select(is_kept_n))
+
+    def locate(self, images: Iterable[Sequence[str]]) -> list[int]:
+        """Return the indices of those of some images that are labelled."""
+        indices = (self._indices.get((shard, key)) for shard, key in images)
+        return [index for index in indices if index is not None]
+
+    def mark(self, images: Iterable[Sequence[str]]) -> np.ndarray:
+        """Return the mask of some images."""
+        return np.isin(np.arange(len(self.names)), self.locate(images))
+
+    @cached_property
+    def _indices(self) -> dict[ImageName, int]:
+        return {name: index for index, name in enumerate(self.names)}
 
     def draw_folds(self, n_folds: int, *strata_n: np.ndarray) -> np.ndarray:
         """Give each unit a random fold, stratified by the class and by any further values."""
@@ -83,13 +116,14 @@ class LabelledImages:
 
         The interval goes by units. `selected` is a non-empty mask, slice or index.
         """
-        flag_m = flag_n[selected]
-        estimate = estimate_rate(flag_m, self.unit_n[selected], self.confidence)
-        return RateEstimate(*estimate, int(flag_m.sum()), len(flag_m))
+        return _count_rate(flag_n[selected], self.unit_n[selected], self.confidence)
 
 
 class Confusion(NamedTuple):
-    """An off-diagonal cell of the confusion matrix, with the images in it."""
+    """An off-diagonal cell of the confusion matrix, with the images in it.
+
+    For a multi-label model, a missed label has the prediction -1, and a false one the label -1.
+    """
 
     label: int
     prediction: int
@@ -98,21 +132,36 @@ class Confusion(NamedTuple):
 
 def measure_class_accuracies(images: LabelledImages) -> dict[int, RateEstimate]:
     """Return the accuracy of each label, the lowest first."""
-    is_right_n = ~images.is_wrong_n
-    order_n = np.argsort(images.label_n, kind="stable")
-    labels, starts = np.unique(images.label_n[order_n], return_index=True)
-    rates = {
-        label: images.estimate_rate(is_right_n, members)
-        for label, members in zip(labels.tolist(), np.split(order_n, starts[1:]), strict=False)
-    }
+    rates = {}
+    for label in images.outcomes.list_classes():
+        _, is_true_m, is_predicted_m, _, unit_m = images.outcomes.build_task(label)
+        is_counted_m = is_true_m | images.outcomes.is_multi_label
+        is_right_c = (is_true_m == is_predicted_m)[is_counted_m]
+        rates[label] = _count_rate(is_right_c, unit_m[is_counted_m], images.confidence)
     return dict(sorted(rates.items(), key=lambda entry: entry[1].value))
 
 
 def list_confusions(images: LabelledImages) -> list[Confusion]:
     """Return all confusions, the most common first."""
     mistakes = defaultdict[tuple[int, int], list[ImageName]](list)
-    for index in np.flatnonzero(images.is_wrong_n).tolist():
-        classes = (int(images.label_n[index]), int(images.prediction_n[index]))
-        mistakes[classes].append(images.names[index])
+    for index, label, prediction in _iter_mistakes(images.outcomes):
+        mistakes[label, prediction].append(images.names[index])
     confusions = [Confusion(*classes, names) for classes, names in sorted(mistakes.items())]
     return sorted(confusions, key=lambda confusion: -len(confusion.images))
+
+
+def _iter_mistakes(outcomes: Classifications) -> Iterator[tuple[int, int, int]]:
+    """Yield the image, the label and the prediction of each mistake."""
+    if not outcomes.is_multi_label:
+        for index in np.flatnonzero(~outcomes.is_right_n).tolist():
+            yield index, int(outcomes.label_n[index]), int(outcomes.prediction_n[index])
+        return
+    for label in outcomes.list_classes():
+        is_known_n, is_true_m, is_predicted_m, *_ = outcomes.build_task(label)
+        index_m = np.flatnonzero(is_known_n)
+        yield from ((index, label, NO_CLASS) for index in index_m[is_true_m & ~is_predicted_m])
+        yield from ((index, NO_CLASS, label) for index in index_m[is_predicted_m & ~is_true_m])
+
+
+def _count_rate(flag_n: np.ndarray, unit_n: np.ndarray, confidence: float) -> RateEstimate:
+    return RateEstimate(*estimate_rate(flag_n, unit_n, confidence), int(flag_n.sum()), len(flag_n))

@@ -11,7 +11,7 @@ the root of the design effect, so a few difficult patients do not make their sca
 
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 import numpy as np
@@ -31,6 +31,9 @@ MAX_CHOICE_P = 0.05
 MAX_SHORTLISTED = 300
 MAX_CHOSEN = 12
 
+MIN_SHARED_MISTAKES = 2 / 3
+"""Two groups are merged if each has this share of its mistakes in the other."""
+
 MIN_RATE_RATIO = 1.5
 MIN_RATE_DIFFERENCE = 0.05
 """The error rate of a group must exceed that of the rest by this factor, and by this difference."""
@@ -42,8 +45,8 @@ class FailureGroup:
 
     Attributes:
         id: A name such as `group-3fa2`.
-        kind: What the images share: `column`, `context`, `concept`, `brightness`, `sharpness` or
-            `size`.
+        kind: What the images share: `column`, `look`, `brightness`, `sharpness`, `size`, or the
+            kind of a shortcut.
         attribute: The name of the column or of the quality, or the ID of the context or concept.
         label: The class of the images, or None if the group spans all classes.
         description: The group in words.
@@ -52,6 +55,7 @@ class FailureGroup:
         p_value: The corrected p-value of the test on images that did not choose the group.
         images: The shard and key of each image, the most typical first.
         mistakes: Those of `images` that are misclassified.
+        merged: The descriptions of groups by other attributes with mostly the same mistakes.
     """
 
     id: str
@@ -64,6 +68,7 @@ class FailureGroup:
     p_value: float
     images: Sequence[ImageName] = field(repr=False)
     mistakes: Sequence[ImageName] = field(repr=False)
+    merged: Sequence[str] = ()
 
 
 class _Candidate(NamedTuple):
@@ -140,7 +145,7 @@ def find_failure_groups(
 ) -> list[FailureGroup]:
     """Return the confirmed groups, the one with the most mistakes first.
 
-    A group that only repeats the mistakes of a more significant group is left out.
+    A group that only repeats the mistakes of a more significant group is merged with it.
     """
     if not images.is_wrong_n.any():
         return []
@@ -167,7 +172,29 @@ def find_failure_groups(
     groups = (_build_group(images, candidate, name_class) for candidate in confirmed)
     clear = {id(entry): group for entry, group in zip(confirmed, groups, strict=True) if group}
     kept = _drop_redundant([entry for entry in confirmed if id(entry) in clear], whole_test)
-    return sorted((clear[id(entry)] for entry in kept), key=lambda group: -len(group.mistakes))
+    merged = _merge_groups([clear[id(entry)] for entry in kept], list(clear.values()))
+    return sorted(merged, key=lambda group: -len(group.mistakes))
+
+
+def _merge_groups(
+    kept: Sequence[FailureGroup], confirmed: Sequence[FailureGroup]
+) -> list[FailureGroup]:
+    """Keep the first of the groups with mostly the same mistakes, and let it name the others."""
+
+    def overlap(first: FailureGroup, second: FailureGroup) -> bool:
+        n_shared = len(set(first.mistakes) & set(second.mistakes))
+        return n_shared >= MIN_SHARED_MISTAKES * max(len(first.mistakes), len(second.mistakes))
+
+    groups: list[FailureGroup] = []
+    for group in kept:
+        if not any(overlap(group, earlier) for earlier in groups):
+            others = {
+                other.attribute: other.description
+                for other in reversed(confirmed)
+                if other.attribute != group.attribute and overlap(group, other)
+            }
+            groups.append(replace(group, merged=list(others.values())))
+    return groups
 
 
 def _draw_stratified_half(images: LabelledImages) -> np.ndarray:

@@ -13,6 +13,8 @@ from typing import Any
 
 import numpy as np
 
+from ...analysis.statistics.units import ImageName
+from ...data.parsing.number_parsing import is_missing_value
 from ...data.parsing.ordered_columns import format_date, parse_ordered_column
 from ...models.recorded_options import log_once
 from ..findings.results import StoredFindings
@@ -37,8 +39,10 @@ QUALITIES = {
 """For each column of the rows, the name of the attribute and the words for its two ends."""
 
 
-def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
-    """Yield the splits by columns, then by contexts and concepts, and then by image quality."""
+def iter_splits(
+    images: LabelledImages, stored: StoredFindings, looks: Sequence[Sequence[ImageName]] = ()
+) -> Iterator[Split]:
+    """Yield the splits by columns, by shortcuts, by image quality and by look, in that order."""
     for name, values in read_metadata_columns(images).items():
         yield from split_by_column(name, values)
     yield from split_by_concepts(images, stored)
@@ -53,6 +57,17 @@ def iter_splits(images: LabelledImages, stored: StoredFindings) -> Iterator[Spli
                 is_member_n=is_member_n,
                 score_n=score_n,
             )
+    for cluster in looks:
+        members, score_n = images.locate(cluster), np.zeros(len(images.names))
+        score_n[members] = np.arange(len(members), 0, -1)
+        condition = f"that look like {cluster[0][1]}"
+        yield Split(
+            kind="look",
+            attribute="look",
+            condition=condition,
+            is_member_n=score_n > 0,
+            score_n=score_n,
+        )
 
 
 def read_metadata_columns(images: LabelledImages) -> dict[str, list[Any]]:
@@ -70,7 +85,7 @@ def format_cell(value: Any) -> str:
 
 
 def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
-    """Yield a split for each frequent value of a column, and for the tails of a numeric one."""
+    """Split by each frequent value, by missing values, and by ranges of numbers or dates."""
     texts = list(map(format_cell, values))
     counts = Counter(text for text in texts if text)
     codes = {text: code for code, text in enumerate(counts)}
@@ -84,6 +99,11 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
                 condition=condition,
                 is_member_n=code_n == codes[text],
             )
+    placeholders = [codes[text] for text in counts if is_missing_value(text) and text != "-1"]
+    is_missing_n = np.isin(code_n, [-1, *placeholders])
+    if is_missing_n.sum() >= MIN_SPLIT_IMAGES:
+        condition = f"without a value of {name}"
+        yield Split(kind="column", attribute=name, condition=condition, is_member_n=is_missing_n)
     if len(counts) > MAX_DISCRETE_NUMBERS:
         column = parse_ordered_column(counts)
         if column.doubt:
@@ -98,6 +118,21 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
                 is_member_n=is_member_n,
                 score_n=score_n,
             )
+        if column.has_dates:
+            yield from _split_by_period(name, value_n)
+
+
+def _split_by_period(name: str, date_n: np.ndarray) -> Iterator[Split]:
+    """Yield the periods that hold one, two or three tenths of the images, as a fault may pass."""
+    cuts = np.unique(np.nanquantile(date_n, np.linspace(0, 1, 11), method="nearest"))[1:-1]
+    for index, start in enumerate(cuts):
+        for end in cuts[index + 1 : index + 4]:
+            is_member_n = (date_n >= start) & (date_n <= end)
+            if is_member_n.sum() >= MIN_SPLIT_IMAGES:
+                condition = f"with {name} from {format_date(start)} to {format_date(end)}"
+                yield Split(
+                    kind="column", attribute=name, condition=condition, is_member_n=is_member_n
+                )
 
 
 def _format_bound(value: float) -> str:

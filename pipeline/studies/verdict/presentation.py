@@ -15,7 +15,8 @@ from markupsafe import Markup
 from ...analysis.report import Section
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.report.templates import render_template
-from ...analysis.statistics.units import ImageName, Units
+from ...analysis.statistics.class_metrics import METRIC_TITLES
+from ...analysis.statistics.units import ImageName, Units, list_image_names
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..audit.statistics import AuditAggregate
@@ -24,7 +25,7 @@ from ..findings.results import StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
 from .records import build_group_record, build_tables
 from .results import Verdict, build_verdict
-from .sentences import format_verdict, list_answers, state_headline
+from .sentences import format_verdict, list_answers, list_warnings, state_headline
 from .statements import Statement
 
 MAX_PICTURES = 5
@@ -43,7 +44,11 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
         search = None
     if search and len(search.results.evidence):
         stored = search.results
-        return build_verdict(search.run.out, stored.evidence, stored, options)
+        fingerprint = stored.evidence["fingerprint"][0].as_py()
+        failed = search.run.read(["shard", "key"], fingerprint=fingerprint, status="failed")
+        unclassified = set(list_image_names(failed)) - set(list_image_names(stored.evidence))
+        n_failed = sum(stored.image_reader.find_sample(*name) is not None for name in unclassified)
+        return build_verdict(search.run.out, stored.evidence, stored, options, n_failed)
     if audit is None or len(audit.results.summaries) != 1 or options.subset != "all":
         return None
     rows = audit.results.rows.filter(pc.field("status") == "ok")
@@ -55,7 +60,7 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
         image_reader=RunImageReader(rows["fingerprint"][0].as_py(), provenance, options.plugins),
         units=Units.load(audit.run),
     )
-    return build_verdict(audit.run.out, rows, stored, options)
+    return build_verdict(audit.run.out, rows, stored, options, len(audit.results.rows) - len(rows))
 
 
 def _share_a_model(search_rows: pa.Table, audit_rows: pa.Table) -> bool:
@@ -74,7 +79,10 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
         terminal_text=format_verdict(verdict),
         tables=build_tables(verdict),
         numbers=build_tracker_numbers(verdict),
-        texts={"verdict/text": format_verdict(verdict)},
+        texts={
+            "verdict/text": format_verdict(verdict),
+            "verdict/warnings": "\n".join(list_warnings(verdict)),
+        },
         build_section=partial(_build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),
         linked_images=[
@@ -88,7 +96,13 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
 
 def build_tracker_numbers(verdict: Verdict) -> dict[str, float]:
     """Return the main numbers of a verdict by their names in a tracker."""
-    numbers: dict[str, float] = {"images": verdict.n_images}
+    numbers: dict[str, float] = {"images": verdict.n_images, "units": verdict.n_units}
+    for record in verdict.metrics[:1]:
+        numbers |= {name: record[name] for name in METRIC_TITLES if record[name] is not None}
+    if leaks := verdict.leaks:
+        numbers["leaked_images"] = len(leaks.images)
+        if leaks.accuracy_without:
+            numbers["accuracy_without_leaks"] = leaks.accuracy_without.value
     if rate := verdict.overall:
         numbers |= {"accuracy": rate.value, "accuracy_low": rate.low, "accuracy_high": rate.high}
         for label, rate in islice(verdict.class_accuracies.items(), MAX_TRACKED_CLASSES):
@@ -113,9 +127,12 @@ def render_verdict_html(
         ]
         for question, statements in list_answers(verdict).items()
     }
+    copies = verdict.leaks.copies if verdict.leaks and has_images else ()
     return render_template(
         Path(__file__).with_name("section.html"),
         headline=state_headline(verdict),
+        warnings=list_warnings(verdict),
+        pairs=[copy for copy in copies if copy.tiles],
         answers=answers,
         n_unfolded=N_UNFOLDED_STATEMENTS,
         confidence=verdict.confidence,
@@ -134,7 +151,7 @@ def _build_section(
         models=[verdict.model],
         datasets=[verdict.dataset],
         n_images=verdict.n_images,
-        n_mistakes=sum(len(confusion.images) for confusion in verdict.confusions),
+        n_mistakes=int(verdict.labelled.is_wrong_n.sum()),
         image_groups={
             group.description: ["/".join((verdict.dataset, *image)) for image in group.mistakes]
             for group in verdict.failure_groups

@@ -3,13 +3,17 @@
 import json
 from typing import Any
 
+from ...analysis.report.metric_tables import build_metric_table
 from ...analysis.report.tables import Table, format_interval
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
+from ...data.key_lists import format_key_list
 from .accuracy import RateEstimate
+from .data_sentences import describe_giveaway
 from .failure_groups import FailureGroup
+from .leaks import CLEAN_LIST_PATH
 from .results import Verdict
-from .sentences import describe_group, format_verdict, state_headline
+from .sentences import describe_group, format_verdict, list_warnings, state_headline
 from .shortcuts import describe_finding
 
 JSON_PATH = "report/verdict.json"
@@ -17,14 +21,16 @@ JSON_PATH = "report/verdict.json"
 
 
 def save_json(run: Storage, verdict: Verdict) -> None:
-    """Write the file `JSON_PATH`."""
+    """Write the file `JSON_PATH`, and the list of clean images to which it refers."""
     content = json.dumps(build_json(verdict), ensure_ascii=False, indent=1)
     run.write(run.path(JSON_PATH), content.encode())
+    if verdict.leaks:
+        run.write(run.path(CLEAN_LIST_PATH), format_key_list(verdict.leaks.clean_images).encode())
 
 
 def build_json(verdict: Verdict) -> dict[str, Any]:
     """Return the content of the file `JSON_PATH`. docs/reference/files.md explains its keys."""
-    stored = verdict.stored
+    stored, suspected = verdict.stored, verdict.suspected_subjects
     return {
         "out": redact_secrets(verdict.out),
         "model": verdict.model,
@@ -34,6 +40,27 @@ def build_json(verdict: Verdict) -> dict[str, Any]:
         "headline": state_headline(verdict),
         "text": format_verdict(verdict),
         **_to_columns("accuracy", verdict.overall),
+        "balanced_accuracy": verdict.balanced_accuracy,
+        "auroc": verdict.auroc,
+        "units": verdict.n_units,
+        "split": verdict.setup.split,
+        "multi_label": verdict.is_multi_label,
+        "threshold": verdict.threshold,
+        "warnings": list_warnings(verdict),
+        "leaks": _build_leak_record(verdict),
+        "suspected_subjects": suspected and suspected._asdict(),
+        "better_thresholds": [gain._asdict() for gain in verdict.thresholds],
+        "giveaways": [
+            {
+                "kind": entry.kind,
+                "description": entry.description,
+                **entry.balanced_accuracy.to_columns("balanced_accuracy"),
+                "chance": entry.chance,
+                "statement": describe_giveaway(entry),
+            }
+            for entry in verdict.giveaways
+        ],
+        "metrics": verdict.metrics,
         "classes": _list_class_records(verdict),
         "confusions": [
             {
@@ -95,6 +122,15 @@ def build_tables(verdict: Verdict) -> dict[str, Table]:
             "The accuracy of each class",
             classes,
         ),
+        "metrics": build_metric_table(verdict.metrics),
+        "leaks": Table(
+            ["shard", "key", "training_shard", "training_key", "similarity", "other_label"],
+            [
+                [*copy[:4], f"{copy.similarity:.3f}", copy.other_label]
+                for copy in (verdict.leaks.copies if verdict.leaks else ())
+            ],
+            "The copies of training images",
+        ),
         "mistakes": Table(
             ["shard", "key", "label", "prediction"],
             [
@@ -115,6 +151,28 @@ def build_tables(verdict: Verdict) -> dict[str, Table]:
         ),
     }
     return {name: table for name, table in tables.items() if table.rows}
+
+
+def _build_leak_record(verdict: Verdict) -> dict[str, Any]:
+    """Return the key `leaks`. Its figures are None if leaks were not checked."""
+    leaks = verdict.leaks
+    return {
+        "checked": leaks is not None,
+        "training_images": leaks and leaks.n_training,
+        "images": leaks and len(leaks.images),
+        "copies": leaks and leaks.n_copied,
+        "label_conflicts": leaks and sum(bool(copy.other_label) for copy in leaks.copies),
+        "shared_subjects": leaks and leaks.n_shared_subjects,
+        **_to_columns("accuracy_without", leaks and leaks.accuracy_without),
+        "classes": [
+            {
+                "label": label,
+                "class": verdict.name_class(label),
+                **_to_columns("accuracy_without", rate),
+            }
+            for label, rate in (leaks.class_accuracies_without.items() if leaks else ())
+        ],
+    }
 
 
 def _list_class_records(verdict: Verdict) -> list[dict[str, Any]]:

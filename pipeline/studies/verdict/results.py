@@ -1,12 +1,16 @@
 """Assemble the verdict from the rows of a run."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial
 
 import pyarrow as pa
 
-from ...analysis.statistics.units import Units
+from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.units import Units, list_image_names
 from ...core.compat.old_members import serve_old_members
+from ...core.storage import Storage
+from ...core.system.counts import format_count
 from ..base import AggregationOptions
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
@@ -17,8 +21,14 @@ from .accuracy import (
     list_confusions,
     measure_class_accuracies,
 )
+from .audit_setup import AuditSetup
+from .audited_data import drop_training_rows
 from .failure_groups import FailureGroup, find_failure_groups
+from .giveaways import Giveaway, find_giveaways
 from .group_kinds import iter_splits, read_metadata_columns
+from .leaks import Leaks, assess_leaks
+from .subjects import SuspectedSubjects, suspect_subjects
+from .thresholds import ThresholdGain, find_better_thresholds
 
 
 @serve_old_members
@@ -40,6 +50,11 @@ class Verdict:
         stored: The search for shortcuts. If it has not run, it only gives the reason.
         units: The copies and the subjects of the dataset.
         plugins: The packages that a further command on the run directory must allow.
+        n_units: The number of independent units among the images.
+        n_subjects: The number of subjects that `dataset.identity` names.
+        leaks: What the images share with the training images, or None if that was not checked.
+        setup: The split, the threshold and the doubts about the set-up.
+        labelled: The labelled images with their predictions.
     """
 
     out: str
@@ -55,11 +70,61 @@ class Verdict:
     stored: StoredFindings = field(repr=False)
     units: Units = field(repr=False)
     plugins: Sequence[str] = field(default=(), repr=False)
+    n_units: int
+    n_subjects: int = field(repr=False)
+    leaks: Leaks | None = field(repr=False)
+    setup: AuditSetup = field(repr=False)
+    labelled: LabelledImages = field(repr=False, compare=False)
 
     @property
     def accuracy(self) -> float | None:
         """The fraction of the labelled images that the model gets right, or None without labels."""
         return None if self.overall is None else self.overall.value
+
+    @cached_property
+    def metrics(self) -> list[MetricRecord]:
+        """The rows of tables/metrics.csv: all images, then each class, then each failure group."""
+        groups = {group.id: self.labelled.mark(group.images) for group in self.failure_groups}
+        return tabulate_metrics(self.labelled.outcomes, groups, self.name_class, self.confidence)
+
+    @property
+    def balanced_accuracy(self) -> float | None:
+        """The mean recall of the classes, or None without labels."""
+        return self.metrics[0]["balanced_accuracy"] if self.metrics else None
+
+    @property
+    def auroc(self) -> float | None:
+        """The mean AUROC of each class against the rest, or None without scores or two classes."""
+        return self.metrics[0]["auroc"] if self.metrics else None
+
+    @property
+    def is_multi_label(self) -> bool:
+        """Whether each label is judged on its own. An image is then right only if all are."""
+        return self.labelled.outcomes.is_multi_label
+
+    @property
+    def threshold(self) -> float | None:
+        """The probability that decides, or None if the most probable class is the prediction."""
+        outcomes = self.labelled.outcomes
+        is_applied = self.setup.threshold is not None and outcomes.list_thresholded_classes()
+        return outcomes.threshold if is_applied or self.is_multi_label else None
+
+    @cached_property
+    def thresholds(self) -> list[ThresholdGain]:
+        """The decision thresholds that would remove many mistakes."""
+        return find_better_thresholds(self.labelled)
+
+    @cached_property
+    def suspected_subjects(self) -> SuspectedSubjects | None:
+        """A part of the paths by which the mistakes cluster, if no subjects are known."""
+        return None if self.n_subjects else suspect_subjects(self.labelled)
+
+    @cached_property
+    def giveaways(self) -> list[Giveaway]:
+        """The properties of the files, and the columns, that predict the label."""
+        if self.columns is None:
+            return []
+        return find_giveaways(self.labelled, partial(_quote_class, self.stored))
 
     @property
     def findings(self) -> Sequence[AnyFinding]:
@@ -76,21 +141,28 @@ class Verdict:
 
 
 def build_verdict(
-    out: str, rows: pa.Table, stored: StoredFindings, options: AggregationOptions
+    out: str, rows: pa.Table, stored: StoredFindings, options: AggregationOptions, n_failed: int = 0
 ) -> Verdict:
     """Judge a model by one successful row for each image.
 
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
-    images = LabelledImages.select(rows, stored.units, options.confidence)
+    setup = AuditSetup.load(Storage(out), rows)
+    rows, warnings = drop_training_rows(rows, setup.split)
+    if n_failed:
+        warnings.append(f"The figures leave out {format_count(n_failed, 'images')} that failed.")
+    names = list_image_names(rows)
+    classified = set(names)
+    images = LabelledImages.select(rows, stored.units, options.confidence, setup.threshold)
+    if setup.threshold is not None and not images.outcomes.list_thresholded_classes():
+        warnings.append(
+            "The threshold was not applied, because no image has several labels or none."
+        )
     is_described = "thumbnail" in rows.column_names and len(rows["thumbnail"].drop_null()) > 0
     groups = []
     if is_described:
-        groups = find_failure_groups(
-            images,
-            iter_splits(images, stored),
-            lambda label: quote_class_name(stored.format_class(label)),
-        )
+        splits = iter_splits(images, stored, setup.looks.clusters)
+        groups = find_failure_groups(images, splits, partial(_quote_class, stored))
     return Verdict(
         out=out,
         model=rows["model"][0].as_py(),
@@ -105,4 +177,13 @@ def build_verdict(
         stored=stored,
         units=stored.units,
         plugins=options.plugins,
+        n_units=len(set(stored.units.number_images(names))),
+        n_subjects=sum(not classified.isdisjoint(group) for group in stored.units.subjects),
+        leaks=assess_leaks(setup.leaks, names, images) if setup.leaks else None,
+        setup=replace(setup, warnings=list(dict.fromkeys([*warnings, *setup.warnings]))),
+        labelled=images,
     )
+
+
+def _quote_class(stored: StoredFindings, index: int) -> str:
+    return quote_class_name(stored.format_class(index))

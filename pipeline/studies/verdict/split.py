@@ -12,7 +12,7 @@ class Split:
     """A candidate failure group: the images that meet a condition on one attribute.
 
     Attributes:
-        kind: `column`, `context`, `concept`, `brightness`, `sharpness` or `size`.
+        kind: `column`, `look`, `brightness`, `sharpness`, `size`, or the kind of a shortcut.
         attribute: The name of the column or of the quality, or the ID of the context or concept.
         condition: The words that follow "Images" to describe the picked images.
         is_member_n: Whether each image is picked.

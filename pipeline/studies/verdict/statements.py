@@ -13,6 +13,7 @@ from .accuracy import RateEstimate
 from .failure_groups import FailureGroup
 from .results import Verdict
 
+MAX_LISTED_CLASSES = 5
 MAX_LISTED_ENTRIES = 8
 """The number of failure groups, of findings, and of reasons for untested contexts."""
 
@@ -59,3 +60,8 @@ def quote_class(verdict: Verdict, index: int) -> str:
 def format_rate(rate: RateEstimate) -> str:
     """Return a rate with its interval, as in "42% [29, 56]"."""
     return format_percent(Interval(rate.value, rate.low, rate.high))
+
+
+def format_accuracy(rate: RateEstimate | Interval) -> str:
+    """Return a rate with one decimal, as in "92.0% [85.0, 95.9]"."""
+    return f"{rate.value:.1%} [{100 * rate.low:.1f}, {100 * rate.high:.1f}]"

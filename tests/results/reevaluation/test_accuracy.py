@@ -118,11 +118,11 @@ def test_a_single_mistake_in_a_small_class_passes():
     assert judge(labels, misclassify([0], labels), labels).verdict == "pass"
 
 
-def test_near_duplicates_count_once():
+def test_copies_count_in_the_rate_but_are_one_piece_of_evidence():
     now = misclassify(range(35))
     assert list_objections(judge(LABELS, now)) == {"accuracy": "regression"}
     result = judge(LABELS, now, duplicates=[name_images(range(35))])
-    assert result.verdict == "pass" and "on 966 distinct images" in result.changes[0]
+    assert result.verdict == "inconclusive" and "to 96.5% on 1000 images" in result.changes[0]
 
 
 def test_a_class_that_could_not_be_compared_does_not_pass():
@@ -155,3 +155,9 @@ def test_trend_is_plotted_for_records_without_an_interval():
         "high": None,
     }
     assert plot_trend([{"first": f"2026-11-0{day}", "quantities": [quantity]} for day in (1, 2)])
+
+
+def test_a_lost_class_does_not_pass_because_it_has_one_subject():
+    labels = np.repeat([1, 0], [10, 990])
+    result = judge(labels, 0 * labels, labels, subjects=[name_images(range(10))])
+    assert list_objections(result)["class_accuracy: 1"] == "inconclusive"

@@ -21,6 +21,7 @@ from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
+from .label_column import fit_label_column
 
 
 class MatchedDataset(NamedTuple):
@@ -90,7 +91,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
         )
     data = build_dataset(settings)
     if not settings.get("answer"):
-        data = fit_class_level(data, model)
+        data = fit_label_column(fit_class_level(data, model), model)
         model = _prefer_given_class_names(data, model, settings["model"].get("weights"))
     classes = match_classes(data, model, explains_classes=not settings.get("answer"))
     if model.class_names and classes.model_indices is None:

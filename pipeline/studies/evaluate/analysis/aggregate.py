@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from ....analysis.report import GroupName
 from ....analysis.report.tables import Table
 from ....analysis.statistics import Band, group_rows
-from ....analysis.statistics.attributes import read_attribute, select_subset
+from ....analysis.statistics.attributes import read_attribute, read_units, select_subset
 from ....analysis.statistics.bootstrap import BootstrapSums, hash_units
 from ....analysis.statistics.directions import read_metric_directions
 from ....analysis.statistics.stored_rows import StoredRows
@@ -412,19 +412,21 @@ def _group_and_sort(stored_rows: StoredRows) -> tuple[list[dict[str, Any]], np.n
 def _assign_clusters(
     stored_rows: StoredRows, options: AggregationOptions
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Return a cluster code and a bootstrap unit ID for each row.
+    """Return a cluster code and a bootstrap unit ID for each row. By default, units are clusters.
 
     An image without a value of the attribute `options.cluster` is a cluster of its own. The unit ID
     is a hash of the cluster's name, so it is the same in every run.
     """
     image_N = stored_rows.image_N
+    run, rows = stored_rows.run, stored_rows.rows
     if options.cluster is None:
+        values = read_units(run, rows, options.plugins)
+    else:
+        values = read_attribute(run, rows, options.cluster, "cluster", options.plugins)
+    if values is None:
         images, image_index_N = np.unique(image_N, return_inverse=True)
         return image_N, hash_units(stored_rows.get_image_names(images))[image_index_N]
 
-    values = read_attribute(
-        stored_rows.run, stored_rows.rows, options.cluster, "cluster", options.plugins
-    )
     code_by_value = {
         value: code for code, value in enumerate(dict.fromkeys(values)) if value is not None
     }

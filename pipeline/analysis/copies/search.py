@@ -1,0 +1,36 @@
+"""Find the copies of a picture: propose by keypoints and thumbnails, and verify by pixels."""
+
+from collections.abc import Callable
+
+import numpy as np
+
+from .index import PictureIndex, align_frames, align_keypoints
+from .pictures import find_keypoints
+from .verification import Comparison, compare_pictures, select_copies
+
+
+def find_originals(
+    picture_HW: np.ndarray, index: PictureIndex, read_picture: Callable[[int], np.ndarray]
+) -> dict[int, Comparison]:
+    """Return the verified copies of a picture, by their numbers in the index."""
+    best: dict[int, Comparison] = {}
+    for number, transform_23 in index.propose(find_keypoints(picture_HW)):
+        comparison = compare_pictures(picture_HW, read_picture(number), transform_23)
+        if number not in best or comparison.similarity > best[number].similarity:
+            best[number] = comparison
+    return {number: best[number] for number in select_copies(best)}
+
+
+def are_copies(first_HW: np.ndarray, second_HW: np.ndarray) -> bool:
+    """Verify two pictures with similar thumbnails. Keypoints are found only if they are needed."""
+
+    def agree(transform_23: np.ndarray | None) -> bool:
+        if transform_23 is None:
+            return False
+        return bool(select_copies({0: compare_pictures(first_HW, second_HW, transform_23)}))
+
+    sizes = (first_HW.shape, second_HW.shape)
+    if any(agree(align_frames(*sizes, np.diag([sign, 1]))) for sign in (1, -1)):
+        return True
+    first, second = find_keypoints(first_HW), find_keypoints(second_HW)
+    return any(agree(align_keypoints(source, second)) for source in (first, first.mirror()))

@@ -1,0 +1,29 @@
+"""Read a single column of yes and no as one label of a multi-label model."""
+
+from dataclasses import replace
+
+from ....data.classes.class_matching import expand_class_spellings, match_class_names
+from ....data.shards import Shards
+from ....data.unpacked import Images
+from ....errors import UsageError
+from ....models import Model
+
+
+def fit_label_column(data: Shards, model: Model) -> Shards:
+    """Keep the 0 and 1 of a column from being taken for the model's first two outputs."""
+    column = data.label
+    if model.output != "sigmoid" or not isinstance(data, Images) or not isinstance(column, str):
+        return data
+    if column == "cls" or column.startswith("json.") or data.class_outputs is not None:
+        return data
+    names = (data.names() if data.class_names else None) or model.class_names
+    if any(match_class_names([column], expand_class_spellings(names))):
+        return replace(data, label=[column])
+    whole = replace(data, keys=None, limit=None, per_class=None, seed=None, slice=None)
+    if model.n_classes > 2 and not data.names() and whole.read_labels().max(initial=0) <= 1:
+        raise UsageError(
+            f"dataset.label={column}: This column says yes or no, but none of the multi-label "
+            f"model's {model.n_classes} outputs has its name. Write 'dataset.label=[{column}]' "
+            "'dataset.class_outputs=[<the number of its output>]'."
+        )
+    return data

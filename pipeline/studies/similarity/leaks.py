@@ -1,0 +1,174 @@
+"""Search the training images for copies of the audited images, and for their subjects."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from PIL import ImageOps
+
+from ...analysis.copies.pictures import read_whole_image
+from ...analysis.report.encoding import encode_rgb_image
+from ...analysis.statistics.units import ImageName, group_images
+from ...core.components import compute_fingerprint
+from ...data import build_dataset
+from ...data.identities import Identities, read_identities
+from ...data.shards import Shards
+from ...errors import UsageError
+from ..findings.step_runner import Session
+from ..findings.tiles import TILE_SIDE_PIXELS
+from .build import run_step
+
+MIN_CONFLICT_SIMILARITY = 0.95
+"""Images with different labels are copies only if they agree this well, and in every spot."""
+N_DRAWN_PAIRS = 12
+"""This many pairs are drawn of those whose labels agree, and as many of the others."""
+
+
+class Copy(NamedTuple):
+    """An audited image, and a training image of the same picture. It is stored as a JSON list.
+
+    Attributes:
+        shard: The shard of the audited image.
+        key: Its key.
+        training_shard: The shard of the training image.
+        training_key: Its key.
+        similarity: The correlation of their fine detail.
+        other_label: The training image's label if the two disagree, and otherwise empty.
+        tiles: The data URIs of both images, if the pair was drawn.
+    """
+
+    shard: str
+    key: str
+    training_shard: str
+    training_key: str
+    similarity: float
+    other_label: str = ""
+    tiles: Sequence[str] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
+class LeakSearch:
+    """What the training images share with the audited images.
+
+    Attributes:
+        n_training: The number of training images that were searched.
+        copies: For each copied image, its best match, and its best match with another label.
+        siblings: The groups of audited images with one label that copy one training image.
+        shared_subjects: The audited images of each subject of the training, or None if subjects
+            were not compared.
+        warnings: Sentences on what could not be searched.
+    """
+
+    n_training: int
+    copies: Sequence[Copy]
+    siblings: Sequence[Sequence[ImageName]] = ()
+    shared_subjects: Sequence[Sequence[ImageName]] | None = None
+    warnings: Sequence[str] = ()
+
+
+def search_leaks(
+    session: Session,
+    settings: Mapping[str, Any],
+    training: Mapping[str, Any],
+    identities: Identities,
+    channels: int,
+) -> LeakSearch:
+    """Compare the dataset of `settings` with the dataset whose settings are `training`."""
+    print("\nLeaks: searching the training images for copies. train=none skips this.", flush=True)
+    is_ok = pc.field("status") == "ok"
+    audited = run_step(session, settings, "keypoints", ["content", "labels", "fingerprint"])
+    audited = audited.filter(is_ok)
+    if not len(audited):
+        return LeakSearch(n_training=0, copies=())
+    reference = {
+        "dataset": settings["dataset"],
+        "fingerprint": audited["fingerprint"][0].as_py(),
+        "contents": compute_fingerprint(audited.to_pydict()),
+    }
+    training_settings = {**settings, "dataset": training}
+    rows = run_step(session, training_settings, "matches", ["labels", "matches"], audited=reference)
+    searched, warnings = rows.filter(is_ok), []
+    if n_failed := len(rows) - len(searched):
+        warnings.append(
+            f"{n_failed} of {len(rows)} training images could not be searched for copies."
+        )
+
+    data, training_data = build_dataset(settings), build_dataset(training_settings)
+    shared_subjects = None
+    try:
+        shared_subjects = _find_shared_subjects(identities, training_data)
+    except UsageError:
+        warnings.append(
+            f"The training images get no subject from {identities.source}, so they may show the "
+            "same subjects as the audited images."
+        )
+    pairs = sorted(_iter_pairs(audited, searched), key=lambda pair: pair.similarity)
+    best = {(pair.shard, pair.key, bool(pair.other_label)): pair for pair in pairs}
+    return LeakSearch(
+        n_training=len(searched),
+        copies=_draw_examples(sorted(best.values()), data, training_data, channels),
+        siblings=_group_siblings(pairs),
+        shared_subjects=shared_subjects,
+        warnings=warnings,
+    )
+
+
+def _iter_pairs(audited: pa.Table, searched: pa.Table) -> Iterator[Copy]:
+    """Yield the matches. Labels can disagree only if both datasets use the same names."""
+    labels = {(row["shard"], row["key"]): _fold_case(row["labels"]) for row in audited.to_pylist()}
+    known = _fold_case(pc.unique(pc.list_flatten(searched["labels"])).to_pylist())
+    for row in searched.filter(pc.list_value_length(pc.field("matches")) > 0).to_pylist():
+        for match in row["matches"]:
+            image, similarity = (match["shard"], match["key"]), round(match["similarity"], 3)
+            own, other = labels[image], _fold_case(row["labels"])
+            pair = Copy(*image, row["shard"], row["key"], similarity)
+            if not (own and other and own != other and own <= known):
+                yield pair
+            elif similarity >= MIN_CONFLICT_SIMILARITY and not match["differs_locally"]:
+                yield pair._replace(other_label=", ".join(row["labels"]))
+
+
+def _fold_case(names: Sequence[str]) -> set[str]:
+    return {name.casefold() for name in names}
+
+
+def _group_siblings(pairs: Sequence[Copy]) -> list[list[ImageName]]:
+    groups: dict[ImageName, list[ImageName]] = {}
+    for pair in sorted(pairs):
+        if not pair.other_label:
+            groups.setdefault(pair[2:4], []).append(pair[:2])
+    return [group for group in groups.values() if len(group) > 1]
+
+
+def _find_shared_subjects(identities: Identities, training: Shards) -> list[list[ImageName]] | None:
+    """Read the training's subjects as the audited ones were read, or raise UsageError."""
+    if not identities.values:
+        return None
+    seen = set(read_identities(replace(training, identity=identities.setting)).values.values())
+    return group_images({image: name for image, name in identities.values.items() if name in seen})
+
+
+def _draw_examples(
+    copies: Sequence[Copy], data: Shards, training: Shards, channels: int
+) -> list[Copy]:
+    """Add pictures to a random sample of the pairs."""
+    shuffled = sorted(copies, key=lambda copy: compute_fingerprint(copy.key))
+    chosen = [copy for copy in shuffled if copy.other_label][:N_DRAWN_PAIRS]
+    chosen += [copy for copy in shuffled if not copy.other_label][:N_DRAWN_PAIRS]
+    own = _draw_tiles(data, {copy[:2] for copy in chosen}, channels)
+    other = _draw_tiles(training, {copy[2:4] for copy in chosen}, channels)
+    tiles = {copy: (own[copy[:2]], other[copy[2:4]]) for copy in chosen}
+    return [copy._replace(tiles=tiles.get(copy, ())) for copy in copies]
+
+
+def _draw_tiles(data: Shards, images: set[ImageName], channels: int) -> dict[ImageName, str]:
+    tiles = {}
+    for ref in data.index() if images else ():
+        if (ref.shard, ref.key) in images:
+            image = read_whole_image(data.read(ref), channels)
+            tile = ImageOps.pad(image, (TILE_SIDE_PIXELS, TILE_SIDE_PIXELS))
+            tiles[ref.shard, ref.key] = encode_rgb_image(np.asarray(tile) / 255)
+    return tiles

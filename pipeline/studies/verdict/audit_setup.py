@@ -1,0 +1,57 @@
+"""Store what an audit knows about its images besides their rows."""
+
+import json
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any, Self
+
+import pyarrow as pa
+
+from ...core.storage import Storage
+from ..similarity.leaks import Copy, LeakSearch
+from ..similarity.looks import Looks
+
+SETUP_PATH = "findings/setup.json"
+
+
+@dataclass(frozen=True, kw_only=True)
+class AuditSetup:
+    """The circumstances of the last audit. The field names are the keys of the stored file.
+
+    Attributes:
+        dataset: The column `dataset` of the rows that this describes.
+        weights: Their column `weights`.
+        split: The audited split, if the dataset has splits.
+        other_splits: The further held-out splits.
+        identity_source: Where the subjects come from, such as "the column patient_id".
+        threshold: The user's decision threshold, if any.
+        warnings: The doubts about the model, the labels and the subjects.
+        leaks: The result of the search of the training images, if there were any.
+        looks: The clusters of similar images.
+    """
+
+    dataset: str = ""
+    weights: str = ""
+    split: str | None = None
+    other_splits: Sequence[str] = ()
+    identity_source: str = ""
+    threshold: float | None = None
+    warnings: Sequence[str] = ()
+    leaks: LeakSearch | None = None
+    looks: Looks = field(default_factory=Looks)
+
+    @classmethod
+    def load(cls, run: Storage, rows: pa.Table) -> Self:
+        """Read the set-up of some rows. It is empty for those of another command or release."""
+        values: Any = run.read_optional_json(SETUP_PATH, dict)
+        owner = {name: rows[name][0].as_py() for name in ("dataset", "weights")}
+        if any(values.get(name) != value for name, value in owner.items()):
+            return cls(**owner)
+        if leaks := values["leaks"]:
+            leaks["copies"] = [Copy(*entry) for entry in leaks["copies"]]
+            values["leaks"] = LeakSearch(**leaks)
+        return cls(**values | {"looks": Looks(**values["looks"])})
+
+    def save(self, run: Storage) -> None:
+        """Replace the stored set-up."""
+        run.write(run.path(SETUP_PATH), json.dumps(asdict(self)).encode())

@@ -1,0 +1,125 @@
+"""Decide which images an audit judges, and which it searches for leaks. No model is needed."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from typing import Any
+
+import pyarrow as pa
+
+from ...core.storage import RunDir
+from ...data import build_dataset
+from ...data.folders.path_conventions import is_split_name
+from ...data.listings import SELECTION_SETTINGS
+from ...data.splits import find_splits, has_labels, is_training_split
+from ...errors import UsageError
+from ..findings.rows import EVIDENCE
+
+NO_TRAINING = "none"
+TRAINING_WARNING = (
+    "These seem to be training images, on which a model does better than on new ones."
+)
+_DECODING_SETTINGS = ("exif", "window", "cache_gb")
+_LAYOUT_SETTINGS = (
+    *("label", "labels", "label_separator", "class_level", "class_in_name", "all_images"),
+    *("image", "encoding", "path_column", "image_root"),
+)
+"""The training images take these over if they come in the same form as the audited images."""
+
+DatasetSettings = Mapping[str, Any]
+
+
+@dataclass(frozen=True, kw_only=True)
+class AuditedData:
+    """The parts of an audit's data.
+
+    Attributes:
+        computed: The images that get rows. They are `held_out`, except in a stored audit of all
+            splits, which keeps its rows.
+        held_out: The images that the verdict is about.
+        training: The training images, if there are any.
+        other_splits: The further held-out splits.
+        warnings: Sentences on why the images may not be held out.
+    """
+
+    computed: DatasetSettings
+    held_out: DatasetSettings
+    training: DatasetSettings | None
+    other_splits: Sequence[str]
+    warnings: Sequence[str]
+
+
+def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> AuditedData:
+    """Choose the first held-out split with labels. `train` describes the path `train=<path>`."""
+    dataset, data = settings["dataset"], build_dataset(settings)
+    splits, split = find_splits(data), data.split
+    if splits.training and splits.held_out and split is None and data.keys is None:
+        names = [*splits.held_out, splits.training]
+        split = next((name for name in names if has_labels(data, name)), names[0])
+    held_out = {**dataset, "split": split} if split else dataset
+    is_training = is_training_split(split or (is_split_name(data.name) and data.name))
+    training = None
+    if train is not None:
+        training = _adapt_training(settings, train)
+    elif splits.training and split and not is_training and settings["train"] != NO_TRAINING:
+        whole = dict.fromkeys(SELECTION_SETTINGS) | {"only_with_boxes": False}
+        training = {**dataset, **whole, "split": splits.training}
+    return AuditedData(
+        computed=dataset if split != data.split and _has_rows_of_all_splits(settings) else held_out,
+        held_out=held_out,
+        training=training,
+        other_splits=[name for name in splits.held_out if name != split]
+        if split != data.split
+        else [],
+        warnings=[TRAINING_WARNING] if is_training else [],
+    )
+
+
+def drop_training_rows(rows: pa.Table, split: str | None) -> tuple[pa.Table, list[str]]:
+    """Keep the held-out images of rows from several splits, and return the warnings about that."""
+    if "attributes" not in rows.column_names:
+        return rows, []
+    splits = [json.loads(text or "{}").get("split") for text in rows["attributes"].to_pylist()]
+    training = set(filter(is_training_split, set(splits)))
+    if not training or training == set(splits):
+        return rows, [TRAINING_WARNING] if training else []
+    held_out = {split} if split and split in splits else set(splits) - training
+    kept = rows.filter(pa.array([name in held_out for name in splits]))
+    names = " and ".join(sorted(f"“{name or ''}”" for name in held_out))
+    return kept, [
+        f"The figures are those of the split {names}. The shortcuts, repairs and nightly checks "
+        "of this run also use training images, so audit that split into a new out."
+    ]
+
+
+def _adapt_training(settings: Mapping[str, Any], train: DatasetSettings) -> DatasetSettings:
+    """Let the path `train` be read as the audited images are, and choose its training split."""
+    dataset = settings["dataset"]
+    has_same_form = _describe_form(train) == _describe_form(dataset)
+    shared = (*_DECODING_SETTINGS, *(_LAYOUT_SETTINGS if has_same_form else ()))
+    train = {**train, **{name: dataset[name] for name in shared if name in dataset}}
+    train |= {"name": f"{dataset['name']}-training", "boxes": "none"}
+    try:
+        splits = find_splits(build_dataset({**settings, "dataset": train}))
+    except UsageError as error:
+        raise UsageError(
+            f"train={settings['train']}: The images cannot be read. {error}"
+        ) from error
+    return train | {"split": splits.training if splits.held_out else None}
+
+
+def _describe_form(dataset: DatasetSettings) -> tuple[str, str]:
+    """Return a dataset's class and the suffix of its path, which tells a list from a folder."""
+    return dataset["_target_"], PurePosixPath(str(dataset.get("path", ""))).suffix
+
+
+def _has_rows_of_all_splits(settings: Mapping[str, Any]) -> bool:
+    """Return whether an earlier release has searched the whole dataset in the run directory."""
+    stored = (entry["config"] for entry in RunDir(settings["out"], EVIDENCE).read_all_metadata())
+    return any(
+        config["dataset"]["name"] == settings["dataset"]["name"]
+        and config["model"].get("weights") == settings["model"].get("weights")
+        and not (config["dataset"].get("split") or config["dataset"].get("keys"))
+        for config in stored
+    )

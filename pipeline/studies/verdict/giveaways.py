@@ -1,0 +1,202 @@
+"""Find what tells the label without the object: a file's header, its corners, or a column.
+
+These are facts about the data. Whether the model uses them is for the tests of shortcuts to say.
+"""
+
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+from sklearn.ensemble import ExtraTreesClassifier
+from sklearn.model_selection import PredefinedSplit, cross_val_predict
+from sklearn.tree import DecisionTreeClassifier
+
+from ...analysis.statistics.class_metrics import estimate_balanced_accuracy
+from ...analysis.statistics.intervals import Interval
+from ...data.parsing.ordered_columns import parse_ordered_column
+from ..findings.duplicates import THUMBNAIL_SIDE
+from ..findings.rows import FAMILYWISE_ALPHA
+from .accuracy import LabelledImages
+from .group_kinds import format_cell, read_metadata_columns
+
+N_FOLDS = 5
+MIN_CLASS_UNITS = 10
+MAX_CLASSES = 100
+MAX_IMAGES = 4000
+"""The most common classes take part, each with an equal share of this many images at most."""
+MAX_VALUES = 50
+MIN_LEAF_IMAGES = 3
+N_TREES = 30
+MIN_STRENGTH = {"file": 0.5, "corners": 1 / 3, "column": 0.6}
+"""How far the balanced accuracy must rise from chance (0) towards perfection (1). A column such as
+the age may well say something about the label, while the corners should say nothing."""
+MIN_CLASS_CONTRAST = 0.8
+"""Among many classes, it is enough that one has this precision and this recall."""
+MIN_STATED_CONTRAST = 0.5
+_SERIAL_COLUMN = re.compile(r"(.*[ _.])?(id|index|row|path|file|filename)|unnamed.*", re.IGNORECASE)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Giveaway:
+    """A property that predicts the label, although it is not the object.
+
+    Attributes:
+        kind: `size`, `format`, `compression`, `mode`, `corners` or `column`.
+        source: `file` for the first four kinds, and otherwise the kind.
+        description: The property in words, such as "the image size".
+        balanced_accuracy: That of a small classifier which sees nothing else, cross-validated.
+        chance: The balanced accuracy of guessing.
+        example: A sentence on the value that sets one class apart, if there is such a value.
+    """
+
+    kind: str
+    source: str
+    description: str
+    balanced_accuracy: Interval
+    chance: float
+    example: str
+
+
+class _Property(NamedTuple):
+    """A property as features, and as the words for each image that follow "have"."""
+
+    kind: str
+    description: str
+    features_nF: np.ndarray
+    values: Sequence[str] = ()
+
+
+def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) -> list[Giveaway]:
+    """Return the strong and significant give-aways, the strongest first."""
+    sample = _sample_classes(images)
+    label_m, unit_m = images.label_n[sample], images.unit_n[sample]
+    n_classes = len(np.unique(label_m))
+    if n_classes < 2:
+        return []
+    chosen = images.keep(sample)
+    folds = PredefinedSplit(chosen.draw_folds(N_FOLDS))
+    properties = [entry for entry in _iter_properties(chosen) if np.ptp(entry.features_nF, 0).any()]
+    giveaways, chance = [], 1 / n_classes
+    for kind, description, features_mF, values in properties:
+        source = kind if kind in MIN_STRENGTH else "file"
+        guess_m = np.asarray(
+            cross_val_predict(_build_classifier(kind), features_mF, label_m, cv=folds)
+        )
+        accuracy, corrected = (
+            estimate_balanced_accuracy(guess_m == label_m, label_m, unit_m, confidence)
+            for confidence in (images.confidence, 1 - FAMILYWISE_ALPHA / len(properties))
+        )
+        is_strong = accuracy.value >= chance + MIN_STRENGTH[source] * (1 - chance)
+        if corrected.low > chance and (is_strong or _singles_out_a_class(guess_m, label_m)):
+            noun = "images" if sample.all() else "sampled images"
+            giveaways.append(
+                Giveaway(
+                    kind=kind,
+                    source=source,
+                    description=description,
+                    balanced_accuracy=accuracy,
+                    chance=chance,
+                    example=_describe_value(values, label_m.tolist(), quote_class, noun),
+                )
+            )
+    return sorted(giveaways, key=lambda entry: -round(entry.balanced_accuracy.value, 1))
+
+
+def _sample_classes(images: LabelledImages) -> np.ndarray:
+    """Mark a random sample of each class that has enough units."""
+    pairs = sorted(set(zip(images.label_n.tolist(), images.unit_n.tolist(), strict=True)))
+    counts = Counter(label for label, _ in pairs).most_common(MAX_CLASSES)
+    labels = [label for label, n_units in counts if n_units >= MIN_CLASS_UNITS]
+    order_n = np.random.default_rng(0).permutation(len(images.names))
+    is_sampled_n = np.zeros(len(order_n), bool)
+    for label in labels:
+        is_sampled_n[order_n[images.label_n[order_n] == label][: MAX_IMAGES // len(labels)]] = True
+    return is_sampled_n
+
+
+def _iter_properties(images: LabelledImages) -> Iterator[_Property]:
+    if not images.rows["header"].null_count:  # The rows of earlier releases have no header.
+        headers = list(map(json.loads, images.rows["header"].to_pylist()))
+        sizes = [(header["width"], header["height"]) for header in headers]
+        yield _Property(
+            "size",
+            "the image size",
+            np.array([(width, height, width / height) for width, height in sizes]),
+            [f"{width} x {height} pixels" for width, height in sizes],
+        )
+        for kind, noun in (("format", "file format"), ("mode", "colour mode")):
+            values = [f"the {noun} {header.get(kind)}" for header in headers]
+            yield _Property(kind, f"the {noun}", _encode_values(values), values)
+        steps_n1 = np.array([[header.get("quantisation") or 0] for header in headers])
+        if len(np.unique(steps_n1[steps_n1 > 0])) > 1:  # Otherwise, this repeats the format.
+            yield _Property("compression", "the JPEG quality", steps_n1)
+    thumbnails = np.frombuffer(b"".join(images.rows["thumbnail"].to_pylist()), np.uint8)
+    last = THUMBNAIL_SIDE - 1
+    corners_n43 = thumbnails.reshape(-1, last + 1, last + 1, 3)[:, ::last, ::last].reshape(-1, 4, 3)
+    grey_n41 = corners_n43.mean(2, keepdims=True)
+    features_n44 = np.concatenate([grey_n41, corners_n43 - grey_n41], 2)
+    description = "the colour of the background in the corners"
+    yield _Property("corners", description, features_n44.reshape(len(grey_n41), -1))
+    for name, cells in read_metadata_columns(images).items():
+        texts = list(map(format_cell, cells))
+        features_nF = _encode_values(texts)
+        if not _SERIAL_COLUMN.fullmatch(name):  # Lists are often numbered class by class.
+            numbers = parse_ordered_column(Counter(filter(None, texts))).numbers
+            rank_n = np.unique([numbers.get(text, np.inf) for text in texts], return_inverse=True)[
+                1
+            ]
+            features_nF = np.column_stack([features_nF, rank_n])
+        values = [f"{name} = {text}" if text else f"no value of {name}" for text in texts]
+        yield _Property("column", f"the column {name}", features_nF, values)
+
+
+def _encode_values(values: Sequence[str]) -> np.ndarray:
+    """Return a column of zeros and ones for each common value."""
+    common = [value for value, _ in Counter(values).most_common(MAX_VALUES)]
+    return np.array([[value == other for other in common] for value in values], float)
+
+
+def _build_classifier(kind: str) -> DecisionTreeClassifier | ExtraTreesClassifier:
+    options = {"min_samples_leaf": MIN_LEAF_IMAGES, "class_weight": "balanced", "random_state": 0}
+    return (
+        ExtraTreesClassifier(N_TREES, **options)
+        if kind == "corners"
+        else DecisionTreeClassifier(**options)
+    )
+
+
+def _singles_out_a_class(guess_m: np.ndarray, label_m: np.ndarray) -> bool:
+    """Return whether a class other than the majority is guessed with high precision and recall."""
+    return any(
+        (is_true_m & is_guess_m).sum()
+        >= MIN_CLASS_CONTRAST * max(is_true_m.sum(), is_guess_m.sum())
+        for is_true_m, is_guess_m in ((label_m == k, guess_m == k) for k in np.unique(label_m))
+        if is_true_m.mean() < 0.5
+    )
+
+
+def _describe_value(
+    values: Sequence[str], labels: Sequence[int], quote_class: Callable[[int], str], noun: str
+) -> str:
+    """State the value whose share differs most between one class and the others."""
+    if not values:
+        return ""
+    sizes, totals = Counter(labels), Counter(values)
+    contrast, count, label, value = max(
+        (
+            count / sizes[label] - (totals[value] - count) / (len(labels) - sizes[label]),
+            count,
+            label,
+            value,
+        )
+        for (label, value), count in Counter(zip(labels, values, strict=True)).items()
+    )
+    if contrast < MIN_STATED_CONTRAST:
+        return ""
+    own = f"All {count}" if count == sizes[label] else f"{count} of {sizes[label]}"
+    others = f"{totals[value] - count or 'none'} of the {len(labels) - sizes[label]} others"
+    return f"{own} {noun} of {quote_class(label)} have {value}, against {others}."

@@ -1,0 +1,154 @@
+"""Splits, leaks, subjects, thresholds and several labels, through `pixel-quorum audit`."""
+
+import csv
+import json
+import shlex
+import shutil
+from pathlib import Path
+
+import pytest
+import torch
+from PIL import Image, ImageOps
+
+from pipeline.errors import UsageError
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+
+pytestmark = pytest.mark.thorough
+
+QUICK = ("findings.concepts=0", "findings.groups=1", "evidence.enabled=false")
+CAT, DOG, DOG_ON_GRASS = {"name": "cat"}, {"name": "dog"}, {"name": "dog", "grass": True}
+FOLLOWS_GRASS = "model.kwargs.grass=20"
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+
+
+def audit(dataset, *settings, out="run"):
+    assert run_job_inline("audit", dataset, *pets.SETTINGS, *QUICK, f"out={out}", *settings) == 0
+    return json.loads(Path(out, "report/verdict.json").read_text())
+
+
+def save(folder, animals, seed=0):
+    pets.save_pets(Path(folder), animals, with_boxes=False, seed=seed)
+    return sorted(Path(folder).rglob("*.png"), key=lambda path: path.name)
+
+
+def write_list(name, header, rows):
+    with Path(name).open("w", newline="") as file:
+        csv.writer(file).writerows([header.split(), *rows])
+
+
+def find_printed_settings(verdict, start):
+    lines = (line.strip() for line in verdict["text"].splitlines())
+    return shlex.split(next(line for line in lines if line.lstrip("'").startswith(start)))
+
+
+def test_a_root_is_judged_by_its_held_out_images_without_their_leaks():
+    save("root/train", [CAT, DOG] * 10, seed=1)
+    held_out = save("root/val", [CAT] * 10 + [DOG] * 5 + [DOG_ON_GRASS] * 5)
+    shutil.copy(held_out[0], "root/train/cat/same.png")
+    ImageOps.mirror(Image.open(held_out[1])).save("root/train/cat/mirrored.png")
+    Image.open(held_out[2]).rotate(90).resize((64, 64)).save("root/train/cat/turned.png")
+    shutil.copy(held_out[3], "root/train/dog/<b>mislabelled.png")
+
+    verdict = audit("root", FOLLOWS_GRASS)
+    assert (verdict["split"], verdict["accuracy"], verdict["images"]) == ("val", 0.75, 20)
+    assert "4 are copies of training images" in verdict["headline"]
+    leaks = verdict["leaks"]
+    assert (leaks["images"], leaks["label_conflicts"], leaks["accuracy_without"]) == (4, 1, 11 / 16)
+    assert {entry["class"]: entry["accuracy_without_n"] for entry in leaks["classes"]} == {
+        "cat": 6,
+        "dog": 10,
+    }
+    page = Path("run/report/index.html").read_text()
+    assert "leaks into 4 of 20 images" in page and "<b>mislabelled" not in page
+
+    rows = sorted(Path("run/similarity_rows").iterdir())
+    assert audit("root")["leaks"]["accuracy_without"] == 1  # Another model reuses the search.
+    assert sorted(Path("run/similarity_rows").iterdir()) == rows
+    clean = audit(
+        "root", FOLLOWS_GRASS, *find_printed_settings(verdict, "dataset.keys"), out="clean"
+    )
+    assert (clean["accuracy"], clean["leaks"]["images"]) == (11 / 16, 0)
+    Path("root/train/cat/same.png").unlink()
+    assert audit("root")["leaks"]["images"] == 3
+    unchecked = audit("root", "train=none")
+    assert unchecked["leaks"]["images"] is None and "Leaks were not checked" in unchecked["text"]
+
+
+def test_a_usual_column_gives_the_units_and_the_subjects_shared_with_the_training():
+    held_out = save("val", [CAT] * 40 + [DOG] * 30 + [DOG_ON_GRASS] * 10)
+    training = save("train", [CAT, DOG] * 2, seed=1)
+    for name, paths, size in (("val.csv", held_out, 5), ("train.csv", training, 2)):
+        rows = [(path, path.parent.name, f"p{i // size}") for i, path in enumerate(paths)]
+        write_list(name, "path label PatientID", rows)
+    verdict = audit("val.csv", "train=train.csv", FOLLOWS_GRASS)
+    assert (verdict["units"], verdict["accuracy"]) == (16, 14 / 16)
+    assert verdict["accuracy_low"] == pytest.approx(0.64, abs=0.005)  # Wilson's for 14 of 16.
+    assert "2 of 16 subjects are shared with the training" in verdict["headline"]
+    assert verdict["leaks"]["images"] == 10 and "the column PatientID" in verdict["text"]
+
+
+def test_the_printed_setting_for_subjects_in_file_names_gives_the_printed_interval():
+    for i, path in enumerate(save("val", [CAT] * 40 + [DOG] * 30 + [DOG_ON_GRASS] * 10)):
+        path.rename(path.with_name(f"slide{i // 5}.IMG_{i}.png"))
+    verdict = audit("val", FOLLOWS_GRASS)
+    again = audit("val", FOLLOWS_GRASS, *find_printed_settings(verdict, "dataset.identity"))
+    assert again["units"] == 16 and again["accuracy_low"] < verdict["accuracy_low"]
+    assert again["accuracy_low"] == verdict["suspected_subjects"]["accuracy"][1]
+
+
+def test_a_class_that_is_never_found_is_in_the_headline_and_the_threshold_mends_it():
+    save("val", [CAT] * 60 + [DOG_ON_GRASS] * 12)
+    verdict = audit("val", "model.kwargs.grass=14")
+    assert "finds none of the 12 images of “dog”" in verdict["headline"]
+    assert (verdict["balanced_accuracy"], verdict["auroc"]) == (0.5, 1)
+    assert "Why?\n  - The decision threshold" in verdict["text"]
+    setting = find_printed_settings(verdict, "threshold=")
+    assert audit("val", "model.kwargs.grass=14", *setting)["accuracy"] == 1
+
+    torch.save(pets.network(grass=40).state_dict(), "worse.pth")
+    night = ("baseline=run", "out=night", "plugins=[tests]", "model.weights=worse.pth")
+    assert run_job_inline("reevaluate", *night) == 3
+    metrics = json.loads(Path("night/verdict.json").read_text())["metrics"]
+    assert [metrics[side][0]["balanced_accuracy"] for side in ("baseline", "now")] == [1, 0.5]
+
+
+def test_each_label_of_a_multi_label_model_is_judged():
+    """The network's second output is always above 0, and its first only for cats."""
+    paths = save("val", [CAT] * 12 + [DOG] * 8)
+    cells = [(1, 0)] * 6 + [(1, 1)] * 4 + [(1, -1)] * 2 + [(0, 1)] * 5 + [(0, 0)] * 3
+    write_list(
+        "val.csv", "path red other", [(path, *row) for path, row in zip(paths, cells, strict=True)]
+    )
+    verdict = audit("val.csv", "dataset.label=[red,other]", "model.output=sigmoid")
+    assert (verdict["accuracy_count"], verdict["accuracy_n"]) == (11, 20)
+    _, red, other, *_ = verdict["metrics"]
+    assert (red["f1"], other["recall"], other["precision"]) == (1, 1, 0.5)
+
+    torch.save(
+        {"state_dict": pets.network().state_dict(), "class_names": ["red", "other"]}, "m.pth"
+    )
+    one = audit(
+        "val.csv", "dataset.label=red", "model.output=sigmoid", "model.weights=m.pth", out="one"
+    )
+    assert (one["accuracy"], one["accuracy_n"]) == (1, 20)
+
+
+def test_doubts_about_the_setup_and_failed_images_stand_below_the_headline():
+    save("val", [CAT, DOG] * 20)[0].write_bytes(b"damaged")
+    verdict = audit("val", "dataset.class_outputs=[1,0]", "label_check=warn")
+    below = verdict["text"].splitlines()[1]
+    assert below == " ".join(verdict["warnings"])
+    assert "leave out 1 image that failed" in below and "class_outputs" in below
+
+
+def test_missing_training_images_are_refused_before_any_work():
+    save("val", [CAT, DOG])
+    with pytest.raises(UsageError, match="train=absent"):
+        audit("val", "train=absent")
+    assert not Path("run").exists()
