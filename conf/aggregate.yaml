@@ -10,7 +10,7 @@ subset: all  # The images to include: all | correct (prediction equals label) | 
 quantity: value  # The column to compare methods by: value (the metric's result) | auc_probability | auc_top1 | auc_normalised
 against: null  # The reference method for the comparison image by image. null uses the best method.
 margin: 0.0  # The largest difference at which two methods count as equally good, in units of the quantity.
-cluster: null  # An attribute shared by images that are not independent: label | any column | json.<field> | key:<separator>
+cluster: null  # An attribute shared by images that are not independent: label | any column | json.<field> | key:<separator>. null goes by dataset.identity and by the copies that an audit has found.
 by: null  # An attribute, in the same forms as for cluster. Means are also computed for each of its values.
 cheap: null  # For a two-phase estimate: the method that ran on all images.
 exact: null  # For a two-phase estimate: the method that ran on a random sample of the images.

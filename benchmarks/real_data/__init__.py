@@ -3,6 +3,7 @@
 Modules:
     sets: The data sets, what is known about them, and their division into class folders.
     training: Fine-tunes the models.
-    copies: The search for copies of training images, beside other tools and a plain loop.
-    subjects: The coverage of intervals and the false failure groups, over resamples of slides.
+    audits: Runs the audits.
+    copies: The search for copies of training images, beside the tools in `peers` and a plain loop.
+    nulls: The coverage of intervals, and false failure groups and give-aways.
 """

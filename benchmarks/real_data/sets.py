@@ -23,7 +23,6 @@ class RealSet:
         known: What a good verdict should say.
         divide: Takes that folder, and returns its parts. Without a part `audit`, the folder is
             audited as it is published.
-        settings: Further settings of the audit.
     """
 
     repository: str
@@ -31,7 +30,6 @@ class RealSet:
     folder: str = ""
     known: str
     divide: Callable[[Path], Parts]
-    settings: tuple[str, ...] = ()
 
     def locate(self, sources: Path) -> Path:
         """Return the data set's folder, below a folder with clones of the repositories."""
@@ -82,11 +80,21 @@ def _take_share(classes: Classes, start: float, stop: float) -> Classes:
     }
 
 
+def _read_named_files(folder: Path) -> Classes:
+    """Read files such as `diving_7.jpg`."""
+    return _group(folder.glob("*.jpg"), lambda file: file.name.rpartition("_")[0])
+
+
+def _read_roboflow(folder: Path) -> Classes:
+    """Read a split whose list has a column for each class."""
+    with (folder / "_classes.csv").open(encoding="utf-8") as file:
+        rows = list(csv.DictReader(file, skipinitialspace=True))
+    labels = {folder / row["filename"]: name for row in rows for name in row if row[name] == "1"}
+    return _group(labels, labels.__getitem__)
+
+
 def _divide_actions(root: Path) -> Parts:
-    usual, unusual = (
-        _group(root.glob(f"{split}/*.jpg"), lambda file: file.name.rpartition("_")[0])
-        for split in ("train", "test")
-    )
+    usual, unusual = _read_named_files(root / "train"), _read_named_files(root / "test")
     train, audit = _take_share(usual, 0, 0.6), _take_share(usual, 0.6, 0.85)
     return {"train": train, "audit": audit, "test": unusual}
 
@@ -102,13 +110,7 @@ def _divide_pneumonia(root: Path) -> Parts:
 
 
 def _divide_bones(root: Path) -> Parts:
-    with (root / "train" / "_classes.csv").open(encoding="utf-8") as file:
-        rows = list(csv.DictReader(file, skipinitialspace=True))
-    labels = {
-        root / "train" / row["filename"]: "cancer" if row["cancer"] == "1" else "normal"
-        for row in rows
-    }
-    return {"train": _take_images(_group(labels, labels.__getitem__), 0, 600)}
+    return {"train": _take_images(_read_roboflow(root / "train"), 0, 600)}
 
 
 def _divide_leaves(root: Path) -> Parts:
@@ -126,6 +128,13 @@ def _divide_styles(root: Path) -> Parts:
     audit = {name: photos[name][:99] + paintings[name][:20] for name in animals}
     return {"train": _take_images(photos, 99, None), "audit": audit}
 
+
+PUBLISHED_SPLITS = {
+    "bones": _read_roboflow,
+    "pneumonia": _read_folders,
+    "actions": _read_named_files,
+}
+"""The reader of the folders `train` and `test`, for the data sets that are searched for copies."""
 
 SETS = {
     "covid": RealSet(

@@ -99,7 +99,7 @@ class CsvFile:
             else:
                 duplicates.append(entry)
         for cell, entry in entry_by_cell.items():
-            details = dict(box_fields_by_cell.get(cell, {}))
+            details = {**entry.details, **box_fields_by_cell.get(cell, {})}
             yield replace(entry, boxes=tuple(details.pop("boxes", ())), details=details)
         yield from duplicates
 
