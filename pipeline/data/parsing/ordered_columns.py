@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date, datetime
+from unicodedata import normalize
 
 from ..description import join_examples
 from .number_parsing import detect_decimal_mark, is_missing_value, parse_number
@@ -76,10 +77,15 @@ def _are_most(readable: Collection[str], cells: Collection[str]) -> bool:
 
 def _parse_quantities(cells: Sequence[str]) -> dict[str, float]:
     """Read the cells with the most usual unit or none. An unclear decimal mark is a ValueError."""
-    matches = list(filter(None, map(_QUANTITY.fullmatch, cells)))
-    units = Counter(match["unit"].lower() for match in matches)
+    plain = {cell: normalize("NFKC", cell) for cell in cells}
+    matches = {cell: match for cell in cells if (match := _QUANTITY.fullmatch(plain[cell]))}
+    units = Counter(match["unit"].lower() for match in matches.values())
     accepted = ("", max(units, key=units.__getitem__, default=""))
-    digits = {match[0]: match["number"] for match in matches if match["unit"].lower() in accepted}
+    digits = {
+        cell: match["number"]
+        for cell, match in matches.items()
+        if match["unit"].lower() in accepted
+    }
     if not _are_most(digits, cells):
         return {}
     try:
