@@ -10,6 +10,7 @@ import torch
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
 from ..core.system.failures import format_failure_reasons
+from ..data.classes.labels import group_similar_names
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
@@ -64,6 +65,9 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     if settings["label_check"] == "skip" or settings.get("answer") or model.output == "scalar":
         return LabelCheck()
     sample = ClassifiedSample(model, data, TIME_LIMIT_S)
+    if warning := _describe_misspelt_class(sample):
+        stops = settings["label_check"] == "stop"
+        return LabelCheck(report=CheckReport(warnings=[warning]), stops=stops)
     sample.grow(IMAGES_PER_STEP, [])
     alternative = None
     if settings["model"].get("weights") != "random":
@@ -78,6 +82,17 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
         model_warnings=_list_model_warnings(sample, has_curves=has_curves),
         alternative=alternative,
         stops=may_stop and alternative is not None and alternative.is_conclusive,
+    )
+
+
+def _describe_misspelt_class(sample: ClassifiedSample) -> str:
+    """Name two spellings of one class, if they make more classes than the model has outputs."""
+    names, n_outputs = sample.classes.names, sample.model.n_classes
+    if len(names) <= n_outputs or not (groups := group_similar_names(list(filter(None, names)))):
+        return ""
+    return (
+        f"{' and '.join(map(repr, groups[0]))} count as different classes, so {len(names):,} "
+        f"classes are matched with {n_outputs:,} outputs. Spell them the same way."
     )
 
 

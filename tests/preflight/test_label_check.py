@@ -309,3 +309,10 @@ def test_a_class_that_the_folder_lacks_stops_with_the_outputs_of_the_others(n_fo
     model = build_model(np.insert(COLOURS[:n_folders], gap, COLOURS[-1], axis=0))
     assert read_outputs(check(model, data)) == [n for n in range(n_folders + 1) if n != gap]
     assert not check(build_model(COLOURS[: n_folders + 1]), data).stops
+
+
+def test_a_second_spelling_that_shifts_the_classes_stops():
+    data = save_photos(("ant", "ant_", "bee"), 3)
+    result = check(build_model(COLOURS[:2]), data)
+    assert result.stops and "'ant' and 'ant_'" in str(result.build_error())
+    assert not check(build_model(COLOURS[:3]), data).stops
