@@ -152,7 +152,7 @@ class _Search:
     def keep_independent_images(self) -> None:
         """Group the copies, and keep the first image of each unit and class for the tests."""
         copies = find_copies(self.evidence, self._reader) if self.options.duplicates else ()
-        self._units = Units(copies, Units.load(self.runner.run).subjects)
+        self._units = Units.load(self.runner.run, copies)
         self.shuffled = select_independent(self.shuffled, self._units)
 
     def set_stray_classes_aside(self) -> None:

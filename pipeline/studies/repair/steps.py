@@ -10,6 +10,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 import torch
 
+from ...analysis.statistics.units import list_image_names
 from ...core.components import build_from_settings, compute_fingerprint
 from ...core.storage import Storage
 from ...errors import UsageError
@@ -23,7 +24,7 @@ from ..verdict.results import Verdict, build_verdict
 from .balanced_fit import MAX_CLASSES, BalancedSearch
 from .cross_fitting import CrossFit, LayerSearch, cross_fit
 from .export import export_training_images
-from .features import ImageFeatures, list_image_names
+from .features import ImageFeatures
 from .folds import NO_FOLD, check_subject_count, describe_folds
 from .gains import AccuracyComparison
 from .groups import MIN_GROUP_IMAGES, Grouping, list_groupings
@@ -275,6 +276,7 @@ class _Repair:
             decision=decision.word,
             images_needed=decision.images_needed,
             mistakes=gains.mistakes,
+            metrics=accuracies.tabulate_metrics(),
             images={"fit": len(images.names), "report": len(held_out.names)},
             fit=regularisation.pop("kind"),
             regularisation=regularisation,

@@ -79,7 +79,8 @@ def advise_on_boxes(verdict: Verdict) -> list[Statement]:
     stored = verdict.stored
     located = get_located(stored.manifest)
     advice = []
-    if located["objects"] and verdict.findings:
+    uses_boxes = located["objects"] and any(entry.needs_objects for entry in verdict.findings)
+    if uses_boxes:
         text = (
             "A network drew the boxes around the objects. Look at them in the report, and if they "
             f"miss the objects, correct {BOXES_FILE} and give it as dataset.boxes."
@@ -87,17 +88,18 @@ def advise_on_boxes(verdict: Verdict) -> list[Statement]:
         advice.append(Statement(text))
     if stored.manifest.get("object_problems"):
         advice.append(Statement("Correct the boxes or masks as described above, and audit again."))
-    elif stored.untested_contexts and not (located["objects"] and verdict.findings):
+    elif stored.untested_contexts and not uses_boxes:
         text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
         problems = {int(label): entry["problem"] for label, entry in located["classes"].items()}
         targets = [label for label in problems if may_need_another_phrase(problems[label])]
-        if targets and not located["problem"]:
+        if targets and "phrases" in stored.manifest:  # That step tells photographs from scans.
             target = targets[0]
             name = verdict.name_class(target)
             key = name if re.fullmatch(r"\w+", name) else target
             setting = shlex.quote(f"findings.phrases.{key}=<what the object is>")
-            text += ". If the images are photographs of everyday objects, you can name these:"
-            advice.append(Statement(text, setting))
+            advice.append(Statement(f"{text}, or give a plainer name:", setting))
+        elif targets and not located["problem"]:
+            advice.append(Statement(f"{text}. For everyday objects, findings.phrases will do."))
         elif stored.evidence["object_share"].null_count == len(stored.evidence):
             advice.append(Statement(f"{text}."))
     return advice

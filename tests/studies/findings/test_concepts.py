@@ -213,7 +213,7 @@ def test_without_boxes_the_user_marks_the_suspect(dataset, tmp_path):
     assert not stored.findings and [suspect.id for suspect in stored.suspects] == [ground.id]
     assert "no image has usable boxes" in str(stored)
     assert [finding.id for finding in run(context=[ground.id]).findings] == [ground.id]
-    assert not any(session.passes.values())
+    assert [step for step, n_passes in session.passes.items() if n_passes] == ["stress"]
     assert [finding.id for finding in run(objects=[square.id]).findings] == [ground.id]
     with pytest.raises(UsageError, match="context=concept-9: No concept has this ID"):
         run(context=["concept-9"])

@@ -13,6 +13,7 @@ from ..image_text import Network, count_excess_tokens, load_network
 from ..manifest import Located, LocatedObject
 from ..options import FindingsOptions
 from ..rows import Group, ImageRecord, format_image_id
+from ..sampling import MAX_OBJECT_SHARE
 from ..step_runner import StepRunner
 from ..stress_work import MAX_EXAMINED_MISTAKES
 from .phrases import N_CHECKED_IMAGES, convert_to_phrase, names_an_object
@@ -25,6 +26,11 @@ MIN_IMAGE_SIDE = 64
 
 MIN_FOUND_SHARE = 0.5
 """The boxes of a class are not trusted if the detector finds the object in fewer of its images."""
+
+MIN_TESTABLE_SHARE = 0.25
+"""Foregrounds are sought if the detector's boxes leave enough context in less of a sample."""
+
+_NO_CONTROL = "The control needs the objects of another class, and none could be located."
 
 N_PILOT_IMAGES, MIN_PILOT_SHARE = 16, 0.15
 """A class is given up after its first images if the object is found in less than this share.
@@ -72,7 +78,7 @@ class ObjectSearch:
     def locate_foregrounds(
         self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
     ) -> None:
-        """Look for the foregrounds of the classes that `locate_sample` has left without boxes."""
+        """Look for the foregrounds of the classes for which the detector's boxes do not suffice."""
         groups = self._plan_foregrounds(shuffled, mistakes)
         if not groups or (len(groups) == 1 and not self.located["objects"]):
             return
@@ -87,12 +93,20 @@ class ObjectSearch:
         foregrounds = {row["finding"]: row["foregrounds"] for row in rows}
         for group in groups:
             self._accept_foregrounds(group, foregrounds.get(group["name"], []))
+        if len(labels := {entry["label"] for entry in self.located["objects"].values()}) == 1:
+            self._reject_class(labels.pop(), _NO_CONTROL)
+            self.located.update(objects={}, mistakes={})
+
+    def _count_testable(self) -> Counter[int]:
+        """Count the images of each label whose object leaves enough context."""
+        entries = self.located["objects"].values()
+        return Counter(entry["label"] for entry in entries if entry["share"] < MAX_OBJECT_SHARE)
 
     def _plan_foregrounds(
         self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
     ) -> list[Group]:
-        """Return a sample of each class without boxes, and its mistakes outside that sample."""
-        boxed = {entry["label"] for entry in self.located["objects"].values()}
+        """Return a sample of each such class, and its mistakes outside that sample."""
+        n_testable = self._count_testable()
         samples = _sample_classes(shuffled, MAX_CLASS_IMAGES)
         wrong = _sample_classes(mistakes, MAX_EXAMINED_MISTAKES)
         return [
@@ -103,26 +117,32 @@ class ObjectSearch:
                 "mistakes": [image for image in wrong[label] if image not in samples[label]],
             }
             for label in map(int, self.located["classes"])
-            if label not in boxed and len(samples[label]) >= MIN_CONTEXT_IMAGES
+            if (n_images := len(samples[label])) >= MIN_CONTEXT_IMAGES
+            if n_testable[label] < max(MIN_CONTEXT_IMAGES, MIN_TESTABLE_SHARE * n_images)
         ]
 
     def _accept_foregrounds(self, group: Group, foregrounds: Sequence[Any]) -> None:
-        """Store the foregrounds of a class if enough of its sample has a trusted mask."""
-        n_sampled = len(group["tried"])
-        if sum(map(bool, foregrounds[:n_sampled])) < MIN_FOUND_SHARE * n_sampled:
+        """Store the foregrounds of a class if they are trusted and do better than the boxes."""
+        label, n_sampled = group["predicted"], len(group["tried"])
+        shares = [entry["share"] for entry in foregrounds[:n_sampled] if entry]
+        if len(shares) < MIN_FOUND_SHARE * n_sampled:
             self._add_problem(group, "No clear foreground was found without a name either.")
             return
+        if sum(share < MAX_OBJECT_SHARE for share in shares) < self._count_testable()[label]:
+            return
+        for image in group["tried"]:
+            self.located["objects"].pop(format_image_id(*image[:2]), None)
         self.located["classes"][group["name"]].update(problem=None, is_foreground=True)
         images = (*group["tried"], *group["mistakes"])
         for number, (image, entry) in enumerate(zip(images, foregrounds, strict=False)):
             if entry:
                 found = self.located["objects" if number < n_sampled else "mistakes"]
-                found[format_image_id(*image[:2])] = LocatedObject(label=image.label, **entry)
+                found[format_image_id(*image[:2])] = LocatedObject(label=label, **entry)
 
     def _add_problem(self, group: Group, problem: str) -> None:
-        """Append a reason to that for which the detector has given a class no boxes."""
-        first = self.located["classes"][group["name"]]["problem"] or self.located["problem"]
-        self._reject_class(group["predicted"], f"{first} {problem}")
+        """Append a reason to that for which the detector has given a class no boxes, if any."""
+        if first := self.located["classes"][group["name"]]["problem"] or self.located["problem"]:
+            self._reject_class(group["predicted"], f"{first} {problem}")
 
     def locate_mistakes(self, mistakes: Sequence[ImageRecord]) -> None:
         """Locate the objects of misclassified images, for which the detector has not run yet."""
@@ -151,8 +171,7 @@ class ObjectSearch:
     def _has_two_classes(self) -> bool:
         """Return whether a test is still possible. A class that is left alone is rejected too."""
         if len(self._phrases) == 1:
-            problem = "The control needs the objects of another class, and none could be located."
-            self._reject_class(next(iter(self._phrases)), problem)
+            self._reject_class(next(iter(self._phrases)), _NO_CONTROL)
         return bool(self._phrases)
 
     def _find_general_problem(self, has_labels: bool, image_side: float) -> str | None:
