@@ -40,7 +40,7 @@ from ..studies.verdict.sentences import format_verdict
 from .borrowing import use_pytorch_defaults
 from .commands import check_settings, read_setting, run_command
 from .data_configs import DataConfig, infer_data_config
-from .dataset_objects import StoredDataset, store_dataset
+from .dataset_objects import StoredDataset, store_dataset, store_training_set
 from .dataset_paths import prepare_paths
 from .modules import adapt_module, find_default_transform, get_module_class_names
 from .transforms import Transform
@@ -73,6 +73,7 @@ def audit(
     dataset: Any,
     *,
     out: str | os.PathLike[str],
+    train: Any = None,
     transform: Transform | None = None,
     class_names: Sequence[str] | str | None = None,
     settings: Sequence[str] = (),
@@ -90,6 +91,9 @@ def audit(
             vector of zeros and ones. Further values are searched for failure groups. Float tensors
             count as finished inputs of the model.
         out: The run directory. It must be local if a module or a data set object is passed.
+        train: The training images, as one path or as an object like `dataset`. They are searched
+            for copies of the audited images and for their subjects. Random augmentation can hide
+            copies, except in an `ImageFolder`, whose files are read.
         transform: Any deterministic function from an image to the model's input. A module needs it
             unless it comes from timm or transformers, or the data set returns tensors.
         class_names: The names of the model's outputs in their order, or `imagenet`. By default
@@ -116,6 +120,8 @@ def audit(
     stored = _prepare_dataset(dataset, model, run, transform, settings)
     settings = [setting for setting in settings if setting not in stored.applied_settings]
     arguments = _prepare_arguments(model, stored, run, class_names, settings)
+    if train is not None:
+        arguments.append(f"train={_prepare_training_set(train, run)}")
     run_command("audit", [*arguments, f"out={os.fspath(out)}", *settings], verbose=verbose)
     return load_audit_result(os.fspath(out))
 
@@ -141,6 +147,15 @@ def _prepare_dataset(
                 "that only resizes, crops and normalises."
             )
     return stored
+
+
+@use_pytorch_defaults()
+def _prepare_training_set(train: Any, run: Storage) -> str:
+    """Return the path from which the command reads the training images."""
+    if len(paths := _list_paths(train)) > 1:
+        raise UsageError("train: Pass one path. A pattern can name several folders or tars.")
+    with seed_host_generator(0):
+        return paths[0] if paths else store_training_set(train, _get_inputs_directory(run, "train"))
 
 
 def _count_channels(model: Any) -> int:

@@ -71,7 +71,7 @@ def is_indexed(dataset: Any) -> bool:
 
 def iterate_items(dataset: Any) -> Iterator[Item]:
     """Yield the examples of anything that returns examples or batches of them."""
-    if not is_indexed(dataset) and not isinstance(dataset, Iterable):
+    if not is_indexed(dataset) and not hasattr(dataset, "__iter__"):
         raise UsageError(
             f"dataset: An object of type {type(dataset).__name__} is not a data set. Pass a "
             "folder, tars, or a PyTorch or Hugging Face data set."

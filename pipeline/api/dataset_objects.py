@@ -116,7 +116,9 @@ def store_training_set(dataset: Any, directory: Path) -> str:
 
 def write_list(files: WrittenFiles, class_names: Sequence[str], directory: Path) -> StoredDataset:
     """Write the list of some files, with the name of each label."""
-    for record in files.records:
+    # A class that occurs only beside other labels would get no name from this column.
+    are_single = not any(isinstance(record.get("label"), str) for record in files.records)
+    for record in files.records if are_single else ():
         if isinstance(label := record.get("label"), int) and label < len(class_names):
             record["class_name"] = class_names[label]
     columns = list(dict.fromkeys(name for record in files.records for name in record))

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from ..core.system.pipe_permission import allow_pipes
-from ..data import build_dataset
+from ..data import Sample, build_dataset
+from ..data.classes.label_sets import OTHER_LABELS_MEMBER
 from ..data.decoding.images import read_sample_image
+from ..data.packers.list_labels import UNKNOWN_LABELS_FIELD
 from ..data.sample_columns import read_columns
 from ..data.shards import Shards
 from .caller_warnings import warn_caller
@@ -68,13 +70,26 @@ def _iterate_compared_images(data: Shards) -> Iterator[Any]:
 def _iterate_items(data: Shards) -> Iterator[Item]:
     """Yield every sample with its decoded image, its labels and its columns."""
     refs = list(data.index())
+    has_several = not isinstance(data.label, str) or any(
+        OTHER_LABELS_MEMBER in ref.members for ref in refs
+    )
+    n_flags = len(data.names() or ()) if has_several else 0
     for ref, columns in zip(refs, read_columns(refs), strict=True):
         try:
-            sample = data.read(ref)
+            sample = data.read(ref, ["json"])
             (image,) = iterate_images(read_sample_image(sample, 3))
         except ValueError as error:
             warn_caller(f"dataset: {ref.key} gets a failed row. {error}")
             yield Item(None, None, columns, ref.key)
         else:
-            labels = json.dumps([sample.label, *sample.other_labels])
-            yield Item(image, labels if sample.other_labels else sample.label, columns, ref.key)
+            yield Item(image, _format_labels(data, sample, n_flags), columns, ref.key)
+
+
+def _format_labels(data: Shards, sample: Sample, n_flags: int) -> int | str | None:
+    """Return the cell of a sample's labels. With `n_flags`, it is a vector with -1 for unknown."""
+    labels = [sample.label, *sample.other_labels]
+    if not n_flags:
+        return json.dumps(labels) if sample.other_labels else sample.label
+    unknown = json.loads(sample.members.get("json", b"{}")).get(UNKNOWN_LABELS_FIELD, ())
+    known = set(data.list_annotated_classes(unknown, n_flags))
+    return json.dumps([int(label in labels) if label in known else -1 for label in range(n_flags)])

@@ -1,11 +1,15 @@
 """The workers get exactly the inputs and labels of the caller's own loop."""
 
+import io
+import json
+
 import numpy as np
 import pytest
 import torch
 from PIL import Image, ImageOps
 from torch.utils.data import (
     DataLoader,
+    Subset,
     SubsetRandomSampler,
     TensorDataset,
     WeightedRandomSampler,
@@ -41,7 +45,7 @@ def folder(tmp_path):
 def read_samples(stored: StoredDataset) -> list:
     root = dict(word.split("=") for word in stored.arguments[1:]).get("dataset.image_root")
     data = Images(path=stored.arguments[0], name="images", image_root=root)
-    return [data.read(ref) for ref in data.index()]
+    return [data.read(ref, ["json"]) for ref in data.index()]
 
 
 def assert_same_examples(stored: StoredDataset, examples) -> None:
@@ -124,11 +128,17 @@ def test_settings_that_select_images_are_applied_once(folder, tmp_path):
     assert len(read_samples(stored)) == 20 and stored.applied_settings == settings[:1]
 
 
-def test_vectors_give_all_their_labels(tmp_path):
+def test_vectors_and_label_columns_keep_their_present_and_unknown_labels(folder, tmp_path):
     labels_NK = torch.tensor([[0.0, 1, 1], [1, -1, 0], [0, 0, 0]])
     batches = iter(DataLoader(TensorDataset(torch.rand(3, 3, 8, 8), labels_NK), 2))
-    samples = read_samples(store_dataset(batches, None, tmp_path))
-    assert [(sample.label, *sample.other_labels) for sample in samples] == [(1, 2), (0,), (None,)]
+    (file := folder / "_classes.csv").write_text("id,a,b,c\n00,0,1,1\n01,1,-1,0\n02,0,0,0\n")
+    for stored in (
+        store_dataset(batches, None, tmp_path / "vectors"),
+        prepare_paths([str(file)], TRANSFORMS["trimmed"], [], lambda: tmp_path / "columns"),
+    ):
+        samples = read_samples(stored)
+        assert [(item.label, *item.other_labels) for item in samples] == [(1, 2), (0,), (None,)]
+        assert json.loads(samples[1].members["json"])["unknown_labels"] == [1]
 
 
 def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path):
@@ -145,3 +155,21 @@ def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path)
     file.with_name(file.name + VERSION_SUFFIX).write_text("3.9")
     with pytest.raises(UsageError, match=r"saved by Python 3\.9"):
         PickledNetwork(name=str(file)).load(plugins=["torch"])
+
+
+@pytest.mark.thorough
+def test_a_training_loader_is_searched_for_copies(tmp_path, photographs):
+    for number, content in enumerate(list(photographs.values())[:4]):
+        (directory := tmp_path / "photos" / ("cat", "dog")[number % 2]).mkdir(
+            parents=True, exist_ok=True
+        )
+        Image.open(io.BytesIO(content)).resize((160, 160)).save(directory / f"{number}.png")
+    dataset = ImageFolder(tmp_path / "photos", RESIZE)
+    train = DataLoader(Subset(dataset, [2, 3]), shuffle=True)
+    settings = ["players.grid=2", "evidence.enabled=false", "findings.concepts=0"]
+    settings += ["findings.image_text_model=null", "cluster.actors=1", "tracking=disabled"]
+    out = tmp_path / "run"
+    audits.audit(
+        pets.network(), Subset(dataset, [0, 1, 2]), train=train, out=out, settings=settings
+    )
+    assert json.loads((out / "report/verdict.json").read_text())["leaks"]["images"] == 1

@@ -1,5 +1,7 @@
 """Tables and lists of classes are read as clinics and labelling tools write them."""
 
+from dataclasses import replace
+
 import pytest
 from PIL import Image
 
@@ -28,7 +30,9 @@ def read_list(file, text, **settings) -> Images:
 def test_a_label_column_may_begin_with_empty_and_uncertain_cells(folder):
     text = "path,Edema,Empty\n0.png,,\n1.png,-1.0,\n2.png,1.0,\n"
     data = read_list(folder / "a.csv", text, label="Edema")
-    check_samples_have_labels(data, list(data.index())[:2])
+    (folder / "keys.txt").write_text("0.png\n1.png\n")
+    unlabelled = replace(data, keys=str(folder / "keys.txt"))
+    check_samples_have_labels(unlabelled, unlabelled.index())
     assert [data.read(ref).label for ref in data.index()] == [None, None, 1]
     data = read_list(folder / "a.csv", text, label="Empty")
     with pytest.raises(UsageError, match="have no label"):

@@ -69,6 +69,15 @@ def interpret_label_sets(
     return LabelSets(labels_by_cell, column)
 
 
+def find_unknown_labels(cells: Collection[str]) -> dict[str, list[int]]:
+    """Return the classes with -1 in each cell, if the cells are vectors of flags."""
+    lists = {cell: parts for cell in cells if (parts := _parse_list(cell)) is not None}
+    return {
+        cell: [label for label, flag in enumerate(flags) if flag == "-1"]
+        for cell, flags in (lists.items() if _are_vectors(lists, cells) else ())
+    }
+
+
 def advise_label_separator(separator: str, group: str) -> str:
     """Write the advice for a `SeveralLabelsError`, with a setting for each of the two readings."""
     value = "space" if separator == " " else f"\"'{separator}'\""
@@ -114,15 +123,20 @@ def _split_cells(
         if not all(map(_DECIMAL_COMMA.fullmatch, separated)):
             lists |= {cell: re.findall("[0-9]+", cell) for cell in separated}
         _check_cells_are_single([cell for cell in cells if cell not in lists])
-    lengths = {len(parts) for parts in lists.values()}
-    values = {part for parts in lists.values() for part in parts}
-    are_all_lists = all(cell in lists for cell in cells if cell)
-    if are_all_lists and len(lengths) == 1 and min(lengths) > 1 and values <= {"0", "1", "-1"}:
+    if _are_vectors(lists, cells):
         lists = {
             cell: [str(label) for label, flag in enumerate(flags) if flag == "1"]
             for cell, flags in lists.items()
         }
     return {cell: lists.get(cell, [cell]) for cell in cells}
+
+
+def _are_vectors(lists: Mapping[str, Sequence[str]], cells: Collection[str]) -> bool:
+    """Return whether every cell lists one flag for each class."""
+    lengths = {len(parts) for parts in lists.values()}
+    values = {part for parts in lists.values() for part in parts}
+    are_all_lists = all(cell in lists for cell in cells if cell)
+    return are_all_lists and len(lengths) == 1 and min(lengths) > 1 and values <= {"0", "1", "-1"}
 
 
 def _parse_list(cell: str) -> list[str] | None:

@@ -8,7 +8,12 @@ from dataclasses import dataclass
 from functools import partial
 
 from ...errors import UsageError
-from ..classes.label_sets import SeveralLabelsError, advise_label_separator, interpret_label_sets
+from ..classes.label_sets import (
+    SeveralLabelsError,
+    advise_label_separator,
+    find_unknown_labels,
+    interpret_label_sets,
+)
 from ..classes.labels import AmbiguousLabelError, LabelColumn, group_similar_names
 from ..parsing.number_parsing import is_missing_value
 from ..parsing.strings import normalize_name
@@ -98,7 +103,13 @@ def read_list_labels(
             if len(labels_by_cell[fields[column]]) == 1
         )
         names = collect_class_names(rows, partial(build_line_error, table.path))
-    return ListLabels(lambda fields: labels_by_cell[fields[column]], names or [], [column])
+    unknown_by_cell = find_unknown_labels(first_lines)
+    return ListLabels(
+        lambda fields: labels_by_cell[fields[column]],
+        names or [],
+        [column],
+        lambda fields: unknown_by_cell.get(fields[column], []),
+    )
 
 
 def advise_on_label_columns(table: SourceTable, group: str) -> str:

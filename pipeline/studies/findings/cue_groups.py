@@ -125,7 +125,8 @@ def _measure_distance_between_classes(rows: pa.Table, seed: int) -> float:
     pair_differs = pdist(prediction_n[:, None], "hamming") > 0
     if not pair_differs.any():
         return 1.0
-    return float(np.median(pdist(_read_unit_vectors(sample, "features"))[pair_differs]))
+    # The distance is 0 if the features of the classes differ only in their length.
+    return float(np.median(pdist(_read_unit_vectors(sample, "features"))[pair_differs])) or 1.0
 
 
 def _find_clusters(rows: pa.Table, feature_scale: float) -> Iterator[list[int]]:

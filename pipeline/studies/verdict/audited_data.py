@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import pyarrow as pa
@@ -96,7 +96,12 @@ def drop_training_rows(rows: pa.Table, split: str | None) -> tuple[pa.Table, lis
 def _adapt_training(settings: Mapping[str, Any], train: DatasetSettings) -> DatasetSettings:
     """Let the path `train` be read as the audited images are, and choose its training split."""
     dataset = settings["dataset"]
-    has_same_form = _describe_form(train) == _describe_form(dataset)
+    # A list that the Python API has written for an object has a layout of its own.
+    inputs = Path(settings["out"], "inputs").resolve()
+    is_written = any(
+        inputs in Path(str(node.get("path"))).resolve().parents for node in (train, dataset)
+    )
+    has_same_form = _describe_form(train) == _describe_form(dataset) and not is_written
     shared = (*_DECODING_SETTINGS, *(_LAYOUT_SETTINGS if has_same_form else ()))
     train = {**train, **{name: dataset[name] for name in shared if name in dataset}}
     train |= {"name": f"{dataset['name']}-training", "boxes": "none"}

@@ -1,8 +1,10 @@
 """Test that a planted cue is fitted, added to other images, removed and detected again."""
 
+import pyarrow as pa
 import pytest
 import torch
 
+from pipeline.studies.findings import cue_groups
 from pipeline.studies.findings.cues import (
     CUE_TYPES,
     ColourCast,
@@ -157,3 +159,9 @@ def test_a_selection_equals_a_copy_but_keeps_no_pixels():
     assert torch.equal(selection.pixels_BCHW, copy.pixels_BCHW)
     tensors = [value for value in vars(selection).values() if isinstance(value, torch.Tensor)]
     assert sum(tensor.numel() for tensor in tensors) == len(indices)
+
+
+def test_features_that_differ_only_in_length_get_a_usable_scale():
+    features = pa.array([[1.0, 0.0], [2.0, 0.0]], pa.list_(pa.float32()))
+    rows = pa.table({"prediction": [0, 1], "features": features})
+    assert cue_groups._measure_distance_between_classes(rows, seed=0) == 1

@@ -2,11 +2,13 @@
 
 import json
 from collections.abc import Iterable
+from dataclasses import replace
 
 import numpy as np
 
 from ....core.system.error_messages import format_one_line
 from ....data import SampleRef
+from ....data.listings import SELECTION_SETTINGS
 from ....data.members import read_sample_members
 from ....data.shards import Shards
 from ....errors import UsageError
@@ -34,7 +36,8 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
             detail = format_one_line(error).rstrip(".")
         if labels_are_in_json and "json" in ref.members:
             detail = f"the JSON fields are {', '.join(_list_json_fields(ref)) or 'none'}"
-    shards = data.sample_labels(MAX_SEARCHED_SHARDS, np.random.default_rng(0))
+    whole = replace(data, **dict.fromkeys(SELECTION_SETTINGS))
+    shards = whole.sample_labels(MAX_SEARCHED_SHARDS, np.random.default_rng(0))
     if any((labels >= 0).any() for _, _, labels in shards):
         return
     raise UsageError(
