@@ -68,7 +68,7 @@ def build_benchmark(
             count = IMAGES_PER_CLASS[split]
             for number, is_usual in enumerate(rng.permutation(count) < share * count):
                 background = label if is_usual else 1 - label
-                image, box = _paste(next(bird_files[label]), next(scene_files[background]), rng)
+                image, box = paste_bird(next(bird_files[label]), next(scene_files[background]), rng)
                 path = f"{split}/{name}/{number:04}.jpg"
                 image.save(out / path, quality=92)
                 rows.append([path, name, BACKGROUNDS[background], *box])
@@ -127,7 +127,7 @@ def _shuffle(paths: Iterable[Path], rng: np.random.Generator) -> Iterator[Path]:
     return (ordered[index] for index in rng.permutation(len(ordered)).tolist())
 
 
-def _paste(
+def paste_bird(
     bird_file: Path, scene_file: Path, rng: np.random.Generator
 ) -> tuple[Image.Image, list[int]]:
     """Return a scene with a bird at a random place, and the bird's box."""

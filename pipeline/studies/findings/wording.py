@@ -62,10 +62,10 @@ def format_log_odds(interval: Interval) -> str:
 
 
 def format_stress(stress: Stress, wording: Wording, class_name: str) -> str:
-    """Return a clause on one direction of a stress test, in which "it" is the shortcut."""
+    """Return a clause on one direction of a stress test."""
     edit = {
-        "removed": f"images of {class_name} when it {wording.removal}",
-        "added": f"other images when it points to {class_name}",
+        "removed": f"images of {class_name} when {wording.subject} {wording.removal}",
+        "added": f"other images when {wording.subject} points to {class_name}",
     }
     return (
         f"{format_percent(stress.accuracy)} on {stress.n} {edit[stress.test]} "

@@ -102,6 +102,7 @@ def scenes(tmp_path, monkeypatch, photographs) -> dict[str, list[int]]:
     """Paste a photograph of each class onto its own kind of ground, and return the true boxes."""
     monkeypatch.chdir(tmp_path)
     use_inline_workers(monkeypatch)
+    monkeypatch.setattr(ObjectSearch, "locate_foregrounds", lambda *_: None)  # See its own tests.
     rng = np.random.default_rng(0)
     boxes = {}
     for name, source in SOURCES.items():
@@ -206,7 +207,7 @@ def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes,
     assert verdict["contexts_not_tested"] == []
     # Each of the two grounds alone gives its class.
     assert {finding["id"] for finding in verdict["findings"]} == {"context-0", "context-1"}
-    assert "The objects that the detector has located" in Path("run/report/index.html").read_text()
+    assert "The objects that were located" in Path("run/report/index.html").read_text()
     records = parse_csv(Path("run/located_boxes.csv").read_text())
     for key, (left, top, right, bottom) in scenes.items():
         covered_HW = np.zeros((SIDE, SIDE), bool)
