@@ -11,6 +11,7 @@ from pipeline.data.parsing.ordered_columns import format_date, parse_ordered_col
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
 from pipeline.studies.base.work.missing_labels import check_samples_have_labels
+from pipeline.studies.verdict.group_kinds import split_by_column
 
 FLAGS = "filename, crack, deep dent\n0.png, 1, 0\n1.png, 1, 1\n2.png, 0, 0\n"
 
@@ -109,3 +110,11 @@ def test_dates_are_the_same_in_every_spelling(cells):
 def test_ambiguous_dates_stay_text_with_a_reason():
     column = parse_ordered_column(["01/02/2024", "03/01/2024"])
     assert not column.numbers and "day or the month" in column.doubt
+
+
+def test_ranges_of_ages_and_dates_are_candidate_failure_groups():
+    ages = [*map(str, range(71, 90)), "90+"]
+    dates = [f"{day}/03/2024" for day in range(1, 21)]
+    for cells, bound in ((ages, "81"), (dates, "2024-03-11")):
+        members = {split.condition: split.is_member_n for split in split_by_column("x", cells)}
+        assert members[f"with x at least {bound}"].tolist() == [False] * 10 + [True] * 10
