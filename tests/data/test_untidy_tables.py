@@ -96,6 +96,7 @@ def test_ages_are_numbers_despite_bounds_units_and_words(cells):
     "cells",
     [
         ["2024-02-01", "2024-03-25 14:00:00"],
+        ["45323", "45376.5"],
         ["2/1/24", "3/25/24"],
         ["01/02/2024", "25/03/2024"],
         ["1-Feb-24", "March 25, 2024"],
@@ -103,7 +104,7 @@ def test_ages_are_numbers_despite_bounds_units_and_words(cells):
     ],
 )
 def test_dates_are_the_same_in_every_spelling(cells):
-    numbers = parse_ordered_column(cells).numbers
+    numbers = parse_ordered_column(cells, "StudyDate").numbers
     assert [format_date(numbers[cell]) for cell in cells] == ["2024-02-01", "2024-03-25"]
 
 

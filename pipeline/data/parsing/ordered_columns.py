@@ -30,6 +30,10 @@ _CLEAR_DATE_FORMATS = (
     "%b %d %Y",
     "%B %d %Y",
 )
+_DATE_NAME = re.compile(r"(?<![A-Za-z])(date|DATE)|Date")
+_SERIAL_ORIGIN = date(1899, 12, 30).toordinal()
+_SERIAL_DAYS = range(3_654, 73_051)
+"""The numbers with which spreadsheets count the days of the years 1910 to 2099."""
 _DAY_FIRST = ("%d %m %Y", "%d %m %y")
 _MONTH_FIRST = ("%m %d %Y", "%m %d %y")
 
@@ -50,7 +54,7 @@ class OrderedColumn:
     doubt: str = ""
 
 
-def parse_ordered_column(texts: Collection[str]) -> OrderedColumn:
+def parse_ordered_column(texts: Collection[str], name: str = "") -> OrderedColumn:
     """Read distinct cells. Placeholders such as `n/a` are left out, but -1 is a number here."""
     cells = sorted(text for text in texts if text.startswith("-1") or not is_missing_value(text))
     for parse, kind in ((_parse_dates, "dates"), (_parse_quantities, "numbers")):
@@ -61,6 +65,11 @@ def parse_ordered_column(texts: Collection[str]) -> OrderedColumn:
         if _are_most(numbers, cells):
             others = join_examples(repr(cell) for cell in cells if cell not in numbers)
             doubt = others and f"It holds {kind}, and these cells belong to no range: {others}."
+            if _DATE_NAME.search(name) and all(
+                int(day) in _SERIAL_DAYS for day in numbers.values()
+            ):
+                days = {cell: _SERIAL_ORIGIN + int(day) for cell, day in numbers.items()}
+                return OrderedColumn(days, True, doubt)
             return OrderedColumn(numbers, parse is _parse_dates, doubt)
     return OrderedColumn()
 

@@ -105,7 +105,7 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
         condition = f"without a value of {name}"
         yield Split(kind="column", attribute=name, condition=condition, is_member_n=is_missing_n)
     if len(counts) > MAX_DISCRETE_NUMBERS:
-        column = parse_ordered_column(counts)
+        column = parse_ordered_column(counts, name)
         if column.doubt:
             log_once(logging.WARNING, f"The column {name}: {column.doubt}")
         value_n = np.array([column.numbers.get(text, math.nan) for text in texts], float)
