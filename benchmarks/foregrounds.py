@@ -13,6 +13,8 @@ import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import redirect_stdout
+from itertools import takewhile
+from operator import itemgetter
 from pathlib import Path
 
 import numpy as np
@@ -32,7 +34,8 @@ Example = tuple[Path, str, np.ndarray]
 def read_lesions(folder: Path) -> Iterator[Example]:
     """Yield the images of PH2 with their diagnosis."""
     with (folder / "PH2_dataset.txt").open(encoding="utf-8") as file:
-        for row in csv.DictReader(file, delimiter="\t"):
+        # An empty line separates the images from the legend.
+        for row in takewhile(itemgetter("Name"), csv.DictReader(file, delimiter="\t")):
             image, mask = (next(folder.rglob(f"{row['Name']}{end}.bmp")) for end in ("", "_lesion"))
             yield image, row["Clinical Diagnosis"], np.asarray(Image.open(mask).convert("L")) > 0
 

@@ -42,7 +42,7 @@ from benchmarks.turns import (
 from pipeline.attribution.scores.target import TIE_TOLERANCES
 from pipeline.attribution.searches import argmax_with_ties, build_candidate_sets
 from pipeline.inference.engine import Engine
-from pipeline.inference.engine.flops import interpolate_flops
+from pipeline.inference.engine.batching import interpolate_flops
 from pipeline.inference.engine.memory import keep_freed_memory
 from pipeline.inference.game import Coalitions, Objective, Outputs
 from pipeline.inference.game.program import compute_readout

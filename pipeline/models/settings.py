@@ -1,6 +1,7 @@
 """Types and checks of the settings that all model loaders share."""
 
 from collections.abc import Collection
+from dataclasses import dataclass, field
 from typing import Any, Literal, get_args
 
 import torch
@@ -74,3 +75,33 @@ def check_class_count(count: Any, output: str = "softmax", *, is_setting: bool =
             "model.output=sigmoid if it is the logit of yes (class 1) against no (class 0), or "
             "model.output=scalar if it is a plain number. In Python, the argument is `output`."
         )
+
+
+@dataclass(frozen=True, kw_only=True)
+class ArchitectureSettings:
+    """The settings of the loaders that build a library's network by its name."""
+
+    name: str
+    weights: str
+    # How tensors of the weights are paired with the network: by name, or by order if they have
+    # different names.
+    match: str = "name"
+    # The model's name in rows and figures. null gives a name like resnet18.a1_in1k for released
+    # weights, and resnet18@<start of the weights' hash> for other weights.
+    label: str | None = None
+    # The layer that CAM methods read. null selects the last feature map, or the last block of a
+    # Vision Transformer.
+    cam_layer: str | None = None
+    # Keyword arguments for timm.create_model or torchvision.models.get_model, such as {in_chans: 1}
+    # for timm. The number of classes is read from the weights.
+    kwargs: dict[str, Any] = field(default_factory=dict)
+    # Overrides of the release's input_size, mean, std, crop_pct, crop_mode or interpolation.
+    # Weights that are not a release start from the values of the default release.
+    preprocessing: dict[str, Any] = field(default_factory=dict)
+    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
+    # (one number).
+    output: OutputKind = "softmax"
+
+    def __post_init__(self):
+        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
+        check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)

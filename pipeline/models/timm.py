@@ -3,7 +3,7 @@
 import logging
 import shutil
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import partial
 from importlib.util import find_spec
@@ -26,11 +26,10 @@ from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
 from .recorded_options import RecordedOptions, format_options, mark_architecture
 from .settings import (
+    ArchitectureSettings,
     Device,
-    OutputKind,
     Plugins,
     check_class_count,
-    check_model_settings,
 )
 from .timm_options import SHAPE_ARGUMENTS, find_recorded_release, read_recorded_kwargs
 from .transformers_utils import drop_placeholder_names
@@ -54,7 +53,7 @@ UNMARKED_QUICKGELU_RELEASES = ("vit_base_patch16_clip_224.dfn2b",)
 
 
 @dataclass(frozen=True, kw_only=True)
-class TimmModel:
+class TimmModel(ArchitectureSettings):
     """Loads any model that `timm.create_model` can create."""
 
     # A timm name, timm/<name>, hf-hub:<org>/<name> or local-dir:<path>.
@@ -63,27 +62,6 @@ class TimmModel:
     # the directory of a LoRA adapter, package:<name> (a package that contains them), or random
     # (seeded, for tests).
     weights: str = "hub"
-    # How tensors of the weights are paired with the network: by name, or by order if they have
-    # different names.
-    match: str = "name"
-    # The model's name in rows and figures. null gives a name like resnet18.a1_in1k for released
-    # weights, and resnet18@<start of the weights' hash> for other weights.
-    label: str | None = None
-    # The layer that CAM methods read. null selects the last feature map, or the last block of a
-    # Vision Transformer.
-    cam_layer: str | None = None
-    # Keyword arguments for timm.create_model, such as {in_chans: 1}. The number of classes is read
-    # from the weights.
-    kwargs: dict[str, Any] = field(default_factory=dict)
-    # Overrides of timm's data config: input_size, mean, std, crop_pct, crop_mode or interpolation.
-    preprocessing: dict[str, Any] = field(default_factory=dict)
-    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
-    # (one number).
-    output: OutputKind = "softmax"
-
-    def __post_init__(self):
-        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
-        check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)
 
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Build the network and load its weights."""

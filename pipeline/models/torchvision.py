@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
@@ -24,11 +24,9 @@ from .preprocessing import build_resize_config
 from .questions import QuestionNetwork
 from .recorded_options import RecordedOptions
 from .settings import (
+    ArchitectureSettings,
     Device,
-    OutputKind,
     Plugins,
-    check_class_count,
-    check_model_settings,
 )
 from .tasks.segmenters import Segmenter
 from .tasks.torchvision_detectors import TorchvisionDetector
@@ -50,7 +48,7 @@ ZERO_EPSILON_RELEASES = [
 
 
 @dataclass(frozen=True, kw_only=True)
-class TorchvisionModel:
+class TorchvisionModel(ArchitectureSettings):
     """Loads any classifier, detector or segmenter of `torchvision.models.get_model`."""
 
     # The name of the architecture, such as resnet50.
@@ -58,27 +56,9 @@ class TorchvisionModel:
     # The source of the weights: default, a release such as IMAGENET1K_V2, a .safetensors or .pth
     # file, package:<name>, or random.
     weights: str = "default"
-    # How tensors of the weights are paired with the network: by name, or by order if they have
-    # different names.
-    match: str = "name"
-    # The model's name in rows and figures. null gives a name like resnet50.IMAGENET1K_V2 for a
-    # release, and resnet50@<start of the weights' hash> for other weights.
-    label: str | None = None
-    # The layer that CAM methods read. null selects the last feature map.
-    cam_layer: str | None = None
-    # Keyword arguments for torchvision.models.get_model, such as {dropout: 0.1}. The number of
-    # classes is read from the weights.
-    kwargs: dict[str, Any] = field(default_factory=dict)
-    # Overrides of the release's input_size, mean, std, crop_pct, crop_mode or interpolation.
-    # Weights that are not a release start from the values of the default release.
-    preprocessing: dict[str, Any] = field(default_factory=dict)
-    # The meaning of the logits: softmax (exclusive classes), sigmoid (independent labels) or scalar
-    # (one number).
-    output: OutputKind = "softmax"
 
     def __post_init__(self):
-        check_model_settings(match=self.match, preprocessing=self.preprocessing, output=self.output)
-        check_class_count(self.kwargs.get("num_classes"), self.output, is_setting=True)
+        super().__post_init__()
         known_names = [
             *list_models(torchvision.models),
             *list_models(torchvision.models.detection),

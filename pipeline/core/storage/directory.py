@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import pyarrow as pa
 
@@ -14,6 +14,7 @@ from ...errors import UsageError
 from ..compat.old_rows import MIGRATED_KEY
 from . import parts
 from .files import Storage
+from .provenance import Provenance
 from .row_kind import RowKind
 
 logger = logging.getLogger(__name__)
@@ -111,15 +112,15 @@ class RunDir(Storage):
             table = pa.Table.from_batches([batch])
             yield parts.merge_tables([(path, table)], schema, exact_schema=True)
 
-    def read_all_metadata(self) -> list[dict[str, Any]]:
+    def read_all_metadata(self) -> list[Provenance]:
         """Return the provenance of every part, in the order of `list_parts`.
 
         A part is one finished Parquet file of rows. Its provenance is the record of the settings
         that produced its rows.
         """
-        return self.map_part_paths(self.read_part_metadata)
+        return cast(list[Provenance], self.map_part_paths(self.read_part_metadata))
 
-    def index_provenance(self) -> dict[str, dict[str, Any]]:
+    def index_provenance(self) -> dict[str, Provenance]:
         """Return, for each fingerprint, the last provenance that lists it."""
         return {
             fingerprint: provenance
@@ -127,7 +128,7 @@ class RunDir(Storage):
             for fingerprint in provenance.get("fingerprints", {}).values()
         }
 
-    def select_provenance(self, fingerprints: Collection[str]) -> list[dict[str, Any]]:
+    def select_provenance(self, fingerprints: Collection[str]) -> list[Provenance]:
         """Return every provenance that lists one of the fingerprints."""
         return [
             provenance

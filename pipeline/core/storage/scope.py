@@ -20,6 +20,7 @@ from ..system.retry import call_with_retries
 from .directory import RunDir
 from .files import Storage
 from .outdated import SCOPE_FOLDER, OutdatedRows
+from .provenance import Provenance
 from .row_kind import RowKind
 
 LAST_SCOPE_FILE = f"{SCOPE_FOLDER}/last.json"
@@ -109,7 +110,7 @@ class RunView(RunDir):
         for table in super().iter_part_batches(part, self._add_needed_columns(columns), rows):
             yield self._select_visible_rows(table).select(list(columns))
 
-    def read_all_metadata(self) -> list[dict[str, Any]]:
+    def read_all_metadata(self) -> list[Provenance]:
         """Return the provenance of the visible rows. That of the scope's rows comes last."""
         stored = super().read_all_metadata()
         distinct = {json.dumps(metadata, sort_keys=True): metadata for metadata in stored}

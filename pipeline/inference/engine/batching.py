@@ -7,7 +7,7 @@ full.
 """
 
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
@@ -24,11 +24,12 @@ from ...models import Model
 from ...models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
 from .budget import TokenBudget
 from .device import measure_elapsed_seconds, record_timestamp
-from .flops import COUNTED_LENGTHS, interpolate_flops
 from .memory import keep_freed_memory
 from .programs import BatchRows, Program
 from .tasks import PooledTask, Reply, Request, Task
 
+COUNTED_LENGTHS = 3
+"""The number of row lengths whose FLOPs are counted exactly. Three points determine a quadratic."""
 CPU_TOKENS_PER_BATCH = 2352
 GPU_TOKENS_PER_BATCH = 32768
 GPU_QUEUED_BATCHES = 3
@@ -393,3 +394,18 @@ class Engine:
                 self._pools[key] = remaining
             else:
                 del self._pools[key]
+
+
+def interpolate_flops(flops_by_length: Mapping[int, float], length: int) -> float:
+    """Estimate the FLOPs of one row as a quadratic function of its length, as attention is.
+
+    `flops_by_length` must hold either `length` itself or exactly three lengths.
+    """
+    if length in flops_by_length:
+        return flops_by_length[length]
+    (a, flops_a), (b, flops_b), (c, flops_c) = flops_by_length.items()
+    return (
+        flops_a * (length - b) * (length - c) / ((a - b) * (a - c))
+        + flops_b * (length - a) * (length - c) / ((b - a) * (b - c))
+        + flops_c * (length - a) * (length - b) / ((c - a) * (c - b))
+    )

@@ -1,7 +1,7 @@
 """Find the shortcuts that a model relies on across a dataset, and test each by intervention.
 
 Terms:
-    finding: A cue, a concept or a context that is not the object, but makes the model predict a
+    finding: A shortcut of any kind that is not the object, but makes the model predict a
         class far more than its control does.
     control: An edit that is comparable to the tested edit, but should have no effect. It shows how
         much of the effect any such edit would have.
@@ -23,15 +23,22 @@ Terms:
         images, from their own level (0) to the level of the group's images (1). The stored columns
         call it `way`. For a concept or a context, the scale begins at the level of the control.
     census: The search for the cues of the findings in all images with the same prediction.
-    impact: The real mistakes that removing a finding corrects. Without any, the finding is a risk.
     cure: The patches that must be hidden for a misclassified image to be classified correctly.
+
+    swap: The test of a `ShortcutKind`, such as the edge, which one image takes from another.
+    carrier: An image that has a shortcut.
+    stress test: The accuracy on images in which a finding points to a wrong class.
+    impact: The real mistakes that removing or restoring a finding corrects.
 
 `steps` runs the steps in turn. `first_pass` looks at every image once, and `duplicates` sets copies
 aside. The package `locating` finds the objects of images without boxes. The package `concepts`
 tests the context and the concepts of each class. Cues take three steps: `trials` (of the groups
-that `cue_groups` forms, judged by `cue_findings`), `census` and `cures`. `results` reads the
-outcome, `study` and `section` present it, and `replay` applies a stored finding to other images and
-models.
+that `cue_groups` forms, judged by `cue_findings`), `census` and `cures`. The package `swaps` tests
+the edge and the kinds of plugins, and `stress_work` weighs all findings.
+
+The code after the tests knows only two interfaces: a `Shortcut` holds a result and its wording, and
+an `Editor` builds its images. `results` reads the outcome, `study` and `section` present it, and
+`replay` applies a stored finding to other images and models.
 
 In shape suffixes, I counts the images of a group or class, O the test images, c the cells per side
 of a stored region, h and w the cells of a feature map, and Q the concepts of a class.

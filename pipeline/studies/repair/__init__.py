@@ -8,7 +8,7 @@ The terms of the package `findings` apply, and these:
     grouping: A division of every class into groups, such as by a column or by a context.
     view: An image as it is, mirrored or cropped.
 
-`steps` runs a repair. `groups` lists the groupings, `plan` assigns the folds, `edits` builds the
+`steps` runs a repair. `groups` lists the groupings, `plan` assigns the folds, editors build the
 pairs, and `work` computes their features on the workers. On the driver, `features` reads them, and
 `cross_fitting` chooses among the layers of `balanced_fit` and `invariant_fit`. `gains` measures the
 mistakes and `measure` the shortcuts, and `guard` decides. `weights` or `export` writes the outcome,
@@ -18,31 +18,8 @@ In shape suffixes, N counts images, V views, M pairs, Q cues, A groupings, G gro
 features. E is D + 1, the features with a constant for the bias.
 """
 
-import inspect
 import sys
-from importlib import import_module
-from types import ModuleType
-from typing import Any
 
+from ...core.compat.callable_package import CallableRepairPackage
 
-class _CallablePackage(ModuleType):
-    """Lets `pixel_quorum.repair` be both this package and the function `api.repair`.
-
-    Python binds a package to its parent when it is imported, which would replace a plain function.
-    """
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return import_module("...api", __name__).repair(*args, **kwargs)
-
-    @property
-    def __signature__(self) -> inspect.Signature:
-        return inspect.signature(import_module("...api", __name__).repair)
-
-    def __getattr__(self, name: str) -> ModuleType:
-        """Import the documented module `result` on first use."""
-        if name != "result":
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return import_module(".result", __name__)
-
-
-sys.modules[__name__].__class__ = _CallablePackage
+sys.modules[__name__].__class__ = CallableRepairPackage

@@ -128,7 +128,7 @@ class Verdict:
 
     @property
     def findings(self) -> Sequence[AnyFinding]:
-        """The shortcuts, ranked by the number of real mistakes that they cause."""
+        """The shortcuts, ranked by the accuracy that they cost in the stress test."""
         return self.stored.findings
 
     def name_class(self, index: int) -> str:

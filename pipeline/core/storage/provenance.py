@@ -1,0 +1,33 @@
+"""The record that is stored with each Parquet file of rows, and says what produced them."""
+
+from typing import Any, NotRequired, TypedDict
+
+
+class Provenance(TypedDict):
+    """The result of `build_provenance`. Earlier releases lack the optional keys.
+
+    Attributes:
+        config: The settings of the command, without secrets.
+        fingerprints: The fingerprint of each method's rows.
+        weights_hash: The hash of the model's weights.
+        preprocessing: How images were prepared for the model.
+        schema_version: The version of the rows' format.
+        versions: The versions of Python and of the main packages.
+        wanted: The method and the facet of each row that an image needs.
+        more_is_better: The direction of each metric.
+        class_names: The model's class names, `imagenet`, or None for those of the dataset.
+        n_classes: The number of the model's outputs, if it is a classifier.
+        recorded_kwargs: The arguments of the network that its checkpoint records.
+    """
+
+    config: dict[str, Any]
+    fingerprints: dict[str, str]
+    weights_hash: str
+    preprocessing: dict[str, Any]
+    schema_version: int
+    versions: dict[str, str]
+    wanted: NotRequired[list[list[str]]]
+    more_is_better: NotRequired[Any]
+    class_names: NotRequired[list[str] | str | None]
+    n_classes: NotRequired[int | None]
+    recorded_kwargs: NotRequired[dict[str, Any]]
