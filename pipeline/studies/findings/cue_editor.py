@@ -9,10 +9,10 @@ from torch import Tensor
 
 from ...core.storage import RunDir
 from ...inference.game.session import EngineCoroutine
-from .concepts.edits import AnnotatedImage, ImagePair
 from .cues import Cue, ImageBatch
 from .cues.overlay import Overlay
 from .editor import Editor, Pair, RepairImages, TrainingImage, build_added_pairs
+from .edits import AnnotatedImage, ImagePair
 from .rows import CELLS_PER_SIDE
 from .shortcut import Row
 from .trial_images import TrialImageLoader, TrialImages

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import pyarrow as pa
@@ -15,7 +15,6 @@ from ...analysis.statistics.intervals import Interval, estimate_mean, estimate_p
 from ...analysis.statistics.units import Units
 from ...core.compat.old_members import serve_old_members
 from ...core.components import compute_fingerprint
-from . import cue_sheet
 from .cue_groups import MIN_GROUP_SIZE
 from .cues import CUE_TYPES
 from .effects import correct_p_values
@@ -31,9 +30,6 @@ from .rows import (
 from .sampling import draw_sort_key
 from .shortcut import Outcomes, Row, Shortcut
 from .wording import Wording, format_percent
-
-if TYPE_CHECKING:
-    from .results import StoredFindings
 
 MIN_EFFECT_OVER_CONTROL = 0.5
 """The normalised effect of a finding must exceed that of its control by this much."""
@@ -191,17 +187,6 @@ class Finding(Shortcut):
         """Whether the images of all classes were searched for the cue."""
         return bool(self.present_in)
 
-    @property
-    def gallery_images(self) -> Sequence[Row]:
-        """All of `images`."""
-        return self.images
-
-    @property
-    def linked_images(self) -> Sequence[Row]:
-        """The images on its sheet."""
-        shown = (*cue_sheet.select_cue_images(self), *cue_sheet.select_cured_images(self))
-        return [row for row, _ in shown]
-
     def measure_presence(self, rows: pa.Table) -> np.ndarray:
         """Give 1 to the images that have the cue, and -1 to the others."""
         names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
@@ -225,17 +210,6 @@ class Finding(Shortcut):
             f"{class_name}, against {self.summary['put_control']:.0%} for the control, which is "
             f"{self.wording.controls['added']}."
         )
-
-    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML with the cue, its trial and its cures."""
-        name, reader = stored.quote_class(self.target), stored.image_reader if has_images else None
-        return cue_sheet.render_cue_sheet(self, name, gallery_link, reader)
-
-    def draw_examples(self, stored: "StoredFindings") -> list[np.ndarray]:
-        """Return images with the cue, dimmed outside it."""
-        assert stored.image_reader is not None
-        shown = cue_sheet.highlight_regions(cue_sheet.select_cue_images(self), stored.image_reader)
-        return [pixels_HWC for _, pixels_HWC in shown]
 
     def _summarise_outcomes(self) -> dict[str, float | None]:
         """Return the rate and interval of each test, or None if the test did not run.

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from urllib.parse import quote
 
 import numpy as np
@@ -11,10 +11,10 @@ from ...analysis.report import encoding, figures
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.report.templates import render_template
 from .cells import upsample_cells_to_mask
+from .cue_findings import Finding
+from .sheet import Sheet
+from .shortcut import Row
 from .wording import quote_class_name
-
-if TYPE_CHECKING:
-    from .cue_findings import Finding
 
 MAX_IMAGES_PER_FINDING = 8
 
@@ -22,25 +22,44 @@ _RowWithRegion = tuple[Mapping[str, Any], Any]
 """The row of an image, and the cells to highlight in it."""
 
 
-def render_cue_sheet(
-    finding: "Finding", class_name: str, gallery_link: str, image_reader: RunImageReader | None
-) -> str:
-    """Return the HTML of a cue. Without a reader, it has no images."""
-    sheet = finding.summary | {
-        "class_name": class_name,
-        "gallery_link": gallery_link,
-        "impact_statement": finding.describe_cost(class_name),
-        "control_description": finding.wording.controls["added"],
-    }
-    if image_reader is None:
-        sheet |= {"cue_image": "", "cue_tiles": [], "flipped_examples": [], "cure_tiles": []}
-    else:
-        sheet |= _build_sheet_images(finding, image_reader)
-    template = Path(__file__).with_suffix(".html")
-    return render_template(template, finding=sheet, max_tiles=MAX_IMAGES_PER_FINDING)
+class CueSheet(Sheet[Finding]):
+    """Shows a cue, the images that have it, its trial and its cures."""
+
+    @property
+    def gallery_images(self) -> Sequence[Row]:
+        """The images that have the cue."""
+        return self.finding.images
+
+    @property
+    def linked_images(self) -> Sequence[Row]:
+        """The images on the sheet."""
+        shown = (*_select_cue_images(self.finding), *_select_cured_images(self.finding))
+        return [row for row, _ in shown]
+
+    def draw_examples(self) -> list[np.ndarray]:
+        """Return images with the cue, dimmed outside it."""
+        assert self.stored.image_reader is not None
+        shown = _highlight_regions(_select_cue_images(self.finding), self.stored.image_reader)
+        return [pixels_HWC for _, pixels_HWC in shown]
+
+    def render(self, gallery_link: str, *, has_images: bool) -> str:
+        """Return the HTML for the report."""
+        finding, image_reader = self.finding, self.stored.image_reader
+        sheet = finding.summary | {
+            "class_name": self.class_name,
+            "gallery_link": gallery_link,
+            "impact_statement": finding.describe_cost(self.class_name),
+            "control_description": finding.wording.controls["added"],
+        }
+        if image_reader is None or not has_images:
+            sheet |= {"cue_image": "", "cue_tiles": [], "flipped_examples": [], "cure_tiles": []}
+        else:
+            sheet |= _build_sheet_images(finding, image_reader)
+        template = Path(__file__).with_suffix(".html")
+        return render_template(template, finding=sheet, max_tiles=MAX_IMAGES_PER_FINDING)
 
 
-def _build_sheet_images(finding: "Finding", image_reader: RunImageReader) -> dict[str, Any]:
+def _build_sheet_images(finding: Finding, image_reader: RunImageReader) -> dict[str, Any]:
     """Return the encoded images that the report shows for a finding, by their template names."""
     trial = finding.row
     classes_before = [
@@ -50,28 +69,28 @@ def _build_sheet_images(finding: "Finding", image_reader: RunImageReader) -> dic
     flipped = zip(classes_before, trial["shown_before"], trial["shown"], strict=True)
     return {
         "cue_image": trial["alone"],
-        "cue_tiles": _build_tiles(select_cue_images(finding), finding, image_reader),
+        "cue_tiles": _build_tiles(_select_cue_images(finding), finding, image_reader),
         "flipped_examples": list(flipped),
-        "cure_tiles": _build_tiles(select_cured_images(finding), finding, image_reader),
+        "cure_tiles": _build_tiles(_select_cured_images(finding), finding, image_reader),
     }
 
 
-def select_cue_images(finding: "Finding") -> list[_RowWithRegion]:
+def _select_cue_images(finding: Finding) -> list[_RowWithRegion]:
     """Return the first images that have the cue, each with the cue's region."""
     return [(row, row["cells"]) for row in finding.images[:MAX_IMAGES_PER_FINDING]]
 
 
-def select_cured_images(finding: "Finding") -> list[_RowWithRegion]:
+def _select_cured_images(finding: Finding) -> list[_RowWithRegion]:
     """Return the misclassified images that hiding a region corrects, with the visible region."""
     return [(row, 1 - np.float32(row["cure"])) for row in finding.cures if row["cure"]]
 
 
 def _build_tiles(
-    images: Sequence[_RowWithRegion], finding: "Finding", image_reader: RunImageReader
+    images: Sequence[_RowWithRegion], finding: Finding, image_reader: RunImageReader
 ) -> list[dict[str, str]]:
     """Return a thumbnail and a link for each image, and its label if it is misclassified."""
     tiles = []
-    for row, pixels_HWC in highlight_regions(images, image_reader):
+    for row, pixels_HWC in _highlight_regions(images, image_reader):
         label = ""
         if row["label"] not in (None, finding.group["predicted"]):
             label = quote_class_name(image_reader.format_class(row["label"]))
@@ -86,7 +105,7 @@ def _build_tiles(
     return tiles
 
 
-def highlight_regions(
+def _highlight_regions(
     images: Sequence[_RowWithRegion], image_reader: RunImageReader
 ) -> Iterator[tuple[Mapping[str, Any], np.ndarray]]:
     """Yield each readable image's row and its uint8 pixels, dimmed outside its region."""

@@ -11,7 +11,7 @@ from ...core.storage import RunDir
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from .class_probe import ClassProbe
-from .concepts.edits import AnnotatedImage, ImagePair
+from .edits import AnnotatedImage, ImagePair
 from .shortcut import Row
 from .trios import Trio
 from .work import GroupWork

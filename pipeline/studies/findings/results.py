@@ -17,13 +17,8 @@ from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
 from . import cue_findings, wording
-from .concepts.verdicts import (
-    Concept,
-    count_tests,
-    judge_concepts,
-    select_concept_findings,
-    separate_contexts,
-)
+from .concepts.judging import count_tests, judge_concepts, select_concept_findings
+from .concepts.verdicts import Concept, separate_contexts
 from .coverage import (
     describe_coverage,
     describe_untested_contexts,

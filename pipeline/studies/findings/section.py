@@ -12,20 +12,25 @@ from ...analysis.report import Section
 from ...analysis.report.templates import render_template
 from ...core.storage import RunDir
 from . import tables
-from .concepts.sentences import TEST_EXPLANATIONS, list_caveats
-from .concepts.sheet import build_concept_sheet
-from .concepts.verdicts import Concept
-from .cue_sheet import MAX_IMAGES_PER_FINDING, get_image_id
+from .concept_sheet import ConceptSheet, ContextSheet, build_concept_sheet
+from .concepts.sentences import TEST_EXPLANATIONS
+from .concepts.verdicts import Concept, Context
+from .cue_findings import Finding
+from .cue_sheet import MAX_IMAGES_PER_FINDING, CueSheet, get_image_id
 from .manifest import get_located
 from .object_sheet import draw_hidden_objects
 from .results import StoredFindings, read_step_rows
 from .rows import BOXES_FILE
+from .sheet import Sheet
+from .shortcut import Shortcut
 
 MAX_REPORTED_FINDINGS = 12
 MAX_REPORTED_CLASSES = 30
 """The sheets of further classes would make the page too large."""
 N_EXPANDED_FINDINGS = 3
 """The report shows this many findings at once. The reader has to unfold the rest."""
+_SHEETS: dict[type, type[Sheet]] = {Finding: CueSheet, Concept: ConceptSheet, Context: ContextSheet}
+"""The results that have more to show than the plain `Sheet` does."""
 
 
 def build_section(
@@ -45,13 +50,14 @@ def build_section(
     has_images = bool(gallery_size)
     for number, finding in enumerate(stored.findings[:MAX_REPORTED_FINDINGS], start=1):
         filter_name = f"{number}. {stored.format_class(finding.target)}: {finding.description}"
-        if rows := finding.gallery_images:
+        sheet = _open_sheet(stored, finding)
+        if rows := sheet.gallery_images:
             image_groups[filter_name] = ["/".join(get_image_id(row)) for row in rows]
         link, name = f"#/images?finding={quote(filter_name)}", stored.quote_class(finding.target)
         sheets.append(
             {
                 "headline": finding.wording.headline.format(what=finding.description, name=name),
-                "html": finding.render_sheet(stored, link, has_images=has_images),
+                "html": sheet.render(link, has_images=has_images),
             }
         )
     classes = _group_concepts_by_class(stored)
@@ -103,7 +109,9 @@ def build_section(
 def list_linked_images(stored: StoredFindings) -> list[tuple[str, str, str]]:
     """List the images that the section links to, which the report's gallery must contain."""
     rows = [
-        row for finding in stored.findings[:MAX_REPORTED_FINDINGS] for row in finding.linked_images
+        row
+        for finding in stored.findings[:MAX_REPORTED_FINDINGS]
+        for row in _open_sheet(stored, finding).linked_images
     ]
     return list(dict.fromkeys(map(get_image_id, rows)))
 
@@ -121,9 +129,13 @@ def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[s
     entries = {entry.id: entry for entry in (*stored.findings, *stored.suspects, *concepts)}
     for number, entry in enumerate(list(entries.values())[:limit]):
         sample: dict[str, Any] = {"key": entry.id, "finding": number < len(stored.findings)}
-        if images := entry.draw_examples(stored):
+        if images := _open_sheet(stored, entry).draw_examples():
             sample["cut-outs"] = np.hstack(images)
         yield sample | tables.build_record(stored, entry)
+
+
+def _open_sheet(stored: StoredFindings, finding: Shortcut) -> Sheet:
+    return _SHEETS.get(type(finding), Sheet)(stored, finding)
 
 
 def _list_located_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, Any]]:
@@ -168,6 +180,6 @@ def _list_concept_caveats(stored: StoredFindings, stated_text: str) -> list[str]
     caveats = dict.fromkeys(
         caveat
         for concept in stored.parts
-        for caveat in list_caveats(concept, stored.quote_class(concept.target))
+        for caveat in concept.list_caveats(stored.quote_class(concept.target))
     )
     return [caveat for caveat in caveats if caveat not in stated_text]

@@ -3,21 +3,15 @@
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.report.templates import render_template
 from .impact import Impact, build_impact_columns
 from .rows import Group, ImageRecord
 from .stress import Stress, build_stress_columns, estimate_stress
-from .tiles import decode_tile
 from .wording import Wording, describe_impact, describe_stress
-
-if TYPE_CHECKING:
-    from .results import StoredFindings
 
 Row = Mapping[str, Any]
 Outcomes = Mapping[str, Sequence[Sequence[bool]]]
@@ -112,16 +106,6 @@ class Shortcut(ABC):
         """Whether `measure_presence` can score the images of the run."""
         return False
 
-    @property
-    def gallery_images(self) -> Sequence[Row]:
-        """The images that the report's gallery offers as a filter."""
-        return ()
-
-    @property
-    def linked_images(self) -> Sequence[Row]:
-        """The images of the gallery to which its sheet links."""
-        return ()
-
     @abstractmethod
     def state(self, class_name: str) -> str:
         """Give the result of its main test in about two sentences, for the verdict."""
@@ -142,20 +126,6 @@ class Shortcut(ABC):
     def measure_presence(self, rows: pa.Table) -> np.ndarray | None:
         """Score labelled rows of the first pass, if possible. Images that have it are positive."""
         return None
-
-    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML that presents it in the report."""
-        return render_template(
-            Path(__file__).with_name("sheet.html"),
-            id=self.id,
-            statement=stored.describe(self),
-            images=self.row["shown"] if has_images else [],
-            caption=self.wording.caption,
-        )
-
-    def draw_examples(self, stored: "StoredFindings") -> list[np.ndarray]:
-        """Return uint8 pictures (H, W, 3) of it, all of the same size."""
-        return list(map(decode_tile, self.row["shown"]))
 
     def _select_stress_pairs(self, test: str) -> list[Row]:
         """Return the stored outcomes of one of the `stress_tests`."""

@@ -20,8 +20,9 @@ from ...core.storage import RunDir, rewrite
 from ...data import build_dataset
 from ...data.listings import share_listings
 from ...errors import UsageError
+from .concepts.judging import select_concept_findings
 from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
-from .concepts.verdicts import Concept, select_concept_findings, separate_contexts
+from .concepts.verdicts import Concept, separate_contexts
 from .cue_findings import Finding, attach_images, attach_presence, select_significant_cues
 from .cue_groups import build_groups
 from .duplicates import find_copies

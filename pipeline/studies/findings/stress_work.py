@@ -11,8 +11,8 @@ from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ..base.work import Row
 from .class_probe import ClassProbe
-from .concepts.edits import AnnotatedImage, ImagePair
 from .editor import Editor
+from .edits import AnnotatedImage, ImagePair
 from .rows import METHOD, Group, ImageRecord
 from .shortcut import Shortcut
 from .trios import Trio, TrioPlanner, index_trios

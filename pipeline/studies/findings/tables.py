@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from typing import Any
 
 from ...analysis.report.tables import Table, format_interval
+from .concept_sheet import EFFECT_HEADINGS, format_effect
 from .concepts.sentences import CONTEXT_EXPLANATION, FEW_CLASSES_EXPLANATION
-from .concepts.sheet import EFFECT_HEADINGS, format_effect
 from .concepts.verdicts import Concept
 from .cue_findings import summarise_evidence_outside_boxes
 from .effects import TESTS

@@ -14,7 +14,7 @@ from ...inference.players import View
 from ...inference.players.label_maps import stamp_folder
 from ..base.work import Row, Work
 from .cells import pool_to_cells
-from .concepts.edits import AnnotatedImage
+from .edits import AnnotatedImage
 from .map_store import MapStore
 from .mask_files import MaskFolder
 from .objects import ObjectLocator

@@ -25,9 +25,10 @@ from pipeline.studies.base import AggregationOptions
 from pipeline.studies.findings import steps
 from pipeline.studies.findings.class_probe import ClassProbe
 from pipeline.studies.findings.concepts import work as concept_work
-from pipeline.studies.findings.concepts.edits import hide_region, paste_region
 from pipeline.studies.findings.concepts.factorisation import fit_components, measure_strengths
-from pipeline.studies.findings.concepts.verdicts import Concept, judge_concepts
+from pipeline.studies.findings.concepts.judging import judge_concepts
+from pipeline.studies.findings.concepts.verdicts import Concept
+from pipeline.studies.findings.edits import hide_region, paste_region
 from pipeline.studies.findings.effects import MIN_PAIRS, estimate_effect
 from pipeline.studies.findings.objects import fill_from_surroundings
 from pipeline.studies.findings.options import BoxOptions, MaskOptions

@@ -5,7 +5,8 @@ The context is tested like a concept whose region is everything outside the obje
 Modules:
     plan: Chooses the classes and their images.
     factorisation: Groups the cells of feature maps into concepts.
-    edits: Builds the edited images and their controls.
+    editor: Builds the images for stress tests, repairs and nightly checks.
     work: Runs the tests of one class on a worker.
-    verdicts: Controls the error rate, tells object from context, and decides the findings.
+    verdicts: Holds the result of one concept or context, and tells object from context.
+    judging: Controls the error rate, and decides the findings.
 """

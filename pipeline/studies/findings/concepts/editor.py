@@ -11,9 +11,9 @@ from ....core.storage import RunDir
 from ....inference.game.session import EngineCoroutine
 from ..class_probe import ClassProbe
 from ..editor import Editor, Pair, RepairImages, TrainingImage
+from ..edits import AnnotatedImage, ImagePair, hide_region, paste_region
 from ..shortcut import Row
 from ..trios import Trio
-from .edits import AnnotatedImage, ImagePair, hide_region, paste_region
 from .factorisation import measure_strengths
 from .work import ClassImages, ClassWork, ConceptWork
 

@@ -19,11 +19,11 @@ from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import Row
 from ..class_probe import PAIRS_PER_REQUEST, ClassProbe
+from ..edits import AnnotatedImage, ImagePair, hide_region
 from ..image_properties import reduce_features
 from ..image_text import match_texts
 from ..rows import METHOD, ImageRecord
 from ..sampling import has_context
-from .edits import AnnotatedImage, ImagePair, hide_region
 from .factorisation import measure_strengths
 from .follow_ups import FollowUpWork
 from .vocabulary import SURROUNDINGS, THINGS

@@ -1,11 +1,10 @@
-"""Decide which concepts and contexts the model relies on, and which concepts are the object."""
+"""The results of a concept and of a context."""
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import compress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -18,10 +17,7 @@ from ..cells import pool_to_cells, upsample_grid
 from ..effects import (
     LOG_ODDS_DECIMALS,
     MIN_NORMALISED_EFFECT,
-    TESTS,
     Effect,
-    correct_p_values,
-    estimate_effect,
 )
 from ..impact import Impact
 from ..rows import (
@@ -29,17 +25,19 @@ from ..rows import (
     FAMILYWISE_ALPHA,
     ID_DIGITS,
     MANY_FLIPS_OVER_CHANCE,
-    Group,
     ImageRecord,
 )
 from ..shortcut import Outcomes, Row, Shortcut
 from ..tiles import decode_tile
-from ..wording import Wording, format_percent
-from . import sentences
-from .sheet import render_concept_sheet, render_context_sheet
-
-if TYPE_CHECKING:
-    from ..results import StoredFindings
+from ..wording import Wording, format_log_odds, format_percent
+from .sentences import (
+    CONCEPT_WORDING,
+    CONTEXT_EXPLANATION,
+    CONTEXT_WORDING,
+    FEW_CLASSES_EXPLANATION,
+    TOO_FAINT,
+    describe_effect,
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -269,7 +267,7 @@ class Concept(Shortcut):
     @property
     def wording(self) -> Wording:
         """The words from which the common sentences about it are built."""
-        return sentences.CONCEPT_WORDING
+        return CONCEPT_WORDING
 
     @property
     def carriers(self) -> list[ImageRecord]:
@@ -306,22 +304,65 @@ class Concept(Shortcut):
 
     def state(self, class_name: str) -> str:
         """Say in one sentence that the model relies on it."""
-        name = sentences.format_name(self)
+        name = self._hint
         return f"The model tells {class_name} by something{name} that is not the object."
 
     def describe(self, class_name: str) -> str:
         """Give the results of the tests that decide about it, with their caveats."""
-        caveats = sentences.list_caveats(self, class_name)
-        return " ".join([sentences.describe_concept(self, class_name), *caveats])
+        return " ".join([self.describe_tests(class_name), *self.list_caveats(class_name)])
 
     def describe_presence(self, class_name: str) -> tuple[str, str]:
         """Name the images that have it, and those that lack it."""
-        name = f"{self.id}{sentences.format_name(self)}"
+        name = f"{self.id}{self._hint}"
         return f"with {name}", f"without {name}"
 
-    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML with its cut-outs and its tests."""
-        return render_concept_sheet(stored, self, has_images=has_images)
+    def describe_tests(self, class_name: str) -> str:
+        """State the results of the tests that decide about a concept."""
+        n_present, n_images = self.counts
+        sentences = [
+            f"This concept{self._hint} is in {n_present} of {n_images} held-out images "
+            f"that are classified as {class_name}.",
+            self._describe_role(),
+            *(describe_effect(effect, class_name) for effect in self.decisive_effects),
+        ]
+        if not self.effects:
+            sentences.append("It is too rare to be tested.")
+        elif not self.significant_effects:
+            sentences.append("No test shows that the model relies on it.")
+        elif self.is_too_faint:
+            sentences.append(TOO_FAINT)
+        return " ".join(sentences)
+
+    def list_caveats(self, class_name: str) -> list[str]:
+        """List the caveats on how it was tested, such as the correction for multiple tests."""
+        caveats = []
+        if self.kind == "concept" and self.effects and not self.significant_effects:
+            caveats.append("The tests are corrected for their number.")
+        if self.is_too_faint:
+            caveats.append(FEW_CLASSES_EXPLANATION)
+        if self.is_class_of_blank and "alone" in self.effects:
+            caveats.append(
+                f"A blank image is classified as {class_name}, so a region counts for that class "
+                "only if it alone gives higher log-odds than the blank image."
+            )
+        return caveats
+
+    def _describe_role(self) -> str:
+        """Return a sentence on whether a concept is the object."""
+        role = "context" if self.role == "context" else "the object"
+        if self.mark:
+            return f"You have marked it as {role}."
+        if self.role == "unknown":
+            return "It may be the object or context."
+        outside = self.row["outside"]
+        return (
+            f"It counts as {role}, because {outside:.0%} of it lies outside the annotated objects."
+        )
+
+    @property
+    def _hint(self) -> str:
+        """Its name in brackets after a space, or "" without a name."""
+        return f" ({self.name}, model-labelled)" if self.name else ""
 
     def _list_members(self) -> list[int]:
         """Return the indices of `images` among the tested images."""
@@ -349,7 +390,7 @@ class Context(Concept):
     @property
     def wording(self) -> Wording:
         """The words from which the common sentences about it are built."""
-        return sentences.CONTEXT_WORDING
+        return CONTEXT_WORDING
 
     @property
     def counts(self) -> tuple[int, int]:
@@ -360,27 +401,38 @@ class Context(Concept):
         """Give the rate of the class with the object hidden."""
         effect = self.effects["alone"]
         return (
-            f"The model tells {class_name} by the background{sentences.format_name(self)}. With "
+            f"The model tells {class_name} by the background{self._hint}. With "
             f"the object hidden, {format_percent(effect.rate)} of its images are still called "
             f"{class_name}, but only {effect.control_rate.value:.0%} of other images are."
         )
 
-    def describe(self, class_name: str) -> str:
-        """Give the result of its test, with its caveats."""
-        caveats = sentences.list_caveats(self, class_name)
-        return " ".join([sentences.describe_context(self, class_name), *caveats])
-
     def describe_presence(self, class_name: str) -> tuple[str, str]:
         """Name the images that have this background, and those that lack it."""
-        name = sentences.format_name(self)
+        name = self._hint
         return (
             f"on the usual background of {class_name}{name}",
             f"without their usual background{name and f' (not {self.name}, model-labelled)'}",
         )
 
-    def render_sheet(self, stored: "StoredFindings", gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML with its pictures and the concepts that lie in it."""
-        return render_context_sheet(stored, self, has_images=has_images)
+    def describe_tests(self, class_name: str) -> str:
+        """State the result of the test with the object hidden."""
+        n_present, n_images = self.counts
+        effect = self.effects["alone"]
+        text = (
+            f"With the object hidden, {n_present} of {n_images} images of {class_name} are still "
+            f"classified so: {format_percent(effect.rate)}, against "
+            f"{format_percent(effect.control_rate)} for the control. {CONTEXT_EXPLANATION} "
+            f"The context{self._hint} changes the log-odds of the class by "
+            f"{format_log_odds(effect.log_odds_change)}, which is "
+            f"{self.normalise_effect('alone'):z.0%} of the change that whole images of the "
+            "class make."
+        )
+        if self.is_relied_on:
+            text += (
+                " The model can therefore tell the class from its surroundings. This alone does not "
+                "show that the surroundings overrule a visible object."
+            )
+        return f"{text} {TOO_FAINT}" if self.is_too_faint else text
 
     def _list_members(self) -> list[int]:
         return sorted(pair["image"] for pair in self.row["pairs"] if pair["hit"])
@@ -392,142 +444,3 @@ def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[
         [concept for concept in concepts if isinstance(concept, Context)],
         [concept for concept in concepts if not isinstance(concept, Context)],
     )
-
-
-def count_tests(concepts: Sequence[Concept]) -> int:
-    """Count the planned tests, whether they have finished or not."""
-    return sum(len(concept.unfinished_tests.union(concept.effects)) for concept in concepts)
-
-
-def judge_concepts(
-    steps: Sequence[tuple[Sequence[Group], pa.Table]],
-    usual_log_odds: Mapping[int, float],
-    marks: Mapping[str, str],
-    confidence: float,
-    postponed_rows: Sequence[Row] = (),
-    n_other_tests: int = 0,
-) -> list[Concept]:
-    """Estimate the effects of all contexts and concepts, and correct for the number of tests.
-
-    The correction covers every test of every class, whatever the role of its concept. The user
-    may therefore mark concepts after seeing their results.
-
-    Args:
-        steps: The classes and the rows of the context step and of the concept step.
-        usual_log_odds: For each predicted class, the median log-odds of the images that get it.
-        marks: The role that the user has given to concepts, by their ID.
-        confidence: The confidence level of the intervals.
-        postponed_rows: The rows of the step `object_concepts`.
-        n_other_tests: The number of swaps, which belong to the same family of tests.
-
-    Returns:
-        The contexts, and the concepts that some image has, by class.
-    """
-    later_pairs = {(row["finding"], row["objective"]): row["pairs"] for row in postponed_rows}
-    concepts: list[Concept] = []
-    for groups, rows in steps:
-        groups_by_name = {group["name"]: group for group in groups}
-        for row in rows.to_pylist():
-            if not any(row["regions"]):
-                continue
-            pairs = later_pairs.get((row["finding"], row["objective"])) or row["pairs"]
-            measured = [pair for pair in pairs if pair["hit"] is not None]
-            concept = (Context if row["objective"] == "context" else Concept)(
-                group=groups_by_name[row["finding"]],
-                row=row | {"pairs": measured},
-                effects=_estimate_effects(measured, confidence),
-                confidence=confidence,
-                usual_log_odds=usual_log_odds[row["prediction"]],
-                n_choices=len(usual_log_odds) if row["without"] in usual_log_odds else None,
-                unfinished_tests=frozenset(pair["test"] for pair in pairs if pair["hit"] is None),
-                is_postponed=bool(pairs) and row["pairs"][0]["hit"] is None,
-            )
-            concepts.append(replace(concept, mark=marks.get(concept.id)))
-    concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
-    return _add_suspicion(_add_p_values(concepts, count_tests(concepts) + n_other_tests))
-
-
-def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
-    """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
-
-    The postponed tests count in the number of tests. Their results do not loosen the correction of
-    the other tests, so the verdict is the same before and after they have run.
-    """
-    finished = {
-        (index, test): effect.p_value
-        for index, concept in enumerate(concepts)
-        for test, effect in concept.effects.items()
-        if test not in concept.unfinished_tests
-    }
-    deciding = {key: value for key, value in finished.items() if not concepts[key[0]].is_postponed}
-    corrected: dict[tuple[int, str], float] = {}
-    for tests in (finished, deciding):
-        corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
-    return [
-        replace(
-            concept, p_values={test: corrected.get((index, test), 1.0) for test in concept.effects}
-        )
-        for index, concept in enumerate(concepts)
-    ]
-
-
-def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
-    """Select the contexts and concepts that are not the object, but that the model relies on.
-
-    Returns:
-        The findings, the most severe first. If the whole context of a class is a finding, its
-        parts are not listed again unless the user has marked them.
-    """
-    relied_on = [
-        concept for concept in concepts if concept.role == "context" and concept.is_relied_on
-    ]
-    classes = {concept.target for concept in relied_on if concept.kind == "context"}
-    findings = [
-        concept
-        for concept in relied_on
-        if concept.kind == "context" or concept.mark or concept.target not in classes
-    ]
-    return sorted(findings, key=lambda concept: (-concept.severity, concept.id))
-
-
-def _estimate_effects(pairs: Sequence[Row], confidence: float) -> dict[str, Effect]:
-    """Return the effect of each test that has pairs."""
-    pairs_by_test = {test: [pair for pair in pairs if pair["test"] == test] for test in TESTS}
-    return {
-        test: estimate_effect(test, test_pairs, confidence)
-        for test, test_pairs in pairs_by_test.items()
-        if test_pairs
-    }
-
-
-def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
-    """Guess which concepts of unknown role are context that the model relies on.
-
-    Such a concept gives the class alone, but unlike the object it hardly counts beside another
-    object. The guess is therefore the change of prediction in the test `alone`, times how much less
-    the concept does in the test `added` than the strongest concept of its class.
-    """
-
-    def measure_added(concept: Concept) -> float:
-        """Return the concept's gain of log-odds on other images, for a region of the same area."""
-        effect = concept.effects.get("added")
-        return max(0.0, effect.log_odds_change.value) / concept.row["share"] if effect else 0.0
-
-    strongest = defaultdict[int, float](lambda: 1e-9)
-    for concept in concepts:
-        strongest[concept.target] = max(strongest[concept.target], measure_added(concept))
-
-    def guess(concept: Concept) -> float:
-        """Return the suspicion. It is 0 unless the region alone clearly gives the class."""
-        alone = concept.effects.get("alone")
-        if alone is None or not alone.changes_predictions:
-            return 0.0
-        if concept.is_faint(alone) or not concept.beats_blank_image:
-            return 0.0
-        weakness = 1 - measure_added(concept) / strongest[concept.target]
-        return alone.change.value * weakness
-
-    return [
-        replace(concept, suspicion=guess(concept)) if concept.role == "unknown" else concept
-        for concept in concepts
-    ]

@@ -18,13 +18,13 @@ from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import KnownRows, RequestedRows, Row
 from ..class_probe import ClassProbe, compute_log_odds
+from ..edits import ImagePair, hide_region, paste_region
 from ..effects import MIN_PAIRS, TESTS
 from ..features import FeatureMapProgram, load_encoder
 from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord
 from ..sampling import select_others
 from ..tiles import encode_tile
 from ..work import GroupWork
-from .edits import ImagePair, hide_region, paste_region
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
 from .plan import MAX_CLASS_IMAGES
 

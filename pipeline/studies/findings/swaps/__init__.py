@@ -10,7 +10,7 @@ Modules:
     editor: Builds the images for stress tests, repairs and nightly checks.
 """
 
-from ..concepts.edits import AnnotatedImage
+from ..edits import AnnotatedImage
 from .kind import ShortcutKind
 
 __all__ = ["AnnotatedImage", "ShortcutKind"]

@@ -8,8 +8,8 @@ from torch import Tensor
 from ....core.storage import RunDir
 from ....inference.game.session import EngineCoroutine
 from ..class_probe import ClassProbe
-from ..concepts.edits import AnnotatedImage, ImagePair
 from ..editor import Editor, Pair, RepairImages, TrainingImage, build_added_pairs
+from ..edits import AnnotatedImage, ImagePair
 from ..shortcut import Row
 from ..trios import Trio
 from .work import SwapWork

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from ..concepts.edits import AnnotatedImage
+from ..edits import AnnotatedImage
 from ..rows import ImageRecord
 from ..wording import DEFAULT_ADVICE
 

@@ -12,10 +12,10 @@ from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import Row
 from ..class_probe import ClassProbe
-from ..concepts.edits import ImagePair
 from ..concepts.plan import MAX_CLASS_IMAGES
 from ..concepts.work import SHEET_TILES
 from ..cues import CUE_TYPES
+from ..edits import ImagePair
 from ..manifest import KindRecord
 from ..rows import METHOD, Group, ImageRecord
 from ..tiles import encode_tile

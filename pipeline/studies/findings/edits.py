@@ -1,4 +1,4 @@
-"""Build the images of a concept's tests. The blank image is the mean colour, 0 once normalised.
+"""Build edited images with their controls. The blank image is the mean colour, 0 once normalised.
 
 A pair is built on the device of the image that has the concept. The masks are given on the host.
 """
@@ -9,9 +9,9 @@ from typing import NamedTuple
 import torch
 from torch import Tensor
 
-from ....inference.engine.device import to_device
-from ..cells import upsample_grid
-from ..objects import fill_from_surroundings
+from ...inference.engine.device import to_device
+from .cells import upsample_grid
+from .objects import fill_from_surroundings
 
 
 class AnnotatedImage(NamedTuple):

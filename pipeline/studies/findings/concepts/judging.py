@@ -1,0 +1,158 @@
+"""Decide which concepts and contexts the model relies on, and which concepts are the object."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import pyarrow as pa
+
+from ..effects import (
+    TESTS,
+    Effect,
+    correct_p_values,
+    estimate_effect,
+)
+from ..rows import (
+    Group,
+)
+from ..shortcut import Row
+from .verdicts import Concept, Context
+
+
+def count_tests(concepts: Sequence[Concept]) -> int:
+    """Count the planned tests, whether they have finished or not."""
+    return sum(len(concept.unfinished_tests.union(concept.effects)) for concept in concepts)
+
+
+def judge_concepts(
+    steps: Sequence[tuple[Sequence[Group], pa.Table]],
+    usual_log_odds: Mapping[int, float],
+    marks: Mapping[str, str],
+    confidence: float,
+    postponed_rows: Sequence[Row] = (),
+    n_other_tests: int = 0,
+) -> list[Concept]:
+    """Estimate the effects of all contexts and concepts, and correct for the number of tests.
+
+    The correction covers every test of every class, whatever the role of its concept. The user
+    may therefore mark concepts after seeing their results.
+
+    Args:
+        steps: The classes and the rows of the context step and of the concept step.
+        usual_log_odds: For each predicted class, the median log-odds of the images that get it.
+        marks: The role that the user has given to concepts, by their ID.
+        confidence: The confidence level of the intervals.
+        postponed_rows: The rows of the step `object_concepts`.
+        n_other_tests: The number of swaps, which belong to the same family of tests.
+
+    Returns:
+        The contexts, and the concepts that some image has, by class.
+    """
+    later_pairs = {(row["finding"], row["objective"]): row["pairs"] for row in postponed_rows}
+    concepts: list[Concept] = []
+    for groups, rows in steps:
+        groups_by_name = {group["name"]: group for group in groups}
+        for row in rows.to_pylist():
+            if not any(row["regions"]):
+                continue
+            pairs = later_pairs.get((row["finding"], row["objective"])) or row["pairs"]
+            measured = [pair for pair in pairs if pair["hit"] is not None]
+            concept = (Context if row["objective"] == "context" else Concept)(
+                group=groups_by_name[row["finding"]],
+                row=row | {"pairs": measured},
+                effects=_estimate_effects(measured, confidence),
+                confidence=confidence,
+                usual_log_odds=usual_log_odds[row["prediction"]],
+                n_choices=len(usual_log_odds) if row["without"] in usual_log_odds else None,
+                unfinished_tests=frozenset(pair["test"] for pair in pairs if pair["hit"] is None),
+                is_postponed=bool(pairs) and row["pairs"][0]["hit"] is None,
+            )
+            concepts.append(replace(concept, mark=marks.get(concept.id)))
+    concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
+    return _add_suspicion(_add_p_values(concepts, count_tests(concepts) + n_other_tests))
+
+
+def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
+    """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
+
+    The postponed tests count in the number of tests. Their results do not loosen the correction of
+    the other tests, so the verdict is the same before and after they have run.
+    """
+    finished = {
+        (index, test): effect.p_value
+        for index, concept in enumerate(concepts)
+        for test, effect in concept.effects.items()
+        if test not in concept.unfinished_tests
+    }
+    deciding = {key: value for key, value in finished.items() if not concepts[key[0]].is_postponed}
+    corrected: dict[tuple[int, str], float] = {}
+    for tests in (finished, deciding):
+        corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
+    return [
+        replace(
+            concept, p_values={test: corrected.get((index, test), 1.0) for test in concept.effects}
+        )
+        for index, concept in enumerate(concepts)
+    ]
+
+
+def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
+    """Select the contexts and concepts that are not the object, but that the model relies on.
+
+    Returns:
+        The findings, the most severe first. If the whole context of a class is a finding, its
+        parts are not listed again unless the user has marked them.
+    """
+    relied_on = [
+        concept for concept in concepts if concept.role == "context" and concept.is_relied_on
+    ]
+    classes = {concept.target for concept in relied_on if concept.kind == "context"}
+    findings = [
+        concept
+        for concept in relied_on
+        if concept.kind == "context" or concept.mark or concept.target not in classes
+    ]
+    return sorted(findings, key=lambda concept: (-concept.severity, concept.id))
+
+
+def _estimate_effects(pairs: Sequence[Row], confidence: float) -> dict[str, Effect]:
+    """Return the effect of each test that has pairs."""
+    pairs_by_test = {test: [pair for pair in pairs if pair["test"] == test] for test in TESTS}
+    return {
+        test: estimate_effect(test, test_pairs, confidence)
+        for test, test_pairs in pairs_by_test.items()
+        if test_pairs
+    }
+
+
+def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
+    """Guess which concepts of unknown role are context that the model relies on.
+
+    Such a concept gives the class alone, but unlike the object it hardly counts beside another
+    object. The guess is therefore the change of prediction in the test `alone`, times how much less
+    the concept does in the test `added` than the strongest concept of its class.
+    """
+
+    def measure_added(concept: Concept) -> float:
+        """Return the concept's gain of log-odds on other images, for a region of the same area."""
+        effect = concept.effects.get("added")
+        return max(0.0, effect.log_odds_change.value) / concept.row["share"] if effect else 0.0
+
+    strongest = defaultdict[int, float](lambda: 1e-9)
+    for concept in concepts:
+        strongest[concept.target] = max(strongest[concept.target], measure_added(concept))
+
+    def guess(concept: Concept) -> float:
+        """Return the suspicion. It is 0 unless the region alone clearly gives the class."""
+        alone = concept.effects.get("alone")
+        if alone is None or not alone.changes_predictions:
+            return 0.0
+        if concept.is_faint(alone) or not concept.beats_blank_image:
+            return 0.0
+        weakness = 1 - measure_added(concept) / strongest[concept.target]
+        return alone.change.value * weakness
+
+    return [
+        replace(concept, suspicion=guess(concept)) if concept.role == "unknown" else concept
+        for concept in concepts
+    ]
