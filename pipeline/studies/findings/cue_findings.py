@@ -73,7 +73,6 @@ class Finding(Shortcut):
         cures: The rows of the misclassified images among them for which a cure was searched.
         units: The copies and the subjects of the dataset.
         has_labels: Whether any image of the dataset has a label.
-        present_in: The shard and key of all images that have the cue, whatever their prediction.
     """
 
     needs_partners: ClassVar[bool] = False
@@ -84,7 +83,6 @@ class Finding(Shortcut):
     cures: Sequence[Row] = ()
     units: Units = field(default_factory=Units, repr=False)
     has_labels: bool = True
-    present_in: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
     @property
     def id(self) -> str:
@@ -181,16 +179,6 @@ class Finding(Shortcut):
     def outcomes(self) -> Outcomes:
         """The results of its trial, as the test `added`."""
         return {"added": list(zip(self.row["put"], self.row["put_control"], strict=True))}
-
-    @property
-    def is_measurable(self) -> bool:
-        """Whether the images of all classes were searched for the cue."""
-        return bool(self.present_in)
-
-    def measure_presence(self, rows: pa.Table) -> np.ndarray:
-        """Give 1 to the images that have the cue, and -1 to the others."""
-        names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
-        return np.where([name in self.present_in for name in names], 1.0, -1.0)
 
     def state(self, class_name: str) -> str:
         """Give the rate of the class when the cue is added."""

@@ -27,6 +27,7 @@ class Shortcut(ABC):
         row: The stored row of the tests.
         confidence: The confidence level of the intervals.
         stress_pairs: The stored outcomes of the stress test, which only findings get.
+        present_in: The shard and key of the images of all classes in whose pixels it was detected.
         needs_partners: Whether its edits take their pixels from further images. Otherwise it was
             estimated from the images of `group`, and can be added to any image.
         stress_tests: The tests of `STRESS_TYPE` that its own steps do not cover.
@@ -39,6 +40,7 @@ class Shortcut(ABC):
     row: Row = field(repr=False)
     confidence: float
     stress_pairs: Sequence[Row] = field(default=(), repr=False)
+    present_in: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
     @property
     def kind(self) -> str:
@@ -102,8 +104,8 @@ class Shortcut(ABC):
         return loss, self.impact.caused if self.impact else 0.0
 
     @property
-    def is_measurable(self) -> bool:
-        """Whether `measure_presence` can score the images of the run."""
+    def has_direction(self) -> bool:
+        """Whether `measure_presence` can score any image by the model's features."""
         return False
 
     @abstractmethod

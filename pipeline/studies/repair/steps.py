@@ -245,8 +245,6 @@ class _Repair:
         groupings = list(self.groupings)
         with_cue = list_image_names(rows.select(["shard", "key"]).filter(rows["has_cue"]))
         if with_cue and not self.options.groups:
-            cues = {finding.id for finding in self.chosen if not finding.needs_partners}
-            groupings = [grouping for grouping in groupings if grouping.name not in cues]
             conditions = ["without the cue", "with the cue"]
             groupings.append(Grouping("cue", conditions, dict.fromkeys(with_cue, 1)))
         return groupings or [Grouping("all", [""])]

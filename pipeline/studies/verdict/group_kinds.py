@@ -19,7 +19,7 @@ from ...data.parsing.ordered_columns import format_date, parse_ordered_column
 from ...models.recorded_options import log_once
 from ..findings.results import StoredFindings
 from .accuracy import LabelledImages
-from .shortcut_splits import split_by_concepts
+from .shortcut_splits import split_by_concepts, split_by_detection
 from .split import MIN_SPLIT_IMAGES, Split
 
 MAX_DISCRETE_NUMBERS = 8
@@ -46,6 +46,7 @@ def iter_splits(
     for name, values in read_metadata_columns(images).items():
         yield from split_by_column(name, values)
     yield from split_by_concepts(images, stored)
+    yield from split_by_detection(images, stored)
     for column, (name, low_words, high_words) in QUALITIES.items():
         value_n = np.array(images.rows[column].to_pylist(), float)
         for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):

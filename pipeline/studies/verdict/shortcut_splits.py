@@ -10,8 +10,8 @@ from .split import Split
 
 
 def list_directed_findings(stored: StoredFindings) -> list[AnyFinding]:
-    """Return the findings for which every image can be scored without its prediction."""
-    return [finding for finding in stored.findings if finding.is_measurable]
+    """Return the findings for which every image can be scored by its features."""
+    return [finding for finding in stored.findings if finding.has_direction]
 
 
 def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
@@ -31,3 +31,16 @@ def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterato
             own_class=finding.target,
             own_condition=own_condition,
         )
+
+
+def split_by_detection(images: LabelledImages, stored: StoredFindings) -> Iterator[Split]:
+    """Yield the images in which a finding was detected, and the others, as for a column."""
+    for finding in stored.findings:
+        if not finding.present_in:
+            continue
+        has_it_n = np.array([name in finding.present_in for name in images.names], bool)
+        conditions = finding.describe_presence(stored.quote_class(finding.target))
+        for condition, side_n in zip(conditions, (has_it_n, ~has_it_n), strict=True):
+            yield Split(
+                kind=finding.kind, attribute=finding.id, condition=condition, is_member_n=side_n
+            )

@@ -177,3 +177,15 @@ def test_the_verdict_opens_without_the_images_and_warns_once(caplog):
     after = read_verdict()
     assert after["accuracy"] == before["accuracy"]
     assert after["failure_groups"][0]["images"] == before["failure_groups"][0]["images"]
+
+
+def test_a_stamp_gives_a_failure_group_and_is_not_reported_again_as_the_edge():
+    cats = [{"name": "cat", "stamp": number < 26} for number in range(40)]
+    dogs = [{"name": "dog", "stamp": number < 10} for number in range(50)]
+    pets.save_pets(Path("pets"), cats + dogs, with_boxes=False)
+    quick = ("findings.concepts=0", "findings.groups=4", "evidence.enabled=false")
+    verdict = audit("model.kwargs.stamp=30", *quick)
+    (group,) = verdict["failure_groups"]
+    findings = {finding["id"]: finding for finding in verdict["findings"]}
+    assert findings[group["attribute"]]["stress_added"] == 0 and "edge-0" not in findings
+    assert sorted(key for _, key in group["images"]) == [f"dog/{n:03}" for n in range(40, 50)]

@@ -284,7 +284,7 @@ class Concept(Shortcut):
         }
 
     @property
-    def is_measurable(self) -> bool:
+    def has_direction(self) -> bool:
         """Whether it has a direction in the space of the model's features."""
         return bool(self.profile.get("direction"))
 
@@ -429,8 +429,8 @@ class Context(Concept):
         )
         if self.is_relied_on:
             text += (
-                " The model can therefore tell the class from its surroundings. This alone does not "
-                "show that the surroundings overrule a visible object."
+                " The model can therefore tell the class from its surroundings. This alone does "
+                "not show that the surroundings overrule a visible object."
             )
         return f"{text} {TOO_FAINT}" if self.is_too_faint else text
 
