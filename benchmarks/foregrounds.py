@@ -1,10 +1,11 @@
 """Compare the foregrounds that are found without a name with true masks or boxes.
 
-    python -m benchmarks.foregrounds PH2Dataset runs/lesions
-    python -m benchmarks.foregrounds imagenette/boxes.csv runs/objects
+    python -m benchmarks.foregrounds cells segmentation_WBC runs/cells
+    python -m benchmarks.foregrounds lesions PH2Dataset runs/lesions
+    python -m benchmarks.foregrounds boxes imagenette/boxes.csv runs/boxes
 
-The first argument is the folder of PH2 (Mendonça et al., EMBC 2013), whose PH2_dataset.txt is a
-table with tabs, or a table of boxes. The classes lose their names, so the detector is not used.
+The cells are the GitHub repository zxaoyou/segmentation_WBC. The lesions are PH2, with a
+PH2_dataset.txt that is separated by tabs. The classes lose their names, so no detector is used.
 """
 
 import argparse
@@ -29,6 +30,16 @@ from benchmarks.findings import measure_search
 MIN_HIDDEN_SHARE = 0.95
 Example = tuple[Path, str, np.ndarray]
 """An image file, its class and the true mask of its object."""
+
+
+def read_cells(folder: Path) -> Iterator[Example]:
+    """Yield both sets of white blood cells. Each type of cell in each set is a class."""
+    for part in ("Dataset 1", "Dataset 2"):
+        with (folder / f"Class Labels of {part}.csv").open(encoding="utf-8") as file:
+            for number, label in list(csv.reader(file))[1:]:
+                image = folder / part / f"{int(number):03}.bmp"
+                mask = Image.open(image.with_suffix(".png")).convert("L")
+                yield image, f"{part}, type {label}", np.asarray(mask) > 0
 
 
 def read_lesions(folder: Path) -> Iterator[Example]:
@@ -62,10 +73,12 @@ def draw_boxes(boxes: Iterable[Sequence[int]], shape: Sequence[int]) -> np.ndarr
 def main() -> None:
     """Print how well the objects are hidden in the images whose context would be tested."""
     parser = argparse.ArgumentParser(description=__doc__)
+    readers = {"cells": read_cells, "lesions": read_lesions, "boxes": read_boxes}
+    parser.add_argument("layout", choices=readers)
     for name in ("source", "out"):
         parser.add_argument(name, type=Path)
-    source, out = vars(parser.parse_args()).values()
-    examples = list(read_lesions(source) if source.is_dir() else read_boxes(source))
+    layout, source, out = vars(parser.parse_args()).values()
+    examples = list(readers[layout](source))
     names = sorted({name for _, name, _ in examples})
     out.mkdir(parents=True, exist_ok=True)
     with webdataset.TarWriter(str(out / "images.tar"), mtime=0) as tar:
