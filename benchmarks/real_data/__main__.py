@@ -43,9 +43,9 @@ def compare_with_test(verdict: dict[str, Any], test: dict[str, float]) -> str:
     for record in verdict["classes"]:
         name = record["class"]
         stress = [
-            f"{entry['stress']:.0%}"
+            f"{entry['stress_removed']:.0%}"
             for entry in verdict["findings"]
-            if entry["class"] == name and entry["stress"] is not None
+            if entry["class"] == name and entry.get("stress_removed") is not None
         ]
         parts.append(
             f"{name} {record['accuracy']:.0%} / {', '.join(stress) or '-'} / {test[name]:.0%}"

@@ -114,8 +114,10 @@ def main() -> None:
             draw_sheet(pairs, files, work / f"{tool}.png")
             draw_sheet(further, files, work / f"{tool}-further.png")
             print(
-                f"| {name} | {tool} | {len(pairs) - len(further)} of {len(known)} | {len(further)} | "
-                f"{result['wall_s']['end']:.0f} | {result['cpu_s']['end']:.0f} | {result['peak_gb']:.1f} |",
+                f"| {name} | {tool} | {len(pairs) - len(further)} of {len(known)} | "
+                f"{len(further)} | "
+                f"{result['wall_s']['end']:.0f} | {result['cpu_s']['end']:.0f} | "
+                f"{result['peak_gb']:.1f} |",
                 flush=True,
             )
 

@@ -90,7 +90,7 @@ def _read_roboflow(folder: Path) -> Classes:
     with (folder / "_classes.csv").open(encoding="utf-8") as file:
         rows = list(csv.DictReader(file, skipinitialspace=True))
     labels = {folder / row["filename"]: name for row in rows for name in row if row[name] == "1"}
-    return _group(labels, labels.__getitem__)
+    return _group(filter(Path.exists, labels), labels.__getitem__)
 
 
 def _divide_actions(root: Path) -> Parts:

@@ -84,6 +84,9 @@ def inspect_entries(
             for entry, stat in zip(batch, pool.map(_stat_image, batch), strict=True):
                 if in_place and entry_by_key.get(entry.key, entry).image != entry.image:
                     entry = replace(entry, key=f"{entry.key}_{entry.extension}")
+                if in_place and stat is None and entry.key in entry_by_key:
+                    # A spreadsheet turns every name that begins with a minus into #NAME?.
+                    entry = replace(entry, key=f"{entry.key}_{len(entry_by_key)}")
                 if entry.other_labels:
                     others = {OTHER_LABELS_MEMBER: json.dumps(entry.other_labels).encode()}
                     entry = replace(entry, members={**entry.members, **others})

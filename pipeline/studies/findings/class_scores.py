@@ -37,5 +37,6 @@ def _read_truth(work: Work, image: View, n_outputs: int) -> np.ndarray:
     for label in work.data.list_annotated_classes(unknown, len(to_outputs or truth_K)):
         outputs = (label,) if to_outputs is None else to_outputs.get(label, ())
         truth_K[[output for output in outputs if output < n_outputs]] = 0
-    truth_K[np.isin(np.arange(n_outputs), [sample.label, *sample.other_labels])] = 1
+    if sample.label is not None:
+        truth_K[np.isin(np.arange(n_outputs), [sample.label, *sample.other_labels])] = 1
     return truth_K

@@ -148,6 +148,8 @@ def _find_shared_subjects(identities: Identities, training: Shards) -> list[list
     if not identities.values:
         return None
     seen = set(read_identities(replace(training, identity=identities.setting)).values.values())
+    if len(seen) == 1 and seen.isdisjoint(identities.values.values()):
+        raise UsageError("The setting reads something that all training images have in common.")
     return group_images({image: name for image, name in identities.values.items() if name in seen})
 
 

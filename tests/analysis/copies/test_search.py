@@ -1,0 +1,37 @@
+"""Edited copies are found, and photographs from a fixed camera are no copies."""
+
+import numpy as np
+import pytest
+from PIL import Image, ImageOps
+from sklearn.datasets import load_sample_image
+
+from pipeline.analysis.copies.index import PictureIndex
+from pipeline.analysis.copies.pictures import find_keypoints, reduce_image
+from pipeline.analysis.copies.search import find_originals
+
+EDITS = {
+    "resized": lambda image: image.resize((200, 200)),
+    "cropped": lambda image: image.crop((80, 60, 560, 400)),
+    "mirrored and rotated": lambda image: ImageOps.mirror(image).rotate(25),
+}
+
+
+def search(picture, pictures):
+    index = PictureIndex(list(map(find_keypoints, pictures)))
+    return list(find_originals(picture, index, pictures.__getitem__))
+
+
+@pytest.mark.parametrize("edit", EDITS)
+def test_an_edited_copy_matches_only_its_original(edit):
+    images = [Image.fromarray(load_sample_image(name)) for name in ("flower.jpg", "china.jpg")]
+    assert search(reduce_image(EDITS[edit](images[1])), list(map(reduce_image, images))) == [1]
+
+
+def test_a_shared_background_makes_no_copy():
+    background = reduce_image(Image.fromarray(load_sample_image("flower.jpg")))
+    noise = np.random.default_rng(0).normal(0, 2, (6, *background.shape))
+    shots = list((background + noise).clip(0, 255).astype(np.uint8))
+    for number, shot in enumerate(shots):
+        shot[20:30, 20 + 40 * number : 30 + 40 * number] = 255
+    assert search(shots[0], shots[1:]) == []
+    assert search(shots[0], shots) == [0]
