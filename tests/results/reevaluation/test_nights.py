@@ -71,12 +71,12 @@ def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_gro
 @pytest.mark.parametrize(
     ("job", "setting"), [("audit", "findings.enabled=false"), ("evaluate", "methods=[random_0]")]
 )
-def test_a_baseline_without_a_search_tests_the_accuracy_of_distinct_images(job, setting):
+def test_a_baseline_without_a_search_tests_the_accuracy_of_all_images(job, setting):
     pets.save_pets(Path("pets"), [CAT, DOG] * 10)
     shutil.copy("pets/cat/000.png", "pets/cat/copy.png")
     run_job_inline(job, *BASELINE, setting)
     verdict, quantities = reevaluate("similar.pth", "tolerance.flips=null")
-    assert (verdict, quantities["accuracy"]["n"]) == ("pass", 20)
+    assert (verdict, quantities["accuracy"]["n"]) == ("pass", 21)
     promote()
 
     with pytest.raises(UsageError):
@@ -89,7 +89,7 @@ def test_a_baseline_without_a_search_tests_the_accuracy_of_distinct_images(job, 
 
     Path("pets").rename("moved")
     accuracy = reevaluate("broken.pth", "shards=moved", baseline="main")[1]["accuracy"]
-    assert (accuracy["word"], accuracy["mean"], accuracy["n"]) == ("regression", 0.5, 20)
+    assert (accuracy["word"], accuracy["mean"], accuracy["n"]) == ("regression", 11 / 21, 21)
 
 
 def save_timm_folder(folder: str, names: list[str]) -> None:
