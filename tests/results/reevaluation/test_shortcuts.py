@@ -7,9 +7,15 @@ import pytest
 from pipeline.results.reevaluation import shortcuts
 from pipeline.studies.repair.retests import Checkpoint
 
-ROW = {"fingerprint": "x", "put": [True] * 40 + [False] * 10, "put_control": [False] * 50}
-FINDING = SimpleNamespace(id="mark-1", kind="mark", description="a mark", target=1, row=ROW)
-SOURCE = SimpleNamespace(stored=SimpleNamespace(format_class=str))
+FINDING = SimpleNamespace(
+    id="mark-1",
+    description="a mark",
+    target=1,
+    row={"fingerprint": "x"},
+    outcomes={"added": [[index < 40, False] for index in range(50)]},
+    wording=SimpleNamespace(edits={}, controls={"added": "another mark"}),
+)
+SOURCE = SimpleNamespace(stored=SimpleNamespace(quote_class=str))
 
 
 def build_checkpoint(n_hits: int, weights: str) -> Checkpoint:

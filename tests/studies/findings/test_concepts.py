@@ -28,6 +28,7 @@ from pipeline.studies.findings.concepts import work as concept_work
 from pipeline.studies.findings.concepts.factorisation import fit_components, measure_strengths
 from pipeline.studies.findings.concepts.judging import judge_concepts
 from pipeline.studies.findings.concepts.verdicts import Concept
+from pipeline.studies.findings.cue_groups import build_groups
 from pipeline.studies.findings.edits import hide_region, paste_region
 from pipeline.studies.findings.effects import MIN_PAIRS, estimate_effect
 from pipeline.studies.findings.objects import fill_from_surroundings
@@ -385,9 +386,15 @@ def kill_process(*args, **kwargs):
 
 @pytest.mark.thorough
 def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
-    stored, dataset, tmp_path, shared_ray
+    dataset, tmp_path, tmp_path_factory, shared_ray, monkeypatch
 ):
-    """The command is killed after the context step. `stored` was computed without workers."""
+    """The command is killed after the context step. `stored` is computed without workers."""
+    # The cues decide how many tests of the edge join the correction, so both searches need them.
+    monkeypatch.setattr(steps, "build_groups", build_groups)
+    session = InProcessSession(build_model(grass=2))
+    stored = search_for_findings(
+        tmp_path_factory.mktemp("inline"), dataset, session, concepts=2, groups=1
+    )
     arguments = (f"out={tmp_path}", "plugins=[tests]")
     run_job(
         *("evaluate", f"dataset.shards={dataset['shards']}", "dataset.name=toy", *arguments),
