@@ -75,7 +75,7 @@ def list_image_names(rows: pa.Table) -> list[ImageName]:
 
 
 def group_images(values: Mapping[ImageName, Hashable]) -> list[list[ImageName]]:
-    """Return the images that share each value, except for the value None."""
+    """Group the images by their value, and leave out those whose value is None."""
     groups: dict[Hashable, list[ImageName]] = {}
     for image, value in values.items():
         if value is not None:

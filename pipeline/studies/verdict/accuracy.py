@@ -90,7 +90,7 @@ class LabelledImages:
         return replace(self, rows=rows, names=names, outcomes=self.outcomes.select(is_kept_n))
 
     def locate(self, images: Iterable[Sequence[str]]) -> list[int]:
-        """Return the indices of those of some images that are labelled."""
+        """Return the index in `names` of each given image. Unlabelled images are skipped."""
         indices = (self._indices.get((shard, key)) for shard, key in images)
         return [index for index in indices if index is not None]
 

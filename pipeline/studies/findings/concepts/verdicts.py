@@ -271,7 +271,7 @@ class Concept(Shortcut):
 
     @property
     def carriers(self) -> list[ImageRecord]:
-        """The tested images that have a region of it."""
+        """The tested images that contain this concept or context."""
         return list(compress(super().carriers, self.row["regions"]))
 
     @property
