@@ -1,5 +1,6 @@
 """What a directory is taken to be, and the summary that says so."""
 
+import json
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -184,3 +185,14 @@ def test_errors_name_the_setting_that_was_given(tmp_path):
     for path in (f"{tmp_path}/nowhere/a.csv", [table, table]):
         with pytest.raises(UsageError, match=r"^dataset.path: "):
             read_labels(Images(name="x", path=path))
+
+
+@pytest.mark.parametrize(("name", "is_found"), [("test_labels", True), ("test_night", False)])
+def test_the_annotations_of_another_dataset_beside_the_images_are_ignored(tmp_path, name, is_found):
+    write_files(tmp_path / "test_day", *PETS)
+    coco = {"images": [{"id": 1, "file_name": PETS[0]}], "categories": [{"id": 1, "name": "cat"}]}
+    coco["annotations"] = [{"id": 1, "image_id": 1, "category_id": 1, "bbox": [0, 0, 2, 2]}]
+    (tmp_path / name).mkdir()
+    (tmp_path / name / "export.json").write_text(json.dumps(coco))
+    summary = summarize_dataset(Images(name="pets", path=str(tmp_path / "test_day")))
+    assert ("from the COCO file export.json" in summary) == is_found

@@ -1,6 +1,7 @@
 """Choose the reader for an annotation file or directory, and find annotations beside images."""
 
 import os
+import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import Path
@@ -59,7 +60,7 @@ def find_annotations(images: Path) -> list[Path]:
         folders.append(folders[-1].parent)
     split = find_split_in_path("/".join(folder.name for folder in folders[-2::-1]))
     for folder in folders:
-        paths_by_format = _find_in_folder(folder, split, holds_images=folder == images)
+        paths_by_format = _find_in_folder(folder, split, images)
         if len(paths_by_format) > 1:
             found = ", ".join(f"{paths[0]} ({name})" for name, paths in paths_by_format.items())
             raise UsageError(
@@ -141,12 +142,10 @@ def _read_directory(path: Path, convention: BoxConvention, encoding: str | None)
     return [read_tool_export(tool, path, files) for tool, files in files_by_tool.items()]
 
 
-def _find_in_folder(folder: Path, split: str, *, holds_images: bool) -> dict[str, list[Path]]:
+def _find_in_folder(folder: Path, split: str, images: Path) -> dict[str, list[Path]]:
     """Return the annotations of one directory by format, without those of other splits."""
     children = [child for child in _list_children(folder) if _may_be_in_split(child.name, split)]
-    places = [
-        child for child in children if _is_image_directory_name(child.name) and child.is_dir()
-    ]
+    places = [child for child in children if _belongs_to(images, child) and child.is_dir()]
     nested = [inner for place in places for inner in _list_children(place)]
     entries = [*children, *(entry for entry in nested if _may_be_in_split(entry.name, split))]
 
@@ -158,7 +157,7 @@ def _find_in_folder(folder: Path, split: str, *, holds_images: bool) -> dict[str
         "COCO": list(filter(is_coco_file, (instances or json_files)[:_MAX_SNIFFED_FILES])),
         "list": [file for file in lists if normalize_name(file.stem) in _BOX_LIST_NAMES],
     }
-    per_image_places = [folder] if holds_images else []
+    per_image_places = [folder] if folder == images else []
     per_image_places += [
         place for place in places if place.name.lower() in ("labels", "annotations")
     ]
@@ -172,6 +171,21 @@ def _find_in_folder(folder: Path, split: str, *, holds_images: bool) -> dict[str
     if configs and "YOLO" in found:
         found["YOLO"] = configs[:1]
     return {name: paths for name, paths in found.items() if paths}
+
+
+def _belongs_to(images: Path, directory: Path) -> bool:
+    """Return whether a directory may hold the annotations of some images.
+
+    Beside `test_day`, the directory `test_night` is another dataset, but `test_labels` is not.
+    """
+    if directory.is_relative_to(images) or images.is_relative_to(directory):
+        return _is_image_directory_name(directory.name)
+    words = re.findall("[a-z]+", directory.name.lower())
+    is_for_split = bool(find_split_in_path(directory.name))
+    has_role = any(word in GENERIC_DIRECTORIES for word in words)
+    return directory.name.lower() in GENERIC_DIRECTORIES or (
+        is_for_split and (has_role or len(words) == 1)
+    )
 
 
 def _is_image_directory_name(name: str) -> bool:
