@@ -15,11 +15,11 @@ model:  # Changes to the baseline's model. null keeps a setting. Add other setti
   label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
 shards: null  # The new location of the baseline's images. null means that they have not moved.
 tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
-  accuracy: 0.02  # The fall of the accuracy on all labelled images. 0.02 is two percentage points.
-  group_accuracy: 0.1  # The fall of the accuracy of each class and of each failure group of the baseline.
+  accuracy: 0.02  # The fall of the accuracy on all labelled images, and of the balanced accuracy, precision, F1, AUROC and average precision. 0.02 is two percentage points.
+  group_accuracy: 0.1  # The fall of the accuracy of each class and of each failure group of the baseline, the fall of the F1 and AUROC of each of several labels, and the rise of the calibration error.
   auc: 0.02  # The fall of the insertion AUC or the rise of the deletion AUC, or the change of another metric.
   orders: 0.2  # 1 minus Spearman's correlation of the orders.
-  flips: 0.05  # The fraction of images whose prediction changed. Corrected mistakes count only with tolerance.accuracy=null.
+  flips: auto  # The fraction of images whose prediction changed. auto is 0.05, and leaves labelled images to the test of the accuracy. With a number, their new mistakes count too.
   moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.
   shortcuts: 0.03  # For each finding of the baseline, the rise of the fraction of its edited images that get its class, beyond their controls.
 boxes:

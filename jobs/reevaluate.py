@@ -7,9 +7,9 @@
 The last command is meant to run every night. It computes the missing rows in `out` with the
 baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
 status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
-The accuracy is tested overall, for each class and for each failure group. The findings of a
-baseline are tested again, and a shortcut that returns or grows is a regression. The baseline may
-also be the directory of an audit. See docs/comparing.md.
+The accuracy is tested overall, for each class or label and for each failure group, and so are the
+verdict's other metrics. The findings of a baseline are tested again, and a shortcut that returns or
+grows is a regression. The baseline may also be the directory of an audit. See docs/comparing.md.
 """
 
 import dataclasses
@@ -47,6 +47,11 @@ STRICT_INCONCLUSIVE_EXIT_STATUS = 4
 EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
 """The settings of the evaluation that come from this command instead of from the baseline."""
 IMAGE_LIST_FILE = "pinned.txt"
+AUTO, AUTO_FLIPS = "auto", 0.05
+FRACTION_OR_AUTO = limits.Limit(
+    f"{AUTO}, or a number between 0 and 1",
+    lambda value: value == AUTO or (isinstance(value, float) and 0 < value < 1),
+)
 
 
 @dataclass
@@ -55,7 +60,7 @@ class ToleranceConfig:
 
     auc: float | None = setting(0.02, above(0))
     orders: float | None = setting(0.2, above(0))
-    flips: float | None = setting(0.05, inside(0, 1))
+    flips: float | str | None = setting(AUTO, FRACTION_OR_AUTO)
     moved: float | None = setting(0.05, above(0))
     shortcuts: float | None = setting(0.03, above(0))
     accuracy: float | None = setting(0.02, inside(0, 1))
@@ -319,10 +324,12 @@ def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
         seed=config.seed,
         power=config.power,
     )
+    has_auto_flips = config.tolerance.flips == AUTO
     return NightlyOptions(
         out=config.out,
         history=config.history,
-        tolerance=asdict(config.tolerance),
+        tolerance=asdict(config.tolerance) | ({"flips": AUTO_FLIPS} if has_auto_flips else {}),
+        counts_labelled_flips=not has_auto_flips,
         rule=rule,
         strict=config.strict,
         top=config.top,

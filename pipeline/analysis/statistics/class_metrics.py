@@ -149,8 +149,8 @@ def _measure_ranking(
     """Return the AUROC and the average precision, from the placement of each image (DeLong)."""
     positive_p, negative_q = score_m[is_true_m], score_m[~is_true_m]
     placement_p, placement_q = (
-        _rank_among(positive_p, negative_q),
-        1 - _rank_among(negative_q, positive_p),
+        rank_among(positive_p, negative_q),
+        1 - rank_among(negative_q, positive_p),
     )
     auroc = float(placement_p.mean())
     influence_m = np.empty(len(score_m))
@@ -177,7 +177,7 @@ def _measure_ranking(
     }
 
 
-def _rank_among(score_p: np.ndarray, other_q: np.ndarray) -> np.ndarray:
+def rank_among(score_p: np.ndarray, other_q: np.ndarray) -> np.ndarray:
     """Return the share of other scores below each score. A tie counts half."""
     sorted_q = np.sort(other_q)
     return (sorted_q.searchsorted(score_p) + sorted_q.searchsorted(score_p, "right")) / (

@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.class_metrics import METRIC_TITLES, MetricRecord, tabulate_metrics
 from ...analysis.statistics.classifications import Classifications
+from ...analysis.statistics.metric_shares import share_metrics
 from ...analysis.statistics.paired_proportions import PairedOutcomes, compute_score
 from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count
@@ -21,10 +22,15 @@ from .predictions import PairedPredictions
 from .verdicts import MIN_IMAGES, REGRESSION, DecisionRule, Quantity, decide_quantities
 
 ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY = "accuracy", "class_accuracy", "group_accuracy"
+METRIC = "metric"
+LABEL_METRICS = ("f1", "auroc")
+"""Besides its accuracy on the images with and without it, each of several labels has these."""
 MIN_SUBSET_IMAGES = 4
 """A smaller class is not tested alone, because even the loss of all its images may be chance."""
 MIN_IMPROVEMENT_SCORE = 1.96
 """The standard normal score of McNemar's test from which a gain in accuracy counts as clear."""
+MIN_ABANDONED_UNITS = 5
+"""Never predicting a class is a regression if the baseline has found it in this many units."""
 MIN_KEPT_SHARE = 0.5
 """A checkpoint that keeps a smaller share of the baseline's predictions of a class is broken."""
 
@@ -37,6 +43,7 @@ class _Subset(NamedTuple):
     title: str
     outcomes: PairedOutcomes
     n_missing: int
+    is_abandoned: bool = False
 
     @property
     def is_testable(self) -> bool:
@@ -44,6 +51,12 @@ class _Subset(NamedTuple):
         return (
             self.kind == ACCURACY or len(self.outcomes.loss_n) + self.n_missing >= MIN_SUBSET_IMAGES
         )
+
+    @property
+    def was_found(self) -> bool:
+        """Whether the baseline is right on enough units to rule out that it was by chance."""
+        unit_m = self.outcomes.unit_n[self.outcomes.was_right_n]
+        return len(np.unique(unit_m)) >= MIN_ABANDONED_UNITS
 
     def describe(self) -> str:
         """State the accuracy before and now, and the mistakes that make the difference."""
@@ -83,20 +96,27 @@ class PredictionTests:
         format_class: Returns the display name of a class.
         tolerance: The tolerances for "flips", "accuracy" and "group_accuracy". None skips a kind.
         confidence: The confidence level of the metrics.
+        counts_labelled_flips: Whether new mistakes count as flips although the accuracy is tested.
+            Two equally good trainings often disagree on more images than "flips" allows.
     """
 
     groups: ImageGroups
     format_class: Callable[[int], str]
     tolerance: Mapping[str, float | None]
     confidence: float = 0.95
+    counts_labelled_flips: bool = False
 
     def check(self, pairs: PairedPredictions, *, has_same_weights: bool = False) -> PredictionCheck:
         """Collect the quantities of a checkpoint, and describe its gains and losses."""
-        subsets = list(self._iter_subsets(pairs))
-        has_improved = self._has_improved(subsets)
+        sides = self._read_sides(pairs)
+        subsets = list(self._iter_subsets(pairs, sides))
+        is_labelled_n = pairs.is_labelled_n
+        is_labelled_n[pairs.is_compared_n] |= sides["now"].is_labelled_n
+        has_improved = self.counts_labelled_flips and self._has_improved(subsets)
         quantities = [
-            *self._iter_flip_quantities(pairs, has_same_weights, has_improved),
+            *self._iter_flip_quantities(pairs, is_labelled_n, has_same_weights, has_improved),
             *self._iter_accuracy_quantities(subsets, has_same_weights),
+            *self._iter_metric_quantities(sides),
         ]
         notes = [] if subsets else ["The accuracy is not tested, because no image has a label."]
         if has_improved and self.tolerance["flips"] is not None:
@@ -114,12 +134,12 @@ class PredictionTests:
                 f"A class or group with fewer than {MIN_SUBSET_IMAGES} images has no test "
                 f"of its own. This applies to {n_small} of {len(subsets) - 1}."
             )
-        sides = self._read_sides(pairs)
         if pairs.threshold != self.groups.threshold:
             notes.append("warning: The audit's threshold is not applied, as the rows lack scores.")
-        if any(side.is_multi_label for side in sides.values()):
+        if sides["baseline"].is_multi_label != sides["now"].is_multi_label:
             notes.append(
-                "warning: Only each image's top label is tested. The metrics cover all labels."
+                "warning: Only each image's top label is tested, because the baseline's rows lack "
+                "the scores of the other labels. Audit the baseline again to test each label."
             )
         metrics = self._tabulate_metrics(pairs, sides)
         return PredictionCheck(quantities, _describe_changes(subsets), notes, metrics)
@@ -136,7 +156,8 @@ class PredictionTests:
         is_checked_K = (predicted_K >= MIN_IMAGES) | (np.arange(len(kept_K)) == target)
         if (kept_K < MIN_KEPT_SHARE * predicted_K)[is_checked_K].any():
             return False
-        quantities = list(self._iter_accuracy_quantities(list(self._iter_subsets(pairs)), False))
+        subsets = list(self._iter_subsets(pairs, self._read_sides(pairs)))
+        quantities = list(self._iter_accuracy_quantities(subsets, False))
         return all(verdict.word != REGRESSION for verdict in decide_quantities(quantities, rule))
 
     def _read_sides(self, pairs: PairedPredictions) -> dict[str, Classifications]:
@@ -184,16 +205,21 @@ class PredictionTests:
         )
 
     def _iter_flip_quantities(
-        self, pairs: PairedPredictions, has_same_weights: bool, has_improved: bool
+        self,
+        pairs: PairedPredictions,
+        is_labelled_n: np.ndarray,
+        has_same_weights: bool,
+        has_improved: bool,
     ) -> Iterator[Quantity]:
         """Yield the changed predictions. If the accuracy is tested, a correction is no flip."""
         if (tolerance := self.tolerance["flips"]) is None:
             return
         is_flipped_n = pairs.now_n != pairs.before_n
-        if has_improved:  # A much better model also makes some new mistakes.
-            is_flipped_n &= ~pairs.is_labelled_n
-        elif self.tolerance[ACCURACY] is not None:
+        if self.tolerance[ACCURACY] is not None:
             is_flipped_n &= pairs.was_right_n | ~pairs.is_right_n
+            # A much better model also makes some new mistakes.
+            if has_improved or not self.counts_labelled_flips:
+                is_flipped_n &= ~is_labelled_n
         yield Quantity(
             kind="flips",
             subject="",
@@ -221,14 +247,55 @@ class PredictionTests:
                     was_right_n=subset.outcomes.was_right_n,
                     unit_n=subset.outcomes.unit_n,
                     is_subset=subset.kind != ACCURACY,
+                    is_abandoned=subset.is_abandoned,
                     n_missing=subset.n_missing,
                 )
 
-    def _iter_subsets(self, pairs: PairedPredictions) -> Iterator[_Subset]:
-        """Yield all labelled images, each failure group and each class."""
-        unit_n = self.groups.units.number_images(pairs.names)
-        outcomes = PairedOutcomes(pairs.was_right_n, pairs.is_right_n, unit_n)
+    def _iter_metric_quantities(self, sides: Mapping[str, Classifications]) -> Iterator[Quantity]:
+        """Yield the loss of each further metric, overall and for each of several labels."""
+        before, now = (side.select(sides["now"].is_labelled_n) for side in sides.values())
+        if before.is_multi_label != now.is_multi_label:
+            return
+        # Of several valid labels, the stored label depends on the prediction.
+        if (before.label_n != now.label_n).any():
+            return
+        (old_means, old_labels), (new_means, new_labels) = map(share_metrics, (before, now))
+        compared = [
+            (name, METRIC_TITLES[name], old_means[name], new_n)
+            for name, new_n in new_means.items()
+            if name in old_means
+        ]
+        compared += [
+            ("label", f"{METRIC_TITLES[name]} of {self.format_class(label)}", old[name], new[name])
+            for label, new in new_labels.items()
+            if (old := old_labels.get(label))
+            for name in LABEL_METRICS
+        ]
+        for name, title, old_n, new_n in compared:
+            is_loose = name in ("label", "calibration_error")
+            tolerance = self.tolerance[GROUP_ACCURACY if is_loose else ACCURACY]
+            if tolerance is not None and self.tolerance[ACCURACY] is not None:
+                yield Quantity(
+                    kind=METRIC,
+                    subject=title,
+                    tolerance=tolerance,
+                    values_n=new_n - old_n if name == "calibration_error" else old_n - new_n,
+                    unit_n=now.unit_n,
+                    is_subset=True,
+                    metric_values=(float(old_n.mean()), float(new_n.mean())),
+                )
+
+    def _iter_subsets(
+        self, pairs: PairedPredictions, sides: Mapping[str, Classifications]
+    ) -> Iterator[_Subset]:
+        """Yield all labelled images, each failure group, and each class or label."""
         is_compared_n, is_labelled_n = pairs.is_compared_n, pairs.is_labelled_n
+        hit_2n = np.stack([pairs.was_right_n, pairs.is_right_n])
+        if is_multi_label := all(side.is_multi_label for side in sides.values()):
+            is_labelled_n[is_compared_n] = sides["now"].is_labelled_n
+            hit_2n[:, is_compared_n] = [side.is_right_n for side in sides.values()]
+        unit_n = self.groups.units.number_images(pairs.names)
+        outcomes = PairedOutcomes(hit_2n[0], hit_2n[1], unit_n)
 
         def select(kind: str, subject: str, title: str, is_member_n: np.ndarray) -> _Subset:
             is_counted_n = is_member_n & is_labelled_n
@@ -243,10 +310,31 @@ class PredictionTests:
         for group_id, is_member_n in self._mark_groups(pairs).items():
             description, _ = self.groups.failure_groups[group_id]
             yield select(GROUP_ACCURACY, group_id, f"{description} ({group_id})", is_member_n)
+        if is_multi_label:
+            yield from self._iter_label_subsets(*sides.values())
+            return
+        predicted = set(pairs.now_n.tolist())
         for label in np.unique(pairs.label_n[is_labelled_n]).tolist():
             name = self.format_class(label)
             title = f"The class with the largest loss, {quote_class_name(name)}"
-            yield select(CLASS_ACCURACY, name, title, pairs.label_n == label)
+            subset = select(CLASS_ACCURACY, name, title, pairs.label_n == label)
+            yield subset._replace(is_abandoned=label not in predicted and subset.was_found)
+
+    def _iter_label_subsets(
+        self, before: Classifications, now: Classifications
+    ) -> Iterator[_Subset]:
+        """Yield the images with each label of a multi-label model, and the images without it."""
+        for label in now.list_classes():
+            old, new = before.build_task(label), now.build_task(label)
+            was_right_m, is_right_m = (x.is_predicted_m == x.is_true_m for x in (old, new))
+            outcomes = PairedOutcomes(was_right_m, is_right_m, new.unit_m)
+            name = self.format_class(label)
+            for word, is_member_m in (("with", new.is_true_m), ("without", ~new.is_true_m)):
+                subject = name if word == "with" else f"without {name}"
+                title = f"The largest loss of a label, on images {word} {quote_class_name(name)}"
+                subset = _Subset(CLASS_ACCURACY, subject, title, outcomes.select(is_member_m), 0)
+                is_lost = word == "with" and not new.is_predicted_m.any()
+                yield subset._replace(is_abandoned=is_lost and subset.was_found)
 
 
 def _describe_changes(subsets: list[_Subset]) -> list[str]:

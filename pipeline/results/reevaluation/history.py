@@ -19,7 +19,7 @@ from ...analysis.report import GroupName, figures
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...errors import UsageError
-from .accuracy import CLASS_ACCURACY, GROUP_ACCURACY
+from .accuracy import CLASS_ACCURACY, GROUP_ACCURACY, METRIC
 
 HistoryRecord = Mapping[str, Any]
 REQUIRED_KEYS = ("address", "first", "quantities")
@@ -110,9 +110,11 @@ def plot_trend(records: Sequence[HistoryRecord]) -> Markup:
 
 
 def _select_plotted_quantities(record: HistoryRecord) -> list[Mapping[str, Any]]:
-    """Return the quantities of a night, with only the largest loss of any class or group."""
+    """Return the quantities of a night without its metrics, and with only its worst subset."""
     plotted, subsets = [], []
     for quantity in record["quantities"]:
+        if quantity["kind"] == METRIC:
+            continue
         if quantity["kind"] not in (CLASS_ACCURACY, GROUP_ACCURACY):
             plotted.append(quantity)
         elif quantity["mean"] is not None:

@@ -8,6 +8,7 @@ import json
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass, field
+from functools import partial
 
 import pyarrow as pa
 
@@ -16,7 +17,7 @@ from ...analysis.statistics.units import ImageName, Units, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...studies.base import AggregationOptions
-from ...studies.findings.duplicates import find_copies, make_thumbnail
+from ...studies.findings.duplicates import find_copies, make_thumbnail, read_run_picture
 from ...studies.repair.source import FindingsSource
 from ...studies.verdict.results import build_verdict
 from .baselines import Baseline
@@ -93,7 +94,8 @@ def find_duplicates(
         {"shard": shard, "key": key, "label": labels[shard, key], "thumbnail": thumbnail}
         for (shard, key), thumbnail in thumbnails.items()
     ]
-    groups = find_copies(pa.Table.from_pylist(described), reader) if described else []
+    read = partial(read_run_picture, reader)
+    groups = find_copies(pa.Table.from_pylist(described), read) if described else []
     if len(described) == len(contents):
         out.write(out.path(path), json.dumps({"groups": groups}).encode())
     return groups

@@ -56,6 +56,8 @@ class NightlyOptions:
         out: The run directory of the checkpoint, which also receives the results.
         history: The directory of history records.
         tolerance: The settings below `tolerance`. None skips a kind.
+        counts_labelled_flips: Whether the user has given a tolerance for flips, which then also
+            applies to labelled images.
         rule: The confidence level and the power of the tests.
         strict: Whether an inconclusive verdict counts as a failure.
         top: The fraction of the players that the overlap of two orders considers.
@@ -75,6 +77,7 @@ class NightlyOptions:
     box_form: str
     gallery: int
     plugins: Sequence[str]
+    counts_labelled_flips: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -264,6 +267,7 @@ def _build_prediction_tests(
         format_class=reader.format_class,
         tolerance=options.tolerance,
         confidence=options.rule.confidence,
+        counts_labelled_flips=options.counts_labelled_flips,
     )
 
 

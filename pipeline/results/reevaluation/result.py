@@ -12,7 +12,7 @@ from ...analysis.report.tables import Table, format_number
 from ...analysis.statistics.class_metrics import MetricRecord
 from ...core.storage import Storage
 from ...core.system.markdown_text import escape_markdown
-from .accuracy import CLASS_ACCURACY
+from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC
 from .baselines import Baseline
 from .verdicts import (
     INCONCLUSIVE,
@@ -79,12 +79,22 @@ class NightlyResult:
             counts.append(math.ceil(verdict.needed * scale))
         return max(counts, default=None)
 
+    @property
+    def possible_loss(self) -> float | None:
+        """The largest loss of accuracy that the interval allows, or None if it was not tested."""
+        bounds = (verdict.high for verdict in self.verdicts if verdict.kind == ACCURACY)
+        return next((max(0.0, bound) for bound in bounds if not math.isnan(bound)), None)
+
     def _select_listed_verdicts(self) -> list[QuantityVerdict]:
-        """Return all verdicts, except for the classes beyond the `MAX_LISTED_CLASSES` worst."""
+        """Leave out the metrics that pass, and all but the `MAX_LISTED_CLASSES` worst classes."""
         classes = [verdict for verdict in self.verdicts if verdict.kind == CLASS_ACCURACY]
         severity = (REGRESSION, INCONCLUSIVE, PASS)
         classes.sort(key=lambda verdict: (severity.index(verdict.word), -verdict.mean))
-        others = [verdict for verdict in self.verdicts if verdict.kind != CLASS_ACCURACY]
+        others = [
+            verdict
+            for verdict in self.verdicts
+            if verdict.kind != CLASS_ACCURACY and (verdict.kind, verdict.word) != (METRIC, PASS)
+        ]
         return others + classes[:MAX_LISTED_CLASSES]
 
     def format_notes(self) -> list[str]:
@@ -116,11 +126,20 @@ class NightlyResult:
         ]
         if any(verdict.kind == "flips" and verdict.word != PASS for verdict in self.verdicts):
             lines.append("Flips are changed predictions. tolerance.flips=null allows any number.")
+        if self.verdict != REGRESSION and self.possible_loss and not self._has_same_weights:
+            lines.append(
+                "These images could have missed a loss of accuracy of up to "
+                f"{100 * self.possible_loss:.1f} points."
+            )
         if self.verdict == INCONCLUSIVE:
             lines.append(f"warning: The result is inconclusive. {self._format_advice()}")
         if self.verdict == REGRESSION and self.changed:
             lines.append(f"changed most: {', '.join(self.changed)}")
         return lines
+
+    @property
+    def _has_same_weights(self) -> bool:
+        return self.baseline.weights == self.checkpoint.weights
 
     def _format_advice(self) -> str:
         """Return how to get a verdict after an inconclusive result."""
@@ -145,6 +164,7 @@ class NightlyResult:
             "verdict": self.verdict,
             "images": self.images,
             "needed": self.images_needed,
+            "possible_loss": self.possible_loss,
             "strict": self.strict,
             "baseline": vars(self.baseline),
             "checkpoint": vars(self.checkpoint),

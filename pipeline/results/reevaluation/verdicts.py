@@ -16,10 +16,12 @@ The tests of a finding have a fixed, small number of images, so an interval on o
 tolerance may be out of reach. Such a quantity passes if its mean is within the tolerance. It is a
 regression if its mean is beyond the tolerance and its interval lies above 0.
 
-A loss of accuracy has Tango's interval, which is rarely as narrow as the tolerance.
-It therefore passes if its mean is within the tolerance, and is a regression by the usual
-rule. Among many small classes, a few exceed the tolerance by chance every night, so a class or a
-failure group also passes if its interval contains 0.
+A loss of accuracy has Tango's interval, which is rarely as narrow as the tolerance, and follows the
+same rule. So do the other metrics of a classifier. Among many classes, groups and metrics, a few
+exceed the tolerance by chance every night, so these also pass if their interval contains 0.
+
+The overall accuracy is tested alone, which makes its test McNemar's. Only a loss can fail, so that
+test and the corrected family each raise a false alarm at half of the level.
 """
 
 import math
@@ -70,7 +72,8 @@ class Quantity:
 
     Attributes:
         kind: "auc", "orders", "flips", "moved", "shortcut", "accuracy", "class_accuracy",
-            "group_accuracy", or the name of a metric that is not an AUC.
+            "group_accuracy", "metric" for another metric of a classifier, or the name of a measure
+            of explanations that is not an AUC.
         subject: The method and objective, the finding, the class or the group. It is empty for a
             quantity of the whole run.
         tolerance: The largest acceptable mean difference.
@@ -81,7 +84,10 @@ class Quantity:
         within: The smallest and the largest possible difference.
         has_fixed_size: Whether more images in the baseline would not give more differences.
         was_right_n: For a loss of accuracy, whether the baseline classifies each image correctly.
-        is_subset: Whether the quantity is the loss of accuracy of one class or failure group.
+        is_subset: Whether the quantity is the loss of accuracy of one class or failure group, or
+            the loss of another metric of the classifier.
+        metric_values: For such a metric, its values in the baseline and now.
+        is_abandoned: Whether the checkpoint no longer predicts a class that the baseline has found.
         n_missing: The number of further images of the baseline that could not be compared. The
             quantity does not pass if a difference of 1 for these images would exceed the tolerance.
         unit_n: The unit of each image, or None if the images are independent.
@@ -98,6 +104,8 @@ class Quantity:
     has_fixed_size: bool = False
     was_right_n: np.ndarray | None = field(default=None, repr=False)
     is_subset: bool = False
+    metric_values: tuple[float, float] | None = None
+    is_abandoned: bool = False
     n_missing: int = 0
     unit_n: np.ndarray | None = field(default=None, repr=False)
 
@@ -110,6 +118,11 @@ class Quantity:
     def is_accuracy(self) -> bool:
         """Whether the mean is a loss of accuracy."""
         return self.was_right_n is not None
+
+    @property
+    def is_tested_against_zero(self) -> bool:
+        """Whether a mean beyond the tolerance is a regression once its interval excludes 0."""
+        return self.is_accuracy or self.is_subset or self.has_fixed_size
 
     @property
     def min_images(self) -> int:
@@ -135,8 +148,8 @@ class QuantityVerdict:
         needed: The total number of images that should give a verdict. It is None if the verdict
             is conclusive already, or if more than `MAX_IMAGES_NEEDED` would be needed.
         why: The reason for the verdict, as a phrase for people.
-        before: The baseline's accuracy, if the quantity is a loss of accuracy.
-        now: The checkpoint's accuracy on the same images.
+        before: The baseline's accuracy or metric, if the quantity is a loss of that.
+        now: The checkpoint's value on the same images.
     """
 
     kind: str
@@ -184,7 +197,9 @@ def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> lis
     level, so it has a wider interval.
     """
     p_values = np.array([compute_p_value(quantity) for quantity in quantities])
-    corrected_p_values = apply_holm_steps(p_values)
+    is_family = np.array([not one.is_accuracy or one.is_subset for one in quantities], bool)
+    corrected_p_values = p_values.copy()
+    corrected_p_values[is_family] = apply_holm_steps(p_values[is_family])
     alpha = 1 - rule.confidence
     verdicts = []
     for quantity, p_value, corrected in zip(quantities, p_values, corrected_p_values, strict=True):
@@ -199,7 +214,7 @@ def decide_quantities(quantities: Sequence[Quantity], rule: DecisionRule) -> lis
 def compute_p_value(quantity: Quantity) -> float:
     """Test the null hypothesis that the true mean lies exactly on the limit of the tolerance.
 
-    For a quantity of fixed size, the null hypothesis is a true mean of 0. The p value is two-sided.
+    If `is_tested_against_zero`, the null hypothesis is a true mean of 0. The p value is two-sided.
     It is 1 if the mean is within the tolerance or if there are too few images.
     """
     values_n = quantity.values_n
@@ -208,12 +223,14 @@ def compute_p_value(quantity: Quantity) -> float:
     exceeds_tolerance = mean > tolerance or (quantity.two_sided and mean < -tolerance)
     if not exceeds_tolerance:
         return 1.0
+    if quantity.is_abandoned:
+        return 0.0
     if quantity.is_binary:
         n = len(values_n) / quantity.design_effect  # This is the binomial tail for any real n.
         return min(1.0, 2 * float(betainc(mean * n, (1 - mean) * n + 1, tolerance)))
     if quantity.is_accuracy:
-        return 2 * float(ndtr(-compute_score(values_n, tolerance, quantity.design_effect)))
-    limit = 0.0 if quantity.has_fixed_size else math.copysign(tolerance, mean)
+        return 2 * float(ndtr(-compute_score(values_n, 0, quantity.design_effect)))
+    limit = 0.0 if quantity.is_tested_against_zero else math.copysign(tolerance, mean)
     return estimate_mean(values_n, quantity.unit_n).compute_p_value(limit)
 
 
@@ -240,14 +257,13 @@ def decide_quantity(
         verdict = INCONCLUSIVE
         reason = f"{format_subject(n, 'images', 'are')} too few, at least {MIN_IMAGES} are needed"
         n_needed = MIN_IMAGES
-    elif quantity.is_accuracy and mean <= quantity.tolerance:
-        verdict, reason = PASS, "the accuracy has not fallen by more than the tolerance"
-    elif quantity.is_subset and may_pass and _may_be_chance(values_n, rule):
-        verdict, reason = PASS, "the loss may be chance"
     else:
-        floor = -quantity.tolerance if quantity.two_sided else -math.inf
-        side = locate_interval(low, high, quantity.tolerance, floor=floor)
-        verdict, reason = VERDICTS_BY_SIDE[side]
+        if quantity.is_tested_against_zero:
+            verdict, reason = _decide_loss(quantity, mean, low, rule, may_pass)
+        else:
+            floor = -quantity.tolerance if quantity.two_sided else -math.inf
+            side = locate_interval(low, high, quantity.tolerance, floor=floor)
+            verdict, reason = VERDICTS_BY_SIDE[side]
         if verdict == INCONCLUSIVE:
             n_needed = estimate_images_needed(quantity, mean, sd, rule)
             if n_needed is None:
@@ -257,7 +273,7 @@ def decide_quantity(
     if verdict != REGRESSION and _depends_on_missing_images(quantity):
         verdict, n_needed = INCONCLUSIVE, None
         reason = f"{format_count(quantity.n_missing, 'images')} could not be compared"
-    before = now = None
+    before, now = quantity.metric_values or (None, None)
     if quantity.was_right_n is not None and n:
         before = float(quantity.was_right_n.mean())
         now = float((quantity.was_right_n - values_n).mean())
@@ -279,9 +295,22 @@ def decide_quantity(
     )
 
 
-def _may_be_chance(loss_n: np.ndarray, rule: DecisionRule) -> bool:
-    """Return whether a loss is small even for independent images. Few units never excuse a loss."""
-    return compute_score_interval(loss_n, rule.confidence)[0] <= 0
+def _decide_loss(
+    quantity: Quantity, mean: float, low: float, rule: DecisionRule, may_pass: bool
+) -> tuple[Verdict, str]:
+    """Return the verdict and its reason for a loss of accuracy or of another metric."""
+    if mean <= quantity.tolerance:
+        return PASS, "the measured loss is within the tolerance"
+    if quantity.is_abandoned:
+        return REGRESSION, "the checkpoint no longer predicts this class for any image"
+    if low > 0:
+        return REGRESSION, "the loss exceeds the tolerance, and its interval excludes 0"
+    if quantity.is_subset and may_pass:
+        # Few units never excuse the loss of a class, so its images count as independent here.
+        values_n = quantity.values_n
+        if not quantity.is_accuracy or compute_score_interval(values_n, rule.confidence)[0] <= 0:
+            return PASS, "the loss may be chance"
+    return INCONCLUSIVE, "the loss exceeds the tolerance, but may be chance"
 
 
 def _depends_on_missing_images(quantity: Quantity) -> bool:
@@ -328,7 +357,7 @@ def estimate_images_needed(
 
     The result is a total above the current number, or None if it would exceed `MAX_IMAGES_NEEDED`.
     """
-    tolerance = quantity.tolerance
+    tolerance = 0.0 if quantity.is_tested_against_zero else quantity.tolerance
     gap = abs(tolerance - (abs(mean) if quantity.two_sided else mean))
     n = len(quantity.values_n)
     widening = math.sqrt(quantity.design_effect)

@@ -53,17 +53,19 @@ def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
     return Image.fromarray(pixels_HWC).resize(size, Image.Resampling.BILINEAR).tobytes()
 
 
-def find_copies(rows: pa.Table, reader: RunImageReader) -> list[list[ImageName]]:
+def read_run_picture(reader: RunImageReader, image: ImageName) -> np.ndarray:
+    """Return the grey picture in which an image of a run is compared with another."""
+    ref = reader.find_sample(*image)
+    assert ref is not None
+    return read_picture(reader.data.read(ref), reader.transform.channels)
+
+
+def find_copies(rows: pa.Table, read: Callable[[ImageName], np.ndarray]) -> list[list[ImageName]]:
     """Group the copies among rows with a `thumbnail`. Images with different labels stay apart."""
     names = list_image_names(rows)
     thumbnails = dict(zip(names, rows["thumbnail"].to_pylist(), strict=True))
     labels = dict(zip(names, map(str, rows["label"].to_pylist()), strict=True))
-
-    @lru_cache(MAX_CACHED_PICTURES)
-    def read(image: ImageName) -> np.ndarray:
-        ref = reader.find_sample(*image)
-        assert ref is not None
-        return read_picture(reader.data.read(ref), reader.transform.channels)
+    read = lru_cache(MAX_CACHED_PICTURES)(read)
 
     def group_class(members: Sequence[ImageName]) -> list[list[ImageName]]:
         @cache

@@ -1,5 +1,7 @@
 """Test the verdicts on the accuracy with made-up predictions."""
 
+from dataclasses import replace
+
 import numpy as np
 import pyarrow as pa
 import pytest
@@ -25,23 +27,31 @@ def name_images(indices):
 
 def build_rows(labels, predictions):
     n = len(predictions)
+    label_n = pa.array(labels[:n], pa.int32())
     columns = {"shard": ["s"] * n, "key": [key for _, key in name_images(range(n))]}
-    return pa.table(
-        columns | {"content": ["x"] * n, "label": labels[:n], "prediction": predictions}
-    )
+    return pa.table(columns | {"content": ["x"] * n, "label": label_n, "prediction": predictions})
 
 
 def misclassify(indices, labels=LABELS):
     return labels ^ np.isin(np.arange(len(labels)), indices)
 
 
-def judge(before, now, labels=LABELS, tolerance=TOLERANCE, **groups):
-    tests = PredictionTests(groups=ImageGroups(**groups), format_class=str, tolerance=tolerance)
-    check = tests.check(pair_predictions(build_rows(labels, before), build_rows(labels, now)))
+def judge(before, now, labels=LABELS, **options):
+    return judge_rows(build_rows(labels, before), build_rows(labels, now), **options)
+
+
+def judge_rows(before, now, tolerance=TOLERANCE, counts_labelled_flips=False, **groups):
+    tests = PredictionTests(
+        groups=ImageGroups(**groups),
+        format_class=str,
+        tolerance=tolerance,
+        counts_labelled_flips=counts_labelled_flips,
+    )
+    check = tests.check(pair_predictions(before, now))
     side = Baseline(name="main", run="", fingerprints={}, model="m", weights="w", images=len(now))
     return NightlyResult(
         baseline=side,
-        checkpoint=side,
+        checkpoint=replace(side, weights="new"),
         verdicts=decide_quantities(check.quantities, RULE),
         images=len(now),
         strict=False,
@@ -88,11 +98,55 @@ def test_a_repair_that_trades_a_point_for_its_worst_group_passes_and_says_so():
     assert list_objections(undone) == {"group_accuracy: group-1": "regression"}
 
 
-def test_new_mistakes_are_flips_unless_the_accuracy_has_clearly_risen():
+def test_new_mistakes_are_flips_only_on_request_and_unless_the_accuracy_has_clearly_risen():
     now = misclassify(range(1, 1000, 10))
-    assert judge(misclassify(range(0, 1000, 4)), now).verdict == "pass"
+    assert judge(misclassify(range(0, 1000, 4)), now, counts_labelled_flips=True).verdict == "pass"
     barely_worse = misclassify([*range(0, 1000, 10), 2, 3])
-    assert list_objections(judge(barely_worse, now)) == {"flips": "regression"}
+    result = judge(barely_worse, now, counts_labelled_flips=True)
+    assert list_objections(result) == {"flips": "regression"}
+    assert judge(barely_worse, now).verdict == "pass"
+    assert list_objections(judge(barely_worse, now, [None] * 1000)) == {"flips": "regression"}
+
+
+@pytest.mark.parametrize(
+    ("n_lost", "word"), [(14, "regression"), (13, "inconclusive"), (9, "pass")]
+)
+def test_a_loss_beyond_the_tolerance_fails_when_mcnemars_test_does(n_lost, word):
+    labels = np.arange(200) % 10
+    result = judge(misclassify(range(100, 105), labels), misclassify(range(n_lost), labels), labels)
+    assert result.verdict == word
+    assert ("could have missed a loss of accuracy of up to" in result.to_text()) == (n_lost < 14)
+    assert result.to_dict()["possible_loss"] > (n_lost - 5) / 200
+
+
+def build_scored_rows(log_odds_nK, label_n, truth_nK=None):
+    rows = build_rows(label_n, log_odds_nK.argmax(1))
+    rows = rows.append_column("class_log_odds", [log_odds_nK.tolist()])
+    return rows if truth_nK is None else rows.append_column("truth", [truth_nK.tolist()])
+
+
+def test_a_worse_ranking_or_calibration_fails_although_no_prediction_changes():
+    rng = np.random.default_rng(0)
+    score_n = 2 * rng.normal(2 * LABELS - 1)
+    shuffled_n = np.sign(score_n) * rng.permutation(abs(score_n))
+    before, reranked, timid = (
+        build_scored_rows(np.column_stack([-x_n, x_n]), LABELS)
+        for x_n in (score_n, shuffled_n, score_n / 10)
+    )
+    assert list_objections(judge_rows(before, reranked))["metric: AUROC"] == "regression"
+    assert list_objections(judge_rows(before, timid)) == {"metric: calibration error": "regression"}
+
+
+def test_a_label_that_is_never_the_top_label_is_tested():
+    truth_nK = np.column_stack([np.ones(300, int), np.arange(300) < 20, np.arange(300) % 2])
+    log_odds_nK = (2.0 * truth_nK - 1) * [9, 2, 2]
+    before, missed, added = (
+        build_scored_rows(log_odds_nK + shift_K, np.zeros(300, int), truth_nK)
+        for shift_K in ([0, 0, 0], [0, -3, 0], [0, 0, 3])
+    )
+    assert judge_rows(before, before).verdict == "pass"
+    assert list_objections(judge_rows(before, missed))["class_accuracy: 1"] == "regression"
+    assert list_objections(judge_rows(before, added))["class_accuracy: without 2"] == "regression"
 
 
 def test_corrected_mistakes_are_flips_only_if_the_accuracy_is_not_tested():
@@ -103,12 +157,13 @@ def test_corrected_mistakes_are_flips_only_if_the_accuracy_is_not_tested():
 
 
 @pytest.mark.parametrize(
-    ("size", "expected"), [(20, "regression"), (8, "inconclusive"), (4, "inconclusive")]
+    ("size", "expected"), [(20, "regression"), (5, "regression"), (4, "inconclusive")]
 )
 def test_a_lost_class_among_many_does_not_pass(size, expected):
     labels = np.arange(60 * size) // size
     result = judge(labels, misclassify(range(size), labels), labels)
-    assert list_objections(result) == {"class_accuracy: 0": expected}
+    objections = {name: word for name, word in list_objections(result).items() if "accu" in name}
+    assert objections == {"class_accuracy: 0": expected}
     assert expected == "regression" or result.images_needed > len(labels)
     assert "The 10 worst of 60" in result.to_text() and len(result.build_table().rows) == 12
 
@@ -120,7 +175,7 @@ def test_a_single_mistake_in_a_small_class_passes():
 
 def test_copies_count_in_the_rate_but_are_one_piece_of_evidence():
     now = misclassify(range(35))
-    assert list_objections(judge(LABELS, now)) == {"accuracy": "regression"}
+    assert list_objections(judge(LABELS, now))["accuracy"] == "regression"
     result = judge(LABELS, now, duplicates=[name_images(range(35))])
     assert result.verdict == "inconclusive" and "to 96.5% on 1000 images" in result.changes[0]
 
@@ -140,7 +195,7 @@ def test_any_label_of_an_image_is_correct():
 @pytest.mark.parametrize("labels", [LABELS, [None] * len(LABELS)])
 def test_a_checkpoint_that_predicts_one_class_is_broken_with_or_without_labels(labels):
     tests = PredictionTests(groups=ImageGroups(), format_class=str, tolerance=TOLERANCE)
-    for now, is_healthy in ((misclassify(range(25)), True), (0 * LABELS, False)):
+    for now, is_healthy in ((misclassify(range(20)), True), (0 * LABELS, False)):
         pairs = pair_predictions(build_rows(labels, LABELS), build_rows(labels, now))
         assert tests.is_healthy(pairs, 0, RULE) == is_healthy
 
