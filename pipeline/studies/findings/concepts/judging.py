@@ -77,6 +77,9 @@ def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
 
     The postponed tests count in the number of tests. Their results do not loosen the correction of
     the other tests, so the verdict is the same before and after they have run.
+
+    The few contexts are corrected only for each other, or the many concepts would drown them. The
+    family can afford that: its p values are two-sided, but only reliance can be a finding.
     """
     finished = {
         (index, test): effect.p_value
@@ -88,6 +91,9 @@ def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
     corrected: dict[tuple[int, str], float] = {}
     for tests in (finished, deciding):
         corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
+    contexts = {key: value for key, value in finished.items() if concepts[key[0]].kind == "context"}
+    n_contexts = count_tests([concept for concept in concepts if concept.kind == "context"])
+    corrected |= zip(contexts, correct_p_values(list(contexts.values()), n_contexts), strict=True)
     return [
         replace(
             concept, p_values={test: corrected.get((index, test), 1.0) for test in concept.effects}
