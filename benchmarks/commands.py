@@ -24,6 +24,7 @@ def measure_command(
     *,
     until: str | None = None,
     variables: Mapping[str, str] | None = None,
+    statuses: Sequence[int] = (0,),
 ) -> dict[str, Any]:
     """Run `python -m` in a checkout, and watch all its processes. A failure raises RuntimeError.
 
@@ -34,6 +35,7 @@ def measure_command(
         marks: Texts of the output at whose first appearance the times are noted.
         until: A text of the output at which the measurement ends, and the command is stopped.
         variables: Further environment variables.
+        statuses: The exit statuses that are no failure.
 
     Returns:
         `wall_s` and `cpu_s`, each by mark and for the `end`, and `peak_gb`, the largest sum of the
@@ -64,7 +66,7 @@ def measure_command(
                 job.wait()
                 return result
             time.sleep(POLL_INTERVAL_S)
-    if job.returncode or until:
+    if job.returncode not in statuses or until:
         raise RuntimeError(f"`{' '.join(command)}` has failed. Its output is in {log}.")
     return result
 

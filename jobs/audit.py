@@ -229,13 +229,11 @@ def _aggregate(
 
 def _divide_data(settings: Mapping[str, Any]) -> "AuditedData":
     """Choose the held-out images, and the training images."""
+    from pixel_quorum.runtime.config.composition import compose_dataset
     from pixel_quorum.studies.verdict.audited_data import NO_TRAINING, divide_data
 
     path = settings["train"]
-    if path in (None, NO_TRAINING):
-        return divide_data(settings, None)
-    location = path if "/" in path else f"./{path}"  # A plain word could be taken for a preset.
-    return divide_data(settings, main.settings([f"dataset={location}"])["dataset"])
+    return divide_data(settings, None if path in (None, NO_TRAINING) else compose_dataset(path))
 
 
 def _count_images(data: "Shards") -> tuple[int, bool]:

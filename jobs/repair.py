@@ -1,20 +1,24 @@
-"""Refit a model's last layer to remove shortcuts, and count the mistakes that this corrects.
+"""Move a model's threshold or refit its last layer, and count the mistakes that this corrects.
 
-The command builds counter-examples from the chosen findings of `audit` or `findings`, and balances
-the groups on which the model fails. On images that the fit did not see, it compares the mistakes,
-the worst group and the shortcuts before and after. It accepts the repair, refuses it, or says how
-many images are needed to decide. New weights go into a directory of their own, and without them the
-exit status is 3. If the layer cannot be refitted, the command writes the counter-examples as a
+The command tries the smallest change first, which moves only the biases. For the chosen findings of
+`audit` or `findings`, it builds counter-examples. With field=<path>, labelled images from the place
+of use join the fit and judge it. On images that the fit did not see, it compares the mistakes, the
+groups and the shortcuts before and after. It accepts the repair, refuses it, or says how many
+images are needed to decide. New weights go into a directory of their own, and without them the exit
+status is 3. If the layer cannot be refitted, the command writes the counter-examples as a
 WebDataset. Run it again to resume.
 
+    pixel-quorum repair out=runs/mine
+    pixel-quorum repair out=runs/mine field=photos-from-use/
     pixel-quorum repair out=runs/mine 'groups=[camera]'
     pixel-quorum repair out=runs/mine 'findings=[mark-1-5d7f]'
     pixel-quorum repair out=runs/mine 'findings=[context-0,context-701]' tolerance.accuracy=0.02
     pixel-quorum repair out=runs/mine 'findings=[context-0]' export=true to=counter-examples
 """
 
+import dataclasses
 import sys
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
@@ -40,10 +44,10 @@ class RepairConfig(RepairOptions):
     to: str | None = setting(None, WRITABLE_DIRECTORY)
     retry: str = setting("none", one_of("none", "failed"))
     max_failed: float = setting(0.05, between(0, 1))
-    cluster: ClusterConfig = field(default_factory=ClusterConfig)
-    lock: LockConfig = field(default_factory=LockConfig)
-    tracking: TrackingConfig = field(default_factory=TrackingConfig)
-    plugins: list[str] = field(default_factory=list)
+    cluster: ClusterConfig = dataclasses.field(default_factory=ClusterConfig)
+    lock: LockConfig = dataclasses.field(default_factory=LockConfig)
+    tracking: TrackingConfig = dataclasses.field(default_factory=TrackingConfig)
+    plugins: list[str] = dataclasses.field(default_factory=list)
 
 
 @entry_point("repair", RepairConfig)
@@ -53,16 +57,20 @@ def main(settings: dict[str, Any]) -> None:
     The exit status is 3 if the repair is refused.
     """
     from pixel_quorum.runtime import tracking
+    from pixel_quorum.runtime.config.composition import compose_dataset
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
     from pixel_quorum.studies.repair.steps import repair_model
 
     tracking.check_tracker_available(settings)
+    options, field_dataset = read_options(RepairOptions, settings), None
+    if options.field is not None:
+        field_dataset = compose_dataset(options.field)
     with (
         listen_for_stop(settings) as stop,
         RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
     ):
-        result = repair_model(settings, session, read_options(RepairOptions, settings))
+        result = repair_model(settings, session, options, field_dataset)
         report_path = result.write_report()
     details = " ".join(f"{topic.heading}. {topic.text}" for topic in result.topics)
     texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}

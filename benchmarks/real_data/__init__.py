@@ -5,5 +5,7 @@ Modules:
     training: Fine-tunes the models.
     audits: Runs the audits.
     copies: The search for copies of training images, beside the tools in `peers` and a plain loop.
+    repairs: Repairs, judged on the separate images of `held_out`.
+    retraining: A further training with exported counter-examples.
     nulls: The coverage of intervals, and false failure groups and give-aways.
 """

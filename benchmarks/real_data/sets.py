@@ -2,9 +2,11 @@
 
 import csv
 import random
+import zipfile
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import NamedTuple
 
 Classes = Mapping[str, list[Path]]
 """The image files of each class, in a fixed random order."""
@@ -129,6 +131,43 @@ def _divide_styles(root: Path) -> Parts:
     return {"train": _take_images(photos, 99, None), "audit": audit}
 
 
+class Face(NamedTuple):
+    """The person, the label and the other attributes (0 or 1) of an image of CelebA."""
+
+    person: str
+    label: str
+    others: Mapping[str, str]
+
+
+def read_faces(root: Path) -> dict[Path, Face]:
+    """Read the faces, and their attributes from a clone of buoi/conditional-face-GAN."""
+    people = dict(map(str.split, (root / "identity_CelebA.txt").read_text().splitlines()))
+    files = {file.name: file for file in root.glob("Datasets/*/*/*.jpg")}
+    table = zipfile.Path(root.parent / "conditional-face-GAN" / "list_attr_celeba01.csv.zip")
+    with (table / "list_attr_celeba01.csv").open(encoding="utf-8") as stream:
+        rows = {
+            row.pop("image_id"): row for row in csv.DictReader(stream) if row["image_id"] in files
+        }
+    return {
+        files[name]: Face(people[name], ("plain", "arched")[int(row.pop("Arched_Eyebrows"))], row)
+        for name, row in rows.items()
+    }
+
+
+def _divide_faces(root: Path) -> Parts:
+    faces = read_faces(root)
+    people = sorted({face.person for face in faces.values()})
+    trained = set(random.Random(0).sample(people, len(people) // 3))
+    train, audit = (
+        _group(
+            (file for file, face in faces.items() if (face.person in trained) == is_trained),
+            lambda file: faces[file].label,
+        )
+        for is_trained in (True, False)
+    )
+    return {"train": _take_share(train, 0, 0.5), "audit": audit}
+
+
 PUBLISHED_SPLITS = {
     "bones": _read_roboflow,
     "pneumonia": _read_folders,
@@ -183,5 +222,11 @@ SETS = {
         commit="344a25b0",
         known="At least half of the test images are copies of training images.",
         divide=_divide_bones,
+    ),
+    "faces": RealSet(
+        repository="Nikhil4902/CelebA_Dataset",
+        commit="a578f90f",
+        known="Arched eyebrows go with make-up, and each person has about 30 images.",
+        divide=_divide_faces,
     ),
 }

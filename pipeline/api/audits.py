@@ -131,9 +131,9 @@ def _prepare_dataset(
     dataset: Any, model: Any, run: Storage, transform: Transform | None, settings: Sequence[str]
 ) -> StoredDataset:
     """Make the caller's inputs available to the workers."""
-    get_directory = partial(_get_inputs_directory, run, "images")
+    get_directory = partial(get_inputs_directory, run, "images")
     with seed_host_generator(0):  # A loader would advance the caller's random numbers.
-        if not (paths := _list_paths(dataset)):
+        if not (paths := list_paths(dataset)):
             stored = store_dataset(dataset, transform, get_directory(), _count_channels(model))
         elif transform is not None:
             stored = prepare_paths(paths, transform, settings, get_directory)
@@ -152,10 +152,10 @@ def _prepare_dataset(
 @use_pytorch_defaults()
 def _prepare_training_set(train: Any, run: Storage) -> str:
     """Return the path from which the command reads the training images."""
-    if len(paths := _list_paths(train)) > 1:
+    if len(paths := list_paths(train)) > 1:
         raise UsageError("train: Pass one path. A pattern can name several folders or tars.")
     with seed_host_generator(0):
-        return paths[0] if paths else store_training_set(train, _get_inputs_directory(run, "train"))
+        return paths[0] if paths else store_training_set(train, get_inputs_directory(run, "train"))
 
 
 def _count_channels(model: Any) -> int:
@@ -183,7 +183,7 @@ def _prepare_arguments(
         if model is None:
             output = read_setting(settings, "model.output")
             size = _read_input_size(settings, config)
-            arguments += _save_for_workers(module, size, output, _get_inputs_directory(run))
+            arguments += _save_for_workers(module, size, output, get_inputs_directory(run))
     elif not isinstance(model, str | os.PathLike):
         raise UsageError(
             f"model: An object of type {type(model).__name__} cannot be audited. Pass a "
@@ -204,14 +204,14 @@ def _prepare_arguments(
     return arguments
 
 
-def _list_paths(dataset: Any) -> list[str]:
+def list_paths(dataset: Any) -> list[str]:
     """Return the paths that a dataset consists of, or no paths if it is a Python object."""
     entries = dataset if isinstance(dataset, list | tuple) else [dataset]
     are_paths = all(isinstance(entry, str | os.PathLike) for entry in entries)
     return [os.fspath(entry) for entry in entries] if are_paths else []
 
 
-def _get_inputs_directory(run: Storage, *names: str) -> Path:
+def get_inputs_directory(run: Storage, *names: str) -> Path:
     """Return the local directory for the files that stand for Python objects."""
     if not run.is_local:
         raise UsageError(

@@ -61,9 +61,14 @@ class StoredDataset:
 
 
 def store_dataset(
-    dataset: Any, transform: Transform | None, directory: Path, n_channels: int = 3
+    dataset: Any,
+    transform: Transform | None,
+    directory: Path,
+    n_channels: int = 3,
+    *,
+    in_place: bool = True,
 ) -> StoredDataset:
-    """Write the list of a data set's images, and the images too unless their files can be read.
+    """Write the list of a data set's images, and the images too unless they can be read `in_place`.
 
     Raises:
         UsageError: If the items are not images with labels, or if their transform is random.
@@ -74,7 +79,8 @@ def store_dataset(
     if (folder := _select_from_folder(dataset)) is not None:
         transform = transform or folder.transform
         config = transform and infer_data_config(transform)
-        if (config or not transform) and _can_be_read_in_place(folder, transform, config):
+        is_plain = in_place and (config or not transform)
+        if is_plain and _can_be_read_in_place(folder, transform, config):
             records = _list_files(folder, partial(os.path.relpath, start=folder.root))
             stored = write_list(WrittenFiles(records, config), class_names, directory)
             # The loader of `ImageFolder` does not turn images upright.

@@ -44,12 +44,20 @@ def prepare_paths(
         data = _build_dataset(paths, own_settings)
         if config := infer_data_config(transform, _iterate_compared_images(data)):
             return StoredDataset(paths, config)
-        directory = get_directory()
-        read_items = partial(_iterate_items, data)
-        files = InputWriter(read_items=read_items, directory=directory, transform=transform).write()
-        stored = write_list(files, data.names() or [], directory)
+    stored = write_paths(paths, transform, own_settings, get_directory())
     applied = [text for text in own_settings if not text.lstrip("+").startswith(LASTING_SETTINGS)]
     return replace(stored, applied_settings=applied)
+
+
+def write_paths(
+    paths: list[str], transform: Transform, settings: Sequence[str], directory: Path
+) -> StoredDataset:
+    """Write files from which the workers get the transform's results, and their list."""
+    with allow_pipes(paths):
+        data = _build_dataset(paths, settings)
+        read_items = partial(_iterate_items, data)
+        files = InputWriter(read_items=read_items, directory=directory, transform=transform).write()
+        return write_list(files, data.names() or [], directory)
 
 
 def _build_dataset(paths: Sequence[str], settings: Sequence[str]) -> Shards:

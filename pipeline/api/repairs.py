@@ -6,23 +6,29 @@ from dataclasses import replace
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
+import numpy as np
 from torch import nn
 
 from ..core.components import build_from_settings
 from ..core.storage import RunDir, Storage
+from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models.loading import set_training_mode
 from ..models.pickled_network import CLASS_NAMES_ATTRIBUTE
 from ..results.verification import read_last_accepted_settings
 from ..studies.audit.rows import AUDIT
+from ..studies.repair.field import check_raw_images_will_do
 from ..studies.repair.result import REPAIRS_DIRECTORY, RepairResult
 from ..studies.repair.source import FindingsSource
 from ..studies.verdict.results import Verdict
-from .audits import AuditResult, load_audit_result
+from .audits import AuditResult, get_inputs_directory, list_paths, load_audit_result
 from .borrowing import use_pytorch_defaults
 from .commands import as_list, check_settings, format_list, run_command
+from .dataset_objects import store_dataset
+from .dataset_paths import write_paths
 from .findings import load_findings
 from .stored_runs import locate_run
+from .transforms import Transform
 
 OUTCOME_STATUSES = (0, 3)
 """The exit statuses with which the command has written a report. 3 is a refusal."""
@@ -46,6 +52,8 @@ def repair(
     findings: Any = None,
     *,
     groups: str | Sequence[str] = (),
+    field: Any = None,
+    transform: Transform | None = None,
     plugins: Sequence[str] = (),
     settings: Sequence[str] = (),
     verbose: bool = True,
@@ -58,7 +66,12 @@ def repair(
         result: The result of `audit`, or a run directory.
         findings: One or several findings, concepts or failure groups, as objects or by their IDs.
             None chooses all findings of the audit, or its failure groups if it has no findings.
+            An empty list, or None with `field`, chooses nothing, and only balances the classes.
         groups: One or several columns of the data set whose values define groups of images.
+        field: Labelled images from the place of use, as one path or as a data set object. They
+            join the fit, and judge the repair.
+        transform: The transform of the audit. The field images need it if it does more than
+            resize, crop and normalise, unless they are finished tensors.
         plugins: The packages that the run's stored settings may name. A result of `audit` already
             allows its own packages. The run directory of a module needs `["torch"]`, because the
             saved module can run code when it is opened.
@@ -79,10 +92,11 @@ def repair(
     check_settings(settings)
     out, allowed = locate_run(result, plugins, settings, argument="result")
     if findings is None:
-        findings = _choose_findings(result, allowed)
+        findings = _choose_findings(result, allowed) if field is None else []
     arguments = [
         format_list("findings", map(_get_id, as_list(findings))),
         *([format_list("groups", as_list(groups))] if groups else []),
+        *([] if field is None else [f"field={_prepare_field(field, transform, out, allowed)}"]),
         *settings,
         format_list("plugins", allowed),
         f"out={out}",
@@ -120,6 +134,40 @@ def load_repair(directory: str | os.PathLike[str]) -> RepairResult:
         f"directory={storage.out}: It holds no repair. Run `pixel-quorum repair` first, and give "
         "its `out`, or its `to` if you have set that."
     )
+
+
+@use_pytorch_defaults()
+def _prepare_field(
+    field: Any, transform: Transform | None, out: str, plugins: Sequence[str]
+) -> str:
+    """Return the path from which the command reads the field images."""
+    if len(paths := list_paths(field)) > 1:
+        raise UsageError("field: Pass one path. A pattern can name several folders or tars.")
+    if paths and transform is None:
+        return paths[0]
+    source = FindingsSource.open(out, plugins)
+    reader = source.stored.image_reader
+    assert reader is not None
+    audited, directory = reader.preprocessing, get_inputs_directory(Storage(out), "field")
+    with seed_host_generator(0):  # A loader would advance the caller's random numbers.
+        if paths:
+            assert transform is not None
+            stored = write_paths(paths, transform, (), directory)
+        else:
+            n_channels = audited["input_size"][0]
+            stored = store_dataset(field, transform, directory, n_channels, in_place=False)
+    for name, value in (stored.data_config or {}).items():
+        is_equal = value == audited[name] or (
+            not isinstance(value, str) and np.allclose(value, audited[name], atol=1e-4)
+        )
+        if not is_equal:
+            raise UsageError(
+                f"field: These images are prepared with {name}={value}, but the audited images "
+                f"with {audited[name]}. Give both the same transform."
+            )
+    if stored.data_config is None:
+        check_raw_images_will_do(source)
+    return stored.arguments[0]
 
 
 def _get_id(finding: Any) -> str:

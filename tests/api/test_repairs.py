@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 import torch
 from torch import nn
+from torchvision.datasets import ImageFolder
 
 import pixel_quorum
 from pipeline.api import repairs
@@ -21,6 +22,7 @@ from pipeline.studies.findings import steps
 from tests.api.test_audit import TRANSFORM
 from tests.studies.findings.test_concepts import write_dataset
 from tests.studies.repair.support import colour_network
+from tests.support import pets
 from tests.support.inline_commands import use_inline_commands
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
@@ -143,3 +145,34 @@ def test_repair_is_a_function_and_a_package_in_every_import_order(first):
     check = "import pixel_quorum as pq; assert callable(pq.repair) and pq.repair.__path__"
     subprocess.run([sys.executable, "-c", f"{first}; {check}"], check=True)
     assert pixel_quorum.repair.result.RepairResult is repairs.RepairResult
+
+
+def test_field_images_get_the_callers_own_transform(tmp_path, monkeypatch):
+    use_inline_commands(monkeypatch)
+
+    def transform(image):
+        return TRANSFORM(image).flip(-1)
+
+    def halve(image):
+        return TRANSFORM(image.resize((16, 16)))[:, :16, :16]
+
+    animals = [{"name": "cat"}, {"name": "dog"}] * 16
+    pets.save_pets(tmp_path / "pets", animals, with_boxes=False)
+    on_grass = [animal | {"grass": True} for animal in animals]
+    pets.save_pets(tmp_path / "field", on_grass, with_boxes=False, seed=1)
+    settings = ["findings.concepts=0", "findings.groups=1", "findings.duplicates=false"]
+    result = pixel_quorum.audit(
+        pets.network(grass=20),
+        tmp_path / "pets",
+        out=tmp_path / "run",
+        transform=transform,
+        settings=[*settings, "evidence.enabled=false"],
+    )
+    with pytest.raises(UsageError, match="results of your own transform"):
+        pixel_quorum.repair(result, field=tmp_path / "field")
+    with pytest.raises(UsageError, match="Give both the same transform"):
+        pixel_quorum.repair(result, field=tmp_path / "field", transform=halve)
+    field = ImageFolder(tmp_path / "field", transform)
+    report, _ = pixel_quorum.repair(result, field=field)
+    assert report.decision == "accepted"
+    assert [report.numbers[f"field/accuracy/{side}"] for side in ("before", "after")] == [0.5, 1]

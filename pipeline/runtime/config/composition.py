@@ -166,6 +166,12 @@ def compose_group(group: str, choice: str, assignments: Sequence[str]) -> dict[s
     return resolve_settings(config, schema)
 
 
+def compose_dataset(path: str) -> dict[str, Any]:
+    """Return the settings of the further dataset that a setting such as `train=<path>` names."""
+    location = path if "/" in path else f"./{path}"  # A plain word could be taken for a preset.
+    return compose_group("dataset", location, [])["dataset"]
+
+
 def resolve_settings(config: DictConfig, schema: type, *, here: bool = True) -> dict[str, Any]:
     """Resolve the interpolations of a configuration, and validate it.
 

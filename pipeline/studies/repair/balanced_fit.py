@@ -2,28 +2,31 @@
 
 This is deep feature reweighting (Kirichenko et al., ICLR 2023) with two additions. The
 counter-examples join the images, because a rare group has few images or none. And the ridge penalty
-can pull towards the original weights, which have seen a whole training set.
+can pull towards the original weights, which have seen a whole training set. The smallest
+candidate keeps all weights, and moves only the biases.
 """
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
+from statistics import mean
 
 import torch
 from torch import Tensor
 from torch.nn.functional import one_hot
 
+from ...analysis.statistics.biases import fit_bias_shifts
 from .cross_fitting import Candidate, LayerSearch, Scores
 from .features import ImageFeatures
 from .groups import MIN_GROUP_IMAGES
 from .layer import Layer, Standardiser, compute_margins, minimise
 
-MAX_CLASSES = 40
-"""The time of the fit grows with the number of classes, and each class needs its own images."""
 PENALTIES = (4e-3, 1e-3, 2.5e-4)
 """The weights of the ridge penalty, for features whose variances add up to 1."""
 ANCHORS = (1.0, 0.3)
+FIELD_ANCHORS = (*ANCHORS, 0.0)
+"""The original weights may not suit the place of use at all."""
 LABELLED_EDITS = ("cue", "object", "foreign")
 LABELLED_EDIT_WEIGHT = 0.8
 REGION_WEIGHT = 0.15
@@ -33,6 +36,9 @@ SOFTNESS = 0.15
 """In the choice of a candidate, a margin within about this share of the usual one counts partly."""
 MEAN_WEIGHT = 0.5
 """The weight of the mean of the groups beside the worst group, which alone is a noisy measure."""
+BIASES = Candidate("biases", 0.0)
+TIE_MARGIN = 0.01
+"""Moving only the biases is the smaller change, so it wins unless a refit leads by this much."""
 
 
 @dataclass(frozen=True)
@@ -42,48 +48,83 @@ class BalancedSearch:
     Attributes:
         original: The model's last layer.
         blank_K: The probabilities of a blank image, which a region without an object should get.
+        has_findings: Whether shortcuts are to be removed, which the biases alone cannot do.
+        anchors: The values of `Candidate.anchor` to try.
         rival: A search whose candidates compete too, if any.
     """
 
     original: Layer
     blank_K: Tensor
+    has_findings: bool = False
+    anchors: tuple[float, ...] = ANCHORS
     rival: LayerSearch | None = None
 
     def iter_candidates(self, images: ImageFeatures) -> Iterator[tuple[Candidate, Layer]]:
-        """Yield the rival's candidates, and a logistic regression for each anchor and penalty."""
+        """Yield the rival's candidates, the moved biases, and each logistic regression."""
         if self.rival:
             yield from self.rival.iter_candidates(images)
+        candidates = [] if self.original.bias_K is None else [BIASES]
+        candidates += [
+            Candidate("balanced", penalty, anchor=anchor)
+            for anchor, penalty in product(self.anchors, PENALTIES)
+        ]
+        for candidate in candidates:
+            yield candidate, self.fit_candidate(images, candidate)
+
+    def fit_candidate(self, images: ImageFeatures, candidate: Candidate) -> Layer:
+        """Fit one of this search's own candidates."""
+        labelled = images.select(images.has_label_N)
+        if candidate == BIASES:
+            return self._move_biases(labelled)
         standardiser = Standardiser.from_features(images.views_NVD[:, 0], self.original)
         features_BD, target_BK, weight_B = map(
-            torch.cat, zip(*self._iter_examples(images.select(images.has_label_N)), strict=True)
+            torch.cat, zip(*self._iter_examples(labelled), strict=True)
         )
-        inputs_BE = standardiser.standardise(features_BD)
-        for anchor, penalty in product(ANCHORS, PENALTIES):
-            start = self.original.scale(anchor)
-            ridge = penalty * features_BD.shape[1]
-            start_BK = start.compute_logits(features_BD)
-            change_EK = _fit_logistic_change(inputs_BE, start_BK, target_BK, weight_B, ridge)
-            candidate = Candidate("balanced", penalty, anchor=anchor)
-            yield candidate, standardiser.change_layer(start, change_EK)
+        start = self.original.scale(candidate.anchor)
+        inputs_BE, start_BK = (
+            standardiser.standardise(features_BD),
+            start.compute_logits(features_BD),
+        )
+        ridge = candidate.penalty * features_BD.shape[1]
+        change_EK = _fit_logistic_change(inputs_BE, start_BK, target_BK, weight_B, ridge)
+        return standardiser.change_layer(start, change_EK)
 
     def build_judge(self, held_out: ImageFeatures) -> Callable[[Layer], Scores]:
         """Return the function that measures the margins of each group's labelled images."""
         return partial(_measure_margins, held_out.select(held_out.has_label_N))
 
     def rank(self, candidate: Candidate, scores: Scores) -> tuple[float, ...]:
-        """Return a key by which the candidate with the best worst group comes first."""
+        """Return a key by which the candidate with the best worst group comes first.
+
+        Field images are too few to have a worst group, so their accuracy takes its place.
+        """
         unit = SOFTNESS * scores["all",].abs().mean().clamp(min=1e-9)
-        accuracies = [
-            float((margin_B / unit).sigmoid().mean())
+        accuracies = {
+            name: float((margin_B / unit).sigmoid().mean())
             for name, margin_B in scores.items()
-            if len(margin_B) >= MIN_GROUP_IMAGES or name == ("all",)
-        ]
-        return (-min(accuracies) - MEAN_WEIGHT * sum(accuracies) / len(accuracies),)
+            if len(margin_B) >= MIN_GROUP_IMAGES or (len(name) == 1 and len(margin_B))
+        }
+        first = accuracies.pop(("field",), min(accuracies.values()))
+        score = (first + MEAN_WEIGHT * mean(accuracies.values())) / (1 + MEAN_WEIGHT)
+        if candidate == BIASES:
+            score += -TIE_MARGIN if self.has_findings else TIE_MARGIN
+        return (-score,)
+
+    def _move_biases(self, images: ImageFeatures) -> Layer:
+        """Return the original layer with the biases that suit equally frequent classes."""
+        weight_KD, bias_K = self.original
+        assert bias_K is not None
+        if len(images.class_N.unique()) < len(bias_K):  # A class of one subject can miss a fit.
+            return self.original
+        logits_NK = self.original.compute_logits(images.views_NVD[:, 0])
+        weight_N = _weigh_images(images, torch.zeros_like(images.group_NA))
+        shift_K = fit_bias_shifts(logits_NK.numpy(), images.class_N.numpy(), weight_N.numpy())
+        return Layer(weight_KD, bias_K + torch.from_numpy(shift_K))
 
     def _iter_examples(self, images: ImageFeatures) -> Iterator[tuple[Tensor, Tensor, Tensor]]:
         """Yield the features, the wanted probabilities and the weights of each set of examples."""
         n_classes = len(self.blank_K)
-        weight_N = balance_groups(images.class_N, images.group_NA)
+        weight_N = _weigh_images(images, images.group_NA)
         yield images.views_NVD[:, 0], one_hot(images.class_N, n_classes).double(), weight_N
 
         edits = [pairs for (_, test), pairs in images.pairs.items() if test in LABELLED_EDITS]
@@ -100,6 +141,15 @@ class BalancedSearch:
             )
             weight_M = torch.full_like(sides_MD[:, 0], REGION_WEIGHT / len(sides_MD))
             yield sides_MD, self.blank_K.expand(len(sides_MD), -1), weight_M
+
+
+def _weigh_images(images: ImageFeatures, group_NA: Tensor) -> Tensor:
+    """Return weights with the sum 1. Field images get half of it, and keep their class mix."""
+    is_field_N = images.is_field_N
+    weight_N = is_field_N.double() / is_field_N.sum().clamp(min=1)
+    if not is_field_N.all():
+        weight_N[~is_field_N] = balance_groups(images.class_N[~is_field_N], group_NA[~is_field_N])
+    return weight_N / weight_N.sum()
 
 
 def balance_groups(class_N: Tensor, group_NA: Tensor) -> Tensor:
@@ -138,13 +188,17 @@ def _fit_logistic_change(
 def _measure_margins(images: ImageFeatures, layer: Layer) -> Scores:
     """Return the margins of the labels in all images, in each group and in each kind of edit."""
     margin_N = compute_margins(layer.compute_logits(images.views_NVD[:, 0]), images.class_N)
-    scores: dict[tuple, Tensor] = {("all",): margin_N}
+    is_audited_N = ~images.is_field_N
+    scores: dict[tuple, Tensor] = {
+        ("all",): margin_N[is_audited_N],
+        ("field",): margin_N[~is_audited_N],
+    }
     for grouping, group_N in enumerate(images.group_NA.T):
         for label, group in sorted(
             set(zip(images.class_N.tolist(), group_N.tolist(), strict=True))
         ):
             scores[grouping, label, group] = margin_N[
-                (images.class_N == label) & (group_N == group)
+                is_audited_N & (images.class_N == label) & (group_N == group)
             ]
     for (finding_id, test), pairs in images.pairs.items():
         if test in LABELLED_EDITS:

@@ -18,12 +18,12 @@ from ..findings.work import StepWork
 from .plan import Edit, PlannedImage
 from .retest_work import PredictionWork, RetestWork
 from .rows import REPAIR, ROWS_VERSION
-from .work import FeatureWork, TrainingImageWork
+from .work import FeatureWork, FieldWork, TrainingImageWork
 
 
 @dataclass(frozen=True, kw_only=True)
 class _RepairStepOptions(StepOptions):
-    """The settings of the steps `features`, `training_images`, `retest` and `predictions`.
+    """The settings of the steps `features`, `field`, `training_images`, `retest`, `predictions`.
 
     Attributes:
         source: The run directory of the findings. `out` is the run directory of the step's rows.
@@ -41,6 +41,8 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     arguments = build_work_arguments(settings, options, model, {"repair": ROWS_VERSION})
     if options.step == "predictions":
         return PredictionWork(**arguments)
+    if options.step == "field":
+        return FieldWork(**arguments)
     source = RunDir(options.source, EVIDENCE)
 
     @cache

@@ -25,7 +25,7 @@ class Candidate(NamedTuple):
     """The values that define one candidate for the layer.
 
     Attributes:
-        kind: `balanced` or `invariant`, after the module that fits it.
+        kind: `biases`, `balanced` or `invariant`.
         penalty: The factor on the regularisation.
         strength: The factor on the change that undoes the cues.
         offset: What is added to the bias of the class of each context or concept. It trades the

@@ -11,9 +11,9 @@ import pyarrow as pa
 import torch
 from torch import Tensor
 
-from ...analysis.statistics.units import ImageName, list_image_names
+from ...analysis.statistics.units import ImageName, Units, list_image_names
 from .groups import Grouping
-from .plan import PlannedImage, get_class, has_label
+from .plan import PlannedImage, get_class, has_label, is_from_field
 
 
 class PairFeatures(NamedTuple):
@@ -44,6 +44,8 @@ class ImageFeatures:
         class_N: The label of each image, or else the original prediction.
         group_NA: The number of the image's group in each grouping.
         fold_N: The fold of the image, or `NO_FOLD`.
+        unit_N: The number of the image's unit.
+        is_field_N: Whether the image comes from the place of use.
         has_label_N: Whether the image has a label.
         has_cue_N: Whether the image has the cue of a finding that is repaired.
         is_sampled_N: Whether the image belongs to the random sample of all images.
@@ -55,6 +57,8 @@ class ImageFeatures:
     class_N: Tensor
     group_NA: Tensor
     fold_N: Tensor
+    unit_N: Tensor
+    is_field_N: Tensor
     has_label_N: Tensor
     has_cue_N: Tensor
     is_sampled_N: Tensor
@@ -67,8 +71,9 @@ class ImageFeatures:
         plan: Sequence[PlannedImage],
         groupings: Sequence[Grouping],
         n_views: int,
+        units: Units,
     ) -> Self:
-        """Collect the successful rows of the step `features`, in the order of the plan."""
+        """Collect the successful rows of the steps `features` and `field`, in the plan's order."""
         row_by_name = {name: index for index, name in enumerate(list_image_names(rows))}
         images = [image for image in plan if image.record[:2] in row_by_name]
         names = [image.record[:2] for image in images]
@@ -99,6 +104,8 @@ class ImageFeatures:
             class_N=torch.tensor([get_class(image.record) for image in images]),
             group_NA=torch.tensor(groups),
             fold_N=torch.tensor([image.fold for image in images]),
+            unit_N=torch.from_numpy(units.number_images(names)),
+            is_field_N=torch.tensor([is_from_field(image.record) for image in images]),
             has_label_N=torch.tensor([has_label(image.record) for image in images]),
             has_cue_N=torch.tensor(rows["has_cue"].to_pylist()),
             is_sampled_N=torch.tensor([image.is_sampled for image in images]),

@@ -1,12 +1,10 @@
 """Divide the images of a repair into folds, so that no layer is judged on a unit that it saw."""
 
-from collections import Counter
 from collections.abc import Collection, Sequence
 
 import numpy as np
 
 from ...analysis.statistics.units import Units, assign_folds
-from ...errors import UsageError
 from ..findings.rows import ImageRecord
 
 N_FOLDS = 4
@@ -29,17 +27,6 @@ def divide_into_folds(
     fold_n = np.full(len(images), NO_FOLD)
     fold_n[is_free_n] = assign_folds(unit_n[is_free_n], N_FOLDS)
     return dict(zip(images, fold_n.tolist(), strict=True))
-
-
-def check_subject_count(judged: Sequence[ImageRecord], units: Units) -> None:
-    """Raise UsageError if the images have subjects, but no class has one for each fold."""
-    pairs = {(image.label, units.get_representative(*image[:2])) for image in judged}
-    n_units = max(Counter(label for label, _ in pairs).values(), default=0)
-    if units.subjects and n_units < N_FOLDS:
-        raise UsageError(
-            f"A repair is judged on subjects it has not seen, which takes {N_FOLDS} identities "
-            f"of one class. No class has more than {n_units} to spare. Audit more subjects."
-        )
 
 
 def describe_folds(units: Units, n_unjudged: int) -> list[str]:

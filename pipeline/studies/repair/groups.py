@@ -1,7 +1,7 @@
 """Divide the classes into the groups that a repair balances and is judged by."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ...analysis.statistics.units import ImageName
@@ -29,18 +29,24 @@ class Grouping:
         name: The name of the column, or the ID of the finding or of the failure group.
         conditions: For each group, the words that follow "Images of <class>".
         numbers: The group of each image, as an index into `conditions`. Other images have 0.
+        follows_mistakes: Whether the audit chose it for the model's mistakes. It is then balanced
+            in the fit, but cannot show a gain.
     """
 
     name: str
     conditions: Sequence[str]
     numbers: Mapping[ImageName, int] = field(default_factory=dict)
+    follows_mistakes: bool = False
 
 
 def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str]) -> list[Grouping]:
     """Return the groupings by the user's columns, or else those that the audit has found.
 
-    These are the attributes of all failure groups, and the contexts and concepts among `ids`.
+    These are the attributes of all failure groups, and the contexts and concepts among `ids`. If
+    nothing is chosen, there is no grouping.
     """
+    if not ids and not columns:
+        return []
     stored = verdict.stored
     images = LabelledImages.select(stored.evidence, stored.units, verdict.confidence)
     values = read_metadata_columns(images)
@@ -49,7 +55,8 @@ def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str])
         return [_group_by_column(name, values[name], images.names) for name in names]
 
     wanted = {*ids, *(group.attribute for group in verdict.failure_groups)}
-    groupings = {}
+    failure_ids = {group.id for group in verdict.failure_groups}
+    groupings: dict[str, Grouping] = {}
     for split in split_by_concepts(images, stored):
         if (name := split.attribute) in wanted:
             is_present_n = split.is_member_n != (images.label_n == split.own_class)
@@ -62,7 +69,10 @@ def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str])
         elif name not in groupings:
             conditions = [f"outside {group.id}", f"in {group.id}"]
             groupings[group.id] = Grouping(group.id, conditions, dict.fromkeys(group.images, 1))
-    return list(groupings.values())
+    return [
+        replace(grouping, follows_mistakes=name in failure_ids or name not in ids)
+        for name, grouping in groupings.items()
+    ]
 
 
 def _find_column(name: str, values: Mapping[str, Sequence[Any]]) -> str:

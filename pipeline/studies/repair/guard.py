@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple
 
 from ...analysis.statistics.intervals import Interval
 from ...core.system.counts import format_count
+from ..verdict.remedies import MIN_REPAIR_UNITS
 from .gains import Cost, Gains
 from .invariant_fit import MAX_USEFUL_REMAINDER
 from .options import RepairTolerance
@@ -15,6 +16,8 @@ ROUNDING_ERROR = 1e-9
 MIN_DISTANCE = 0.005
 """For the number of needed images, an estimate counts as at least this far from its threshold."""
 EXPORT_ADVICE = "set export=true to get images for your own training"
+FIELD_ADVICE = "Labelled images from the place of use can show a gain. Give them as field=<path>."
+NO_GAIN = "No gain on real images was shown."
 
 
 class Decision(NamedTuple):
@@ -23,7 +26,7 @@ class Decision(NamedTuple):
     Attributes:
         word: The value of `RepairResult.decision`.
         writes_weights: Whether the new layer is saved.
-        headline: The answer in one sentence.
+        headline: The answer in one or two sentences.
         reasons: Further sentences, which follow the figures.
         images_needed: About how many images would settle an undecided repair.
     """
@@ -35,57 +38,89 @@ class Decision(NamedTuple):
     images_needed: int | None = None
 
 
-def decide(gains: Gains, effects: Sequence[Measurement], tolerance: RepairTolerance) -> Decision:
-    """Judge a repair by its gains, and by what is left of the chosen shortcuts' effects.
+def check_unit_count(n_images: int, n_units: int) -> Decision | None:
+    """Apply the first rule, which needs no fit: few subjects cannot show what a repair does."""
+    if n_units >= MIN_REPAIR_UNITS:
+        return None
+    held = f"its {format_count(n_images, 'images')}"
+    if n_units < n_images:
+        held += f" show only {format_count(n_units, 'independent subjects')}, which"
+    headline = (
+        f"The repair is undecided, because {held} are too few. It is judged on subjects that the "
+        f"fit has not seen, and needs at least {MIN_REPAIR_UNITS}. No weights were written."
+    )
+    n_needed = math.ceil(n_images / max(1, n_units) * MIN_REPAIR_UNITS)
+    return Decision("undecided", False, headline, images_needed=n_needed)
 
-    docs/reference/rules.md lists the rules in the same order.
+
+def decide(
+    gains: Gains,
+    effects: Sequence[Measurement],
+    tolerance: RepairTolerance,
+    has_other_grown: bool = False,
+) -> Decision:
+    """Judge a repair by its gains, and by what is left of the chosen shortcuts' `effects`.
+
+    docs/reference/rules.md lists the rules in the same order. Only the comparisons of a cost with
+    its limit depend on `tolerance`, so a stricter tolerance never accepts more.
     """
-    accuracy = next((rate for rate, _ in gains.costs if rate.name == "accuracy"), None)
-    if accuracy is None:
+    if not any(cost.rate.name.endswith("accuracy") for cost in gains.costs):
         return _refuse("its cost is unknown", "No image is free of the cue. Audit more images.")
-    excesses = [cost for cost in gains.costs if _measure_reserve(cost, tolerance).value < 0]
-    if binding := [cost for cost in excesses if getattr(tolerance, cost.setting) is not None]:
-        return _refuse_costs(binding, tolerance)
+    gain, worst = (
+        Interval(*rate.change) if rate else Interval(0, 0, 0)
+        for rate in (gains.group_mean, gains.worst_group)
+    )
+    may_gain = gain.value > 0 and worst.value >= 0
+    if excesses := _list_excesses(gains.costs, tolerance, with_gain=may_gain):
+        advice = "A higher tolerance accepts this price for the gain." if may_gain else NO_GAIN
+        return _refuse("it costs too much", *excesses, advice)
+    if may_gain and gain.low > 0:
+        return _accept_gain(gains)
 
-    gain = Interval(*gains.worst_group.change) if gains.worst_group else Interval(0, 0, 0)
-    # A worst group can also gain because the layer now guesses, but then the groups' mean falls.
-    helps_groups = gain.value > 0 and bool(gains.group_mean and gains.group_mean.change[0] > 0)
-    if helps_groups and gain.low > 0:
-        return _accept_gain(accuracy, gains)
-
-    weakened = [effect for effect in effects if _is_weakened(effect)]
+    if worst.high < 0:
+        return _refuse("the worst group loses")
     if any(effect.after[2] < 0 for effect in effects):
         advice = f"Audit more images, or {EXPORT_ADVICE}."
         return _refuse("a shortcut now counts against its class", advice)
-    if not weakened and not helps_groups:
+    if has_other_grown:
+        return _refuse("another shortcut has grown", "Repair both findings together.")
+    weakened = [effect for effect in effects if _is_weakened(effect)]
+    if not weakened and not may_gain:
         return _refuse_useless(effects)
-    if gain.high < 0 and tolerance == RepairTolerance():
-        return _refuse("the worst group loses", "Set tolerance.accuracy to accept this cost.")
-    proven = [cost for cost in excesses if _measure_reserve(cost, tolerance).high < 0]
-    if proven and not helps_groups:
-        return _refuse_costs(proven, tolerance)
 
-    reserves = [_measure_reserve(cost, tolerance) for cost in gains.costs]
+    costs = [cost for cost in gains.costs if cost.is_judged]
+    reserves = [_measure_reserve(cost, tolerance, with_gain=False) for cost in costs]
     is_weaker = any(effect.change[2] < 0 for effect in weakened)
     if is_weaker and all(reserve.low >= 0 for reserve in reserves):
-        headline = "The repair is accepted, because it weakens the shortcut at a tolerable cost."
-        if gains.mistakes and gains.mistakes["corrected"] <= gains.mistakes["introduced"]:
-            headline += " It lowers a risk, but not the number of mistakes on these images."
-        return Decision("accepted", True, headline)
+        headline = (
+            f"{NO_GAIN} The repair is accepted only because it weakens the shortcut in our edited "
+            "images, at a tolerable cost."
+        )
+        return Decision("accepted", True, headline, [FIELD_ADVICE])
 
-    growths = [_estimate_growth(gain)] if helps_groups else []
+    growths = [_estimate_growth(gain)] if may_gain else []
+    excesses = _list_excesses(costs, tolerance, with_gain=False)
     if weakened and not excesses:
         benefit = min(_estimate_growth(effect.change) for effect in weakened)
         growths.append(max(benefit, *map(_estimate_growth, reserves)))
-    growths = growths or [_estimate_growth(reserve) for reserve in reserves if reserve.value < 0]
-    n_images = max(rate.n for rate, _ in gains.costs)
-    return _leave_undecided(n_images, min(growths), accuracy, excesses, tolerance)
+    return _leave_undecided(costs, min(growths), excesses)
 
 
-def _measure_reserve(cost: Cost, tolerance: RepairTolerance) -> Interval:
+def _measure_reserve(cost: Cost, tolerance: RepairTolerance, *, with_gain: bool) -> Interval:
     """Return how much further a rate may fall. It is negative if the tolerance is exceeded."""
-    limit = tolerance.get_limit(cost.setting) + ROUNDING_ERROR
+    limit = tolerance.get_limit(cost.setting, with_gain=with_gain) + ROUNDING_ERROR
     return Interval(*(change + limit for change in cost.rate.change))
+
+
+def _list_excesses(
+    costs: Sequence[Cost], tolerance: RepairTolerance, *, with_gain: bool
+) -> list[str]:
+    """Return a sentence on each rate whose measured fall exceeds its tolerance."""
+    return [
+        _describe_excess(cost, tolerance.get_limit(cost.setting, with_gain=with_gain))
+        for cost in costs
+        if _measure_reserve(cost, tolerance, with_gain=with_gain).value < 0
+    ]
 
 
 def _is_weakened(effect: Measurement) -> bool:
@@ -100,30 +135,26 @@ def _estimate_growth(estimate: Estimate) -> float:
     return (width / max(abs(value), MIN_DISTANCE)) ** 2
 
 
-def _accept_gain(accuracy: Measurement, gains: Gains) -> Decision:
-    """Accept a repair that helps the worst group, and explain any loss of overall accuracy."""
-    headline = "The repair is accepted, because the worst group gains"
-    if accuracy.change[0] >= 0 or gains.group_mean is None:
+def _accept_gain(gains: Gains) -> Decision:
+    """Accept a repair that helps on real images, and explain any loss of overall accuracy."""
+    assert gains.group_mean is not None
+    headline = f"The repair is accepted, because the {gains.group_mean.title} rises"
+    losing = [
+        cost.rate for cost in gains.costs if cost.setting == "accuracy" and cost.rate.change[0] < 0
+    ]
+    if not losing:
         return Decision("accepted", True, f"{headline}.")
     price = (
-        "A lower accuracy can be the price of a right repair, because most of these images belong "
-        "to the groups that the original model favours. Use the new weights if the rare groups "
-        f"matter to you. {gains.group_mean.describe()}"
+        "A lower accuracy can be the price of a right repair, because most of those images are of "
+        "the kind that the original model favours. Use the new weights if the others matter to you."
     )
-    return Decision("accepted", True, f"{headline}, although the {accuracy.title} falls.", [price])
+    return Decision("accepted", True, f"{headline}, although the {losing[0].title} falls.", [price])
 
 
 def _refuse(cause: str, *reasons: str) -> Decision:
     """Return a refusal. `cause` is a clause."""
     headline = f"The repair was refused, because {cause}. No weights were written."
     return Decision("refused", False, headline, reasons)
-
-
-def _refuse_costs(excesses: Sequence[Cost], tolerance: RepairTolerance) -> Decision:
-    """Return the refusal of a repair that exceeds some tolerances."""
-    advice = f"Raise the tolerance to accept this cost, or {EXPORT_ADVICE}."
-    reasons = [_describe_excess(cost, tolerance) for cost in excesses]
-    return _refuse("it costs too much", *reasons, advice)
 
 
 def _refuse_useless(effects: Sequence[Measurement]) -> Decision:
@@ -136,26 +167,18 @@ def _refuse_useless(effects: Sequence[Measurement]) -> Decision:
     )
 
 
-def _leave_undecided(
-    n_images: int,
-    growth: float,
-    accuracy: Measurement,
-    excesses: Sequence[Cost],
-    tolerance: RepairTolerance,
-) -> Decision:
+def _leave_undecided(costs: Sequence[Cost], growth: float, excesses: Sequence[str]) -> Decision:
     """Say how many images are needed. Weights are written unless a measured cost is too high."""
+    n_images, accuracy = max(cost.rate.n for cost in costs), costs[0].rate
     unrounded = max(n_images * growth, n_images + 1)
     step = 10 ** max(1, int(math.log10(unrounded)) - 1)
     n_needed = step * math.ceil(unrounded / step)
     headline = (
-        f"The repair is undecided, because {n_images} images are too few. If the rates stay as "
-        f"they are, about {n_needed} are needed."
+        f"{NO_GAIN} The repair is undecided, because {n_images} images are too few. If the rates "
+        f"stay as they are, about {n_needed} are needed."
     )
     if excesses:
-        reasons = [
-            *(_describe_excess(cost, tolerance) for cost in excesses),
-            "No weights were written. Audit more images, or raise the tolerance to get them.",
-        ]
+        reasons = [*excesses, "No weights were written."]
     else:
         doubt = "The weights were written for a trial on other images, not as a proven repair."
         if accuracy.change[1] < 0:
@@ -165,14 +188,13 @@ def _leave_undecided(
     return Decision("undecided", not excesses, headline, reasons, n_needed)
 
 
-def _describe_excess(cost: Cost, tolerance: RepairTolerance) -> str:
+def _describe_excess(cost: Cost, limit: float) -> str:
     """Return the sentence on an accuracy or a recall that falls by more than its tolerance."""
-    rate, setting = cost
-    limit = tolerance.get_limit(setting)
+    rate = cost.rate
     text = (
         f"The {rate.title} falls by {-100 * rate.change[0]:.1f} points on "
-        f"{format_count(rate.n, 'images')}, but tolerance.{setting}={limit:g} allows a fall of "
-        f"only {100 * limit:.1f} points."
+        f"{format_count(rate.n, 'images')}, but tolerance.{cost.setting}={limit:g} allows a fall "
+        f"of only {100 * limit:.1f} points."
     )
     if 0 < limit * rate.n < 1:
         text += " With so few images, losing a single image exceeds this tolerance."

@@ -16,14 +16,15 @@ from .cross_fitting import Candidate, Scores
 from .cue_fit import CueRegression
 from .features import ImageFeatures, PairFeatures
 from .layer import Layer, compute_margins
-from .options import RepairTolerance
+from .options import DEFAULT_LIMITS
 from .region_fit import fit_class_row
 
 PENALTIES = (1.0, 0.1, 0.01, 0.001, 0.0001)
 STRENGTHS = (0.6, 1.0, 1.3)
 OFFSETS = (-2.0, -1.0, 0.0, 1.0, 2.0)
 TOLERANCE_SHARE = 0.5
-"""The share of a tolerance that a candidate may use up, because other images may cost more."""
+"""The share of a default tolerance that a candidate may use up, because other images may cost more.
+The user's tolerances do not steer the search, or a stricter value could get a repair accepted."""
 MAX_USEFUL_REMAINDER = 0.75
 """A candidate that leaves a larger fraction of the shortcuts is chosen only if all do."""
 ACCURACY_WEIGHT = 5.0
@@ -45,7 +46,6 @@ class InvariantSearch:
         original: Its last layer.
         cues: The class of each cue that is repaired, by its ID.
         regions: The same for the contexts and concepts.
-        tolerance: What the repair may cost.
         unseen_fraction: The fraction of the model's classes that have no images.
     """
 
@@ -53,7 +53,6 @@ class InvariantSearch:
     original: Layer
     cues: Mapping[str, int]
     regions: Mapping[str, int]
-    tolerance: RepairTolerance
     unseen_fraction: float
 
     def iter_candidates(self, images: ImageFeatures) -> Iterator[tuple[Candidate, Layer]]:
@@ -92,7 +91,7 @@ class InvariantSearch:
             for kind in ("accuracy", "recall")
         }
         is_costly = any(
-            loss > TOLERANCE_SHARE * self.tolerance.get_limit(kind) for kind, loss in losses.items()
+            loss > TOLERANCE_SHARE * DEFAULT_LIMITS[kind] for kind, loss in losses.items()
         )
         cost = ACCURACY_WEIGHT * losses["accuracy"]
         cost += RECALL_WEIGHT * max(losses["recall"], -RECALL_RESERVE)

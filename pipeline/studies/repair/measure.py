@@ -36,11 +36,13 @@ class Assessment(NamedTuple):
         topics: The measurements of each test with their explanations.
         summary: Sentences for the top of the report.
         effects: If the finding is repaired, the effects by which the guard judges it.
+        has_grown: Whether any test shows a larger effect than before.
     """
 
     topics: Sequence[Topic]
     summary: Sequence[str]
     effects: Sequence[Measurement]
+    has_grown: bool
 
 
 @dataclass(frozen=True)
@@ -67,12 +69,14 @@ class ShortcutComparison:
         topics: list[Topic] = []
         summary: list[str] = []
         effects: list[Measurement] = []
+        has_grown = False
         for test in EDITS:
             pairs = self.images.pairs.get((finding.id, test))
             if pairs is None or len(pairs.image_M) < MIN_PAIRS:
                 continue
             edited, control, effect = self._measure_test(finding, test, class_name, pairs)
             verdict = _judge_change(effect)
+            has_grown |= verdict == HAS_GROWN
             outcome = (
                 f"When {describe_edit(finding, test)}, {edited.before[0]:.0%} of {edited.n} "
                 f"images and {control.before[0]:.0%} of their controls were classified as "
@@ -98,7 +102,7 @@ class ShortcutComparison:
         if not topics:
             text = f"It was not tested, because fewer than {MIN_PAIRS} images suit it."
             topics.append(Topic(heading=heading, text=text))
-        return Assessment(topics, summary, effects)
+        return Assessment(topics, summary, effects, has_grown)
 
     def _measure_test(
         self, finding: AnyFinding, test: str, class_name: str, pairs: PairFeatures

@@ -1,30 +1,34 @@
 """The options of a repair. This module does not import PyTorch."""
 
-from dataclasses import dataclass, field
+import dataclasses
+from dataclasses import dataclass
 
 from ...core.components.limits import at_least, between, inside, setting
 
 DEFAULT_LIMITS = {"accuracy": 0.01, "recall": 0.1}
+LIMITS_WITH_GAIN = {"accuracy": 0.1, "recall": 1.0}
 
 
 @dataclass
 class RepairTolerance:
     """What a repair may cost, as fractions of the images. 0.01 is one percentage point.
 
-    A given value always binds. None stands for `DEFAULT_LIMITS`, unless the worst group gains.
+    A given value always binds. None stands for `DEFAULT_LIMITS`, or for `LIMITS_WITH_GAIN` if the
+    repair helps on real images.
 
     Attributes:
         accuracy: The largest fall of the accuracy on unedited images.
-        recall: The largest fall of the recall of a class whose shortcut is repaired.
+        recall: The largest fall of the recall of a class whose shortcut is repaired. If no finding
+            is chosen, it applies to every class.
     """
 
     accuracy: float | None = setting(None, between(0, 1))
     recall: float | None = setting(None, between(0, 1))
 
-    def get_limit(self, name: str) -> float:
+    def get_limit(self, name: str, *, with_gain: bool = False) -> float:
         """Return the tolerance `accuracy` or `recall`, or its default."""
         limit = getattr(self, name)
-        return DEFAULT_LIMITS[name] if limit is None else limit
+        return (LIMITS_WITH_GAIN if with_gain else DEFAULT_LIMITS)[name] if limit is None else limit
 
 
 @dataclass
@@ -34,6 +38,7 @@ class RepairOptions:
     Attributes:
         findings: The IDs of the findings, concepts or failure groups to repair.
         groups: The columns whose groups are balanced instead of those that the audit has found.
+        field: The path of labelled images from the place of use, which then judge the repair.
         to: The directory of the outcome, or None for a numbered directory in `<out>/repairs`.
         export: Whether to write training images instead of refitting the last layer.
         images: The size of the random sample of the run's images that the repair uses.
@@ -41,10 +46,11 @@ class RepairOptions:
         confidence: The confidence level of the intervals.
     """
 
-    findings: list[str] = field(default_factory=list)
-    groups: list[str] = field(default_factory=list)
+    findings: list[str] = dataclasses.field(default_factory=list)
+    groups: list[str] = dataclasses.field(default_factory=list)
     to: str | None = None
     export: bool = False
     images: int = setting(2000, at_least(12))
-    tolerance: RepairTolerance = field(default_factory=RepairTolerance)
+    tolerance: RepairTolerance = dataclasses.field(default_factory=RepairTolerance)
     confidence: float = setting(0.95, inside(0, 1))
+    field: str | None = None

@@ -1,9 +1,11 @@
 """Choose the images of a repair, and decide which pairs are built from each."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import cycle
 from typing import NamedTuple
 
+from ...analysis.statistics.units import Units
 from ...errors import UsageError
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
@@ -15,6 +17,9 @@ from .options import RepairOptions
 
 MAX_CLASS_IMAGES = 240
 """This many images of a finding's class are used, even if the random sample has fewer."""
+MIN_IMAGES_OF_GROUP = 64
+FIELD_SHARD_PREFIX = "field\t"
+"""It keeps the names of the field images apart from those of the audited images."""
 MAX_TESTS = 256
 MAX_TESTS_OF_OTHER_FINDINGS = 96
 """The number of images on which a finding is tested if it is repaired, and if it is not."""
@@ -70,22 +75,16 @@ def has_label(image: ImageRecord) -> bool:
     return image.label is not None and image.label >= 0
 
 
+def is_from_field(image: ImageRecord) -> bool:
+    """Check whether an image was given as `field`."""
+    return image.shard.startswith(FIELD_SHARD_PREFIX)
+
+
 def select_findings(verdict: Verdict, options: RepairOptions) -> list[AnyFinding]:
     """Return the chosen findings and concepts by ID. Failure groups need no edits, and are omitted.
 
-    Raises UsageError if nothing is chosen, or if an ID is unknown or names the object itself.
+    Raises UsageError if an ID is unknown or names the object itself.
     """
-    if not options.findings and not options.groups:
-        listed = ",".join(entry.id for entry in verdict.findings or verdict.failure_groups)
-        raise UsageError(
-            "findings=[]: Nothing was chosen for the repair. "
-            + (
-                f"List IDs from the report, such as 'findings=[{listed}]'."
-                if listed
-                else "The run has no findings, but you can give the ID of a concept in its report, "
-                "or a column to balance as 'groups=[<column>]'."
-            )
-        )
     ids = set(options.findings) - {group.id for group in verdict.failure_groups}
     try:
         chosen = [verdict.stored.find(finding_id) for finding_id in sorted(ids)]
@@ -106,11 +105,15 @@ def plan_images(
     chosen: Sequence[AnyFinding],
     groupings: Sequence[Grouping],
     n_images: int,
+    field: Sequence[ImageRecord] = (),
+    units: Units | None = None,
 ) -> list[PlannedImage]:
     """Choose the images of a repair, in a random order that depends only on their names.
 
-    Every class and every group is spread evenly over the folds, as far as the units allow.
+    Every class and every group is spread evenly over the folds, as far as the units allow. A rare
+    group gets images beyond the random sample. `units` must cover the `field` images, if any.
     """
+    units = units or stored.units
     chosen_ids = {finding.id for finding in chosen}
     others = [finding for finding in stored.findings if finding.id not in chosen_ids]
     shuffled = _list_images(stored)
@@ -119,6 +122,8 @@ def plan_images(
     for finding in [*chosen, *(other for other in others if other.needs_partners)]:
         members = [image for image in shuffled if get_class(image) == finding.target]
         selected.update(members[:MAX_CLASS_IMAGES])
+    for grouping in groupings:
+        selected.update(_sample_groups(shuffled, grouping))
     images = [image for image in shuffled if image in selected]
 
     # A cue is estimated from these images, so the counter-examples contain their pixels.
@@ -129,15 +134,16 @@ def plan_images(
         for values in finding.group["tried"]
     }
     stratified = sorted(
-        images,
+        [*field, *images],
         key=lambda image: (
+            not is_from_field(image),
             has_label(image),
             get_class(image),
             has_context(image),
             [grouping.numbers.get(image[:2], 0) for grouping in groupings],
         ),
     )
-    folds = divide_into_folds(stratified, stored.units, cue_sources)
+    folds = divide_into_folds(stratified, units, cue_sources)
     independent = set(select_independent(images, stored.units))
     plan = [PlannedImage(image, folds[image], image in sampled, []) for image in images]
     for finding in [*chosen, *others]:
@@ -151,7 +157,16 @@ def plan_images(
                 is_tested = edit.is_tested and members[index] in independent
                 if is_chosen or is_tested:
                     plan[index].edits.append(edit._replace(is_tested=is_tested))
-    return plan
+    return plan + [PlannedImage(image, folds[image], True, []) for image in field]
+
+
+def _sample_groups(images: Sequence[ImageRecord], grouping: Grouping) -> Iterator[ImageRecord]:
+    """Yield the first `MIN_IMAGES_OF_GROUP` images of each group."""
+    counts = Counter[int]()
+    for image in images:
+        counts[number := grouping.numbers.get(image[:2], 0)] += 1
+        if counts[number] <= MIN_IMAGES_OF_GROUP:
+            yield image
 
 
 def _list_images(stored: StoredFindings) -> list[ImageRecord]:

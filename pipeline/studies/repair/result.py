@@ -118,8 +118,9 @@ class RepairResult:
             in the results of earlier releases.
         images_needed: About how many images would settle an undecided repair.
         mistakes: The numbers of labelled `images`, of mistakes `before` the repair, and of those
-            that it has `corrected` and `introduced`. It is empty without labels.
-        fit: The kind of fit that cross-validation chose, `balanced` or `invariant`.
+            that it has `corrected` and `introduced`. It is empty without labels. With `field`,
+            they are those of the field images.
+        fit: The kind of fit that cross-validation chose, `biases`, `balanced` or `invariant`.
         fingerprint: A hash of everything that determines the outcome.
         model: The name of the original model.
         dataset: The name of the dataset.
@@ -129,13 +130,15 @@ class RepairResult:
         weights: The location of the repaired weights, or None if there are none.
         shards: The tars with the training images, if they were exported.
         images: The number of images that fitted the layer (`fit`) and that measured it (`report`).
+            With `field`, it also has the number of those images.
         regularisation: The values that cross-validation chose. `penalty` scales the regularisation,
             `strength` scales the change that undoes cues, `offset` is added to the bias of the
             class of each context or concept, and the weights are pulled towards `anchor` times the
             original weights.
         confidence: The confidence level of the intervals.
         topics: The tables of rates before and after the repair, with their explanations. There is
-            one for the groups, one for the accuracy and the recalls, and one for each test.
+            one for the groups, one for the accuracy and the recalls, and one for each test. The
+            names of the rates of field images begin with `field/`.
         metrics: The rows of the verdict's table of metrics, `before` and `after` the repair. It is
             empty without labels.
     """

@@ -27,6 +27,7 @@ SCHEMA = pa.schema(
         *((name, pa.string()) for name in ("method", "objective", "fingerprint", "content")),
         *((name, pa.int32()) for name in ("label", "prediction")),
         *SCORE_COLUMNS.items(),
+        ("thumbnail", pa.binary()),  # Only a field image has one, by which its copies are found.
         ("has_cue", pa.bool_()),  # Whether the image has the cue of a finding that is repaired.
         # The input of the last layer for each view, followed by that for each edited image.
         ("features", pa.list_(pa.list_(pa.float32()))),

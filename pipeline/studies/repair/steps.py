@@ -10,7 +10,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 import torch
 
-from ...analysis.statistics.units import list_image_names
+from ...analysis.statistics.units import Units, list_image_names
 from ...core.components import build_from_settings, compute_fingerprint
 from ...core.storage import Storage
 from ...errors import UsageError
@@ -20,22 +20,25 @@ from ..findings.editor import UNUSED_EDITS
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding
 from ..findings.step_runner import Session
+from ..verdict.remedies import MAX_REFIT_CLASSES
 from ..verdict.results import Verdict, build_verdict
-from .balanced_fit import MAX_CLASSES, BalancedSearch
-from .cross_fitting import CrossFit, LayerSearch, cross_fit
+from .balanced_fit import FIELD_ANCHORS, BalancedSearch
+from .cross_fitting import LayerSearch, cross_fit
 from .export import export_training_images
 from .features import ImageFeatures
-from .folds import NO_FOLD, check_subject_count, describe_folds
-from .gains import AccuracyComparison
+from .field import FieldImages, describe_learning_curve
+from .folds import NO_FOLD, describe_folds
+from .gains import CLASSES
 from .groups import MIN_GROUP_IMAGES, Grouping, list_groupings
-from .guard import decide
+from .guard import check_unit_count
 from .invariant_fit import InvariantSearch
-from .measure import ShortcutComparison
+from .judgement import Judgement, record_decision
 from .options import RepairOptions
 from .plan import (
     PlannedImage,
     get_class,
     has_label,
+    is_from_field,
     plan_images,
     select_findings,
 )
@@ -58,7 +61,10 @@ class ModelSession(Session, Protocol):
 
 
 def repair_model(
-    command: Mapping[str, Any], session: ModelSession, options: RepairOptions
+    command: Mapping[str, Any],
+    session: ModelSession,
+    options: RepairOptions,
+    field_dataset: Mapping[str, Any] | None = None,
 ) -> RepairResult:
     """Repair the chosen findings of a run, and write the outcome into a directory of its own.
 
@@ -66,6 +72,7 @@ def repair_model(
         command: The settings `out` and `plugins`, and any other `EXECUTION_SETTINGS`.
         session: A `RunSession` of the study `repair`, whose workers run the model.
         options: The options of the repair.
+        field_dataset: The settings of the dataset that `options.field` names, if any.
 
     Returns:
         The outcome, which is also stored as repair.json. A refusal is an outcome, not an error.
@@ -80,22 +87,11 @@ def repair_model(
     verdict = build_verdict(command["out"], source.stored.evidence, source.stored, aggregation)
     chosen = select_findings(verdict, options)
     groupings = list_groupings(verdict, options.findings, options.groups)
-    plan = plan_images(source.stored, chosen, groupings, options.images)
     settings = source.build_settings(
         source.run.location(REPAIRS_DIRECTORY, WORK_DIRECTORY), command
     )
     # The weights are saved in fp32, so they are fitted and measured in fp32.
     settings["engine"] = {**settings["engine"], "precision": "fp32"}
-    step_input = {
-        "plan": plan,
-        "chosen": [finding.id for finding in chosen],
-        "findings": [finding.row["fingerprint"] for finding in (*chosen, *source.stored.findings)],
-    }
-    choices = asdict(replace(options, findings=[], to=None))
-    choices["groups"] = [list(grouping.numbers.values()) for grouping in groupings]
-    fingerprint = compute_fingerprint([ROWS_VERSION, source.weights_hash, step_input, choices])
-    directory = _choose_directory(source.run, options.to, fingerprint)
-
     model = session.load_model(settings)
     if model.weights_hash != source.weights_hash:
         raise UsageError(
@@ -103,6 +99,31 @@ def repair_model(
             "shortcuts. Restore them, or run "
             f"`pixel-quorum findings out={shlex.quote(command['out'])}` again."
         )
+    network, export_reason = None, "export=true is set"
+    if not options.export:
+        try:
+            loader = build_from_settings(settings, "model")
+            network = RefittableNetwork.load(loader, model, command["plugins"])
+        except UnfittableModelError as error:
+            export_reason = str(error)
+    field = None
+    if field_dataset is not None:
+        if network is None:
+            raise UsageError(f"field: These images refit the last layer, but {export_reason}.")
+        field = FieldImages.compute(field_dataset, source, session, settings, model)
+    units = field.units if field else verdict.units
+    records = field.records if field else ()
+    plan = plan_images(source.stored, chosen, groupings, options.images, records, units)
+    step_input = {
+        "plan": [image for image in plan if not is_from_field(image.record)],
+        "chosen": [finding.id for finding in chosen],
+        "findings": [finding.row["fingerprint"] for finding in (*chosen, *source.stored.findings)],
+    }
+    choices = asdict(replace(options, findings=[], to=None))
+    choices["groups"] = [list(grouping.numbers.values()) for grouping in groupings]
+    choices["field"] = [image for image in plan if is_from_field(image.record)]
+    fingerprint = compute_fingerprint([ROWS_VERSION, source.weights_hash, step_input, choices])
+    directory = _choose_directory(source.run, options.to, fingerprint)
     draft = RepairResult(
         status="refused",
         fingerprint=fingerprint,
@@ -115,23 +136,25 @@ def repair_model(
         confidence=options.confidence,
     )
     repair = _Repair(
-        source, session, settings, options, verdict, chosen, groupings, plan, step_input, draft
+        source=source,
+        session=session,
+        settings=settings,
+        options=options,
+        verdict=verdict,
+        chosen=chosen,
+        groupings=groupings,
+        field=field,
+        units=units,
+        plan=plan,
+        step_input=step_input,
+        draft=draft,
     )
-    if options.export:
-        result = repair.export("export=true is set")
-    else:
-        loader = build_from_settings(settings, "model")
-        try:
-            network = RefittableNetwork.load(loader, model, command["plugins"])
-        except UnfittableModelError as error:
-            result = repair.export(str(error))
-        else:
-            result = repair.refit(network)
+    result = repair.refit(network) if network else repair.export(export_reason)
     result.save()
     return result
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class _Repair:
     """The inputs of one call of `repair_model`. `draft` has the fields that all outcomes share."""
 
@@ -142,23 +165,36 @@ class _Repair:
     verdict: Verdict
     chosen: Sequence[AnyFinding]
     groupings: Sequence[Grouping]
+    field: FieldImages | None
+    units: Units
     plan: Sequence[PlannedImage]
     step_input: Mapping[str, Any]
     draft: RepairResult
 
     def refit(self, network: RefittableNetwork) -> RepairResult:
         """Fit and measure a new last layer, and save it if the guard allows that."""
-        judged = [image.record for image in self.plan if image.fold != NO_FOLD]
-        check_subject_count(judged, self.verdict.units)
+        judged = [
+            image.record
+            for image in self.plan
+            if image.fold != NO_FOLD and is_from_field(image.record) == bool(self.field)
+        ]
+        if decision := check_unit_count(len(judged), len(set(self.units.number_images(judged)))):
+            return record_decision(self.draft, decision)
         search, n_views = self._choose_search(network)
         print("Computing the features of clean images and of counter-examples ...", flush=True)
         rows = self._compute("features", views=n_views)
         groupings = self._complete_groupings(rows)
-        images = ImageFeatures.from_rows(rows, self.plan, groupings, n_views)
+        if self.field:
+            rows = pa.concat_tables([rows, self.field.rows])
+        images = ImageFeatures.from_rows(rows, self.plan, groupings, n_views, self.units)
         self._check_pair_counts(images)
         print("Fitting the last layer ...", flush=True)
         fit = cross_fit(search, network.read_layer(), images)
-        result = self._judge(fit, images, groupings)
+        notes = describe_folds(self.units, int((images.fold_N == NO_FOLD).sum()))
+        if self.field and isinstance(search, BalancedSearch):
+            notes = [describe_learning_curve(search, fit, images), *self.field.notes, *notes]
+        judgement = Judgement(fit, images, groupings, self.verdict, self.chosen)
+        result = judgement.complete(self.draft, self.options.tolerance, notes)
         if result.status == "refused":
             return result
         saved = network.save(fit.layer, self._claim_directory(), self.settings["plugins"])
@@ -176,7 +212,7 @@ class _Repair:
         if not self.chosen:
             raise UsageError(
                 f"findings: The last layer is not refitted, because {reason}. Counter-examples "
-                "can be exported for a finding or a concept, but not for a group."
+                "can be exported only for a finding or a concept."
             )
         print("Building counter-examples ...", flush=True)
         rows = self._compute("training_images")
@@ -193,7 +229,7 @@ class _Repair:
 
     def _compute(self, step: str, **values: Any) -> pa.Table:
         """Compute and read the rows of all planned images. `values` join the step's input."""
-        names = [(image.record.shard, image.record.key) for image in self.plan]
+        names = [(image.record.shard, image.record.key) for image in self.step_input["plan"]]
         return compute_step(self.session, self.settings, step, names, {**self.step_input, **values})
 
     def _claim_directory(self) -> Storage:
@@ -211,26 +247,28 @@ class _Repair:
             original=original,
             cues={entry.id: entry.target for entry in self.chosen if entry.id not in regions},
             regions=regions,
-            tolerance=self.options.tolerance,
             unseen_fraction=1 - len({get_class(image.record) for image in self.plan}) / n_classes,
         )
         if obstacle := self._find_obstacle_to_balancing(model, n_classes):
             message = f"The groups cannot be balanced, because {obstacle}."
-            if not self.chosen:
-                raise UsageError(f"{message} Only findings can be repaired.")
+            if not self.chosen or self.field:
+                raise UsageError(f"{message} Only findings can be repaired, without field.")
             print(f"{message} The fit uses only the counter-examples.")
             return invariant, N_VIEWS
         with torch.inference_mode():
             logits_1K = model.logits(torch.zeros(1, *model.preprocessing["input_size"]))
         blank_K = logits_1K[0].double().softmax(0)
+        balanced = BalancedSearch(original, blank_K, has_findings=bool(self.chosen))
+        if self.field:
+            return replace(balanced, anchors=FIELD_ANCHORS), 1
         if invariant.cues and not regions:
-            return BalancedSearch(original, blank_K, rival=invariant), N_VIEWS
-        return BalancedSearch(original, blank_K), 1
+            return replace(balanced, rival=invariant), N_VIEWS
+        return balanced, 1
 
     def _find_obstacle_to_balancing(self, model: Model, n_classes: int) -> str | None:
         """Return a clause that says why the balanced fit cannot be used, or None if it can."""
-        if n_classes > MAX_CLASSES:
-            return f"the model has more than {MAX_CLASSES} classes"
+        if n_classes > MAX_REFIT_CLASSES:
+            return f"the model has more than {MAX_REFIT_CLASSES} classes"
         if model.output == "sigmoid":
             return "the model can give several classes to one image"
         counts = Counter(image.record.label for image in self.plan if has_label(image.record))
@@ -247,40 +285,7 @@ class _Repair:
         if with_cue and not self.options.groups:
             conditions = ["without the cue", "with the cue"]
             groupings.append(Grouping("cue", conditions, dict.fromkeys(with_cue, 1)))
-        return groupings or [Grouping("all", [""])]
-
-    def _judge(
-        self, fit: CrossFit, images: ImageFeatures, groupings: Sequence[Grouping]
-    ) -> RepairResult:
-        """Measure the gains and the shortcuts, and return the outcome that the guard decides."""
-        held_out = images.select(images.fold_N != NO_FOLD)
-        targets = {finding.id: finding.target for finding in self.chosen}
-        accuracies = AccuracyComparison(fit, held_out, groupings, self.verdict)
-        gains = accuracies.measure_gains(sorted(set(targets.values())))
-        shortcuts = ShortcutComparison(fit, held_out, self.source.stored, self.options.confidence)
-        others = [finding for finding in self.verdict.findings if finding.id not in targets]
-        assessments = [
-            shortcuts.assess_finding(finding, is_chosen=finding.id in targets)
-            for finding in (*self.chosen, *others)
-        ]
-        effects = [effect for assessment in assessments for effect in assessment.effects]
-        decision = decide(gains, effects, self.options.tolerance)
-        outcomes = [sentence for assessment in assessments for sentence in assessment.summary]
-        outcomes += describe_folds(self.verdict.units, len(images.names) - len(held_out.names))
-        regularisation = fit.candidate._asdict()
-        return replace(
-            self.draft,
-            status="repaired" if decision.writes_weights else "refused",
-            decision=decision.word,
-            images_needed=decision.images_needed,
-            mistakes=gains.mistakes,
-            metrics=accuracies.tabulate_metrics(),
-            images={"fit": len(images.names), "report": len(held_out.names)},
-            fit=regularisation.pop("kind"),
-            regularisation=regularisation,
-            summary=[decision.headline, *gains.summary, *decision.reasons, *outcomes],
-            topics=[topic for part in (gains, *assessments) for topic in part.topics],
-        )
+        return groupings or [CLASSES]
 
     def _check_pair_counts(self, images: ImageFeatures) -> None:
         """Raise UsageError if too few images can test a chosen finding."""

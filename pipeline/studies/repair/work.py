@@ -18,8 +18,10 @@ from ...data import SampleRef
 from ...data.content import have_different_inputs
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
+from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
 from ..base.work import Row
 from ..findings.class_probe import ClassProbe
+from ..findings.duplicates import make_thumbnail
 from ..findings.editor import UNUSED_EDITS, Pair, RepairImages
 from ..findings.replay import FindingReplay
 from ..findings.tiles import TILE_SIDE_PIXELS
@@ -145,6 +147,22 @@ class FeatureWork(PlannedWork):
         ]
         row = {"has_cue": has_cue, "features": features_BD.tolist(), "pairs": pair_columns}
         return [row | probe.cost]
+
+
+@dataclass(frozen=True, kw_only=True)
+class FieldWork(StepWork):
+    """The work that computes the input of the last layer for an image from the place of use."""
+
+    kind: ClassVar[RowKind] = REPAIR
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Run the model on the image as it is."""
+        probe = ClassProbe(self.model, 0)
+        features_1D = yield from probe.run_model(image.image_CHW[None], features=True)
+        if not features_1D.isfinite().all():
+            raise ValueError(NON_FINITE_LOGITS_MESSAGE)
+        row = {"has_cue": False, "features": features_1D.tolist(), "pairs": []}
+        return [row | {"thumbnail": make_thumbnail(image.pixels_HWC)} | probe.cost]
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -40,12 +40,20 @@ class Looks:
     note: str = ""
 
 
+class Embeddings(NamedTuple):
+    """The general encoder's embeddings of m among n images."""
+
+    is_embedded_n: np.ndarray
+    embedding_mD: np.ndarray | None
+
+
 def find_looks(
     session: Session, settings: Mapping[str, Any], evidence: pa.Table, input_side: int
-) -> Looks:
+) -> tuple[Looks, Embeddings | None]:
     """Embed and cluster the images of the first pass, which the model sees at `input_side`."""
     if min(input_side**2, np.median(evidence["pixels"])) < MIN_IMAGE_SIDE**2:
-        return Looks(note=f"Images under {MIN_IMAGE_SIDE} pixels a side are not grouped by look.")
+        note = f"Images under {MIN_IMAGE_SIDE} pixels a side are not grouped by look."
+        return Looks(note=note), None
     try:
         load_encoder(DEFAULT_ENCODER, side=EMBEDDING_SIDE_PIXELS)
     except UsageError:
@@ -53,7 +61,8 @@ def find_looks(
             f"Looks come from the model's own features, because {DEFAULT_ENCODER} could not be "
             "downloaded. Such groups tend to gather the mistakes, so judge them by their pictures."
         )
-        return Looks(clusters=cluster_images(evidence, _read_own_features(evidence)), note=note)
+        clusters = cluster_images(evidence, _read_own_features(evidence))
+        return Looks(clusters=clusters, note=note), None
     print("\nLooks: grouping the images that look alike.", flush=True)
     rows = run_step(session, settings, "embeddings", ["embedding"])
     rows = rows.filter(pc.field("status") == "ok")
@@ -63,7 +72,8 @@ def find_looks(
     if positions.null_count:
         note = f"{positions.null_count} images could not be embedded, and have no look."
     embedded = evidence.select(["shard", "key", "label"]).filter(positions.is_valid())
-    return Looks(clusters=cluster_images(embedded, embedding_nD), note=note)
+    looks = Looks(clusters=cluster_images(embedded, embedding_nD), note=note)
+    return looks, Embeddings(np.array(positions.is_valid().to_pylist()), embedding_nD)
 
 
 def cluster_images(rows: pa.Table, embedding_nD: np.ndarray | None) -> list[list[ImageName]]:

@@ -12,11 +12,13 @@ Modules:
     steps: Finds the subjects, leaks and looks, which `audit_setup` stores.
     leaks, subjects, giveaways: Whether the images can show the accuracy.
     thresholds: Whether another decision threshold would remove many mistakes.
+    remedies: Whether other biases, a new last layer or another backbone would help.
     accuracy: The accuracy overall and by class, and the confusions.
     group_kinds: The splits by the user's columns, by shortcuts, by image quality and by look.
     failure_groups: Chooses failure groups on half of the images, and confirms them on the rest.
     results: The `Verdict`.
     sentences: The verdict in words, from `metric_sentences`, `data_sentences` and `shortcuts`.
+    advice: What to do next.
     records: The verdict as JSON and as tables.
     presentation: The verdict in the report and in trackers.
 """

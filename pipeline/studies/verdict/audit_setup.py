@@ -10,6 +10,7 @@ import pyarrow as pa
 from ...core.storage import Storage
 from ..similarity.leaks import Copy, LeakSearch
 from ..similarity.looks import Looks
+from .remedies import Forecast
 
 SETUP_PATH = "findings/setup.json"
 
@@ -28,6 +29,8 @@ class AuditSetup:
         warnings: The doubts about the model, the labels and the subjects.
         leaks: The result of the search of the training images, if there were any.
         looks: The clusters of similar images.
+        has_last_layer: Whether the model ends in a linear layer, which a repair could refit.
+        backbone_forecast: What a probe on the embeddings of the looks achieves, if that is known.
     """
 
     dataset: str = ""
@@ -39,6 +42,8 @@ class AuditSetup:
     warnings: Sequence[str] = ()
     leaks: LeakSearch | None = None
     looks: Looks = field(default_factory=Looks)
+    has_last_layer: bool = True
+    backbone_forecast: Forecast | None = None
 
     @classmethod
     def load(cls, run: Storage, rows: pa.Table) -> Self:
@@ -50,6 +55,8 @@ class AuditSetup:
         if leaks := values["leaks"]:
             leaks["copies"] = [Copy(*entry) for entry in leaks["copies"]]
             values["leaks"] = LeakSearch(**leaks)
+        if forecast := values.get("backbone_forecast"):
+            values["backbone_forecast"] = Forecast(*forecast)
         return cls(**values | {"looks": Looks(**values["looks"])})
 
     def save(self, run: Storage) -> None:

@@ -93,18 +93,26 @@ def drop_training_rows(rows: pa.Table, split: str | None) -> tuple[pa.Table, lis
     ]
 
 
+def inherit_reading(
+    settings: Mapping[str, Any], other: DatasetSettings, role: str
+) -> dict[str, Any]:
+    """Let a further dataset be read as the audited images are. `role` goes into its name."""
+    dataset, out = settings["dataset"], settings.get("source", settings["out"])
+    is_written = any(is_written_by_api(node, out) for node in (other, dataset))
+    has_same_form = _describe_form(other) == _describe_form(dataset) and not is_written
+    shared = (*_DECODING_SETTINGS, *(_LAYOUT_SETTINGS if has_same_form else ()))
+    inherited = {name: dataset[name] for name in shared if name in dataset}
+    return {**other, **inherited, "name": f"{dataset['name']}-{role}", "boxes": "none"}
+
+
+def is_written_by_api(dataset: DatasetSettings, out: str) -> bool:
+    """Return whether a dataset is a list that stands for a Python object, in its own layout."""
+    return Path(out, "inputs").resolve() in Path(str(dataset.get("path"))).resolve().parents
+
+
 def _adapt_training(settings: Mapping[str, Any], train: DatasetSettings) -> DatasetSettings:
     """Let the path `train` be read as the audited images are, and choose its training split."""
-    dataset = settings["dataset"]
-    # A list that the Python API has written for an object has a layout of its own.
-    inputs = Path(settings["out"], "inputs").resolve()
-    is_written = any(
-        inputs in Path(str(node.get("path"))).resolve().parents for node in (train, dataset)
-    )
-    has_same_form = _describe_form(train) == _describe_form(dataset) and not is_written
-    shared = (*_DECODING_SETTINGS, *(_LAYOUT_SETTINGS if has_same_form else ()))
-    train = {**train, **{name: dataset[name] for name in shared if name in dataset}}
-    train |= {"name": f"{dataset['name']}-training", "boxes": "none"}
+    train = inherit_reading(settings, train, "training")
     try:
         splits = find_splits(build_dataset({**settings, "dataset": train}))
     except UsageError as error:

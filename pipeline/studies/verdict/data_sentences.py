@@ -108,8 +108,12 @@ def advise_on_data(verdict: Verdict) -> list[Statement]:
     if suspected := verdict.suspected_subjects:
         text = "If the paths name patients, slides or other subjects, audit again with:"
         advice.append(Statement(text, _format_identity(suspected.setting)))
-    if any(entry.source != "column" for entry in verdict.giveaways):
-        text = "Audit images in which all classes come from one source, under the same conditions."
+    if telling := [entry for entry in verdict.giveaways if entry.source != "column"]:
+        classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
+        text = (
+            f"Collect {classes} from one source and under the same conditions, so that "
+            f"{telling[0].description} no longer gives the label away, and audit those images."
+        )
         advice.append(Statement(text))
     return advice
 

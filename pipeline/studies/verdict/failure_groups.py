@@ -273,6 +273,8 @@ def _build_group(
             f"Images of {name_class(split.own_class)} {split.own_condition}, and other images "
             f"{split.condition}"
         )
+    if split.needs_example:
+        description += f" {images.names[members[0]][1]}"
     return FailureGroup(
         id=f"group-{compute_fingerprint([split.attribute, members.tolist()])[:ID_DIGITS]}",
         kind=split.kind,

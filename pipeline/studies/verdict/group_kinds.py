@@ -61,13 +61,13 @@ def iter_splits(
     for cluster in looks:
         members, score_n = images.locate(cluster), np.zeros(len(images.names))
         score_n[members] = np.arange(len(members), 0, -1)
-        condition = f"that look like {cluster[0][1]}"
         yield Split(
             kind="look",
             attribute="look",
-            condition=condition,
+            condition="that look like",
             is_member_n=score_n > 0,
             score_n=score_n,
+            needs_example=True,
         )
 
 

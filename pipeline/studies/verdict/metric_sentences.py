@@ -103,18 +103,6 @@ def describe_threshold(verdict: Verdict, gain: ThresholdGain) -> str:
     )
 
 
-def advise_on_thresholds(verdict: Verdict) -> list[Statement]:
-    """Return how to use a better threshold."""
-    if not verdict.thresholds:
-        return []
-    text = "If these images are like those in use, move the threshold as described above."
-    if verdict.is_multi_label:
-        return [Statement(text)]
-    return [
-        Statement(f"{text} To audit with it, add:", f"threshold={verdict.thresholds[0].threshold}")
-    ]
-
-
 def _describe_overall(verdict: Verdict) -> str:
     record, sentences = verdict.metrics[0], []
     if record["balanced_accuracy"] is not None:

@@ -9,6 +9,7 @@ from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data.key_lists import format_key_list
 from .accuracy import RateEstimate
+from .advice import list_advice
 from .data_sentences import describe_giveaway
 from .failure_groups import FailureGroup
 from .leaks import CLEAN_LIST_PATH
@@ -50,6 +51,15 @@ def build_json(verdict: Verdict) -> dict[str, Any]:
         "leaks": _build_leak_record(verdict),
         "suspected_subjects": suspected and suspected._asdict(),
         "better_thresholds": [gain._asdict() for gain in verdict.thresholds],
+        "forecasts": {
+            name: forecast and forecast._asdict()
+            for name, forecast in (
+                ("biases", verdict.bias_forecast),
+                ("last_layer", verdict.refit_forecast),
+                ("backbone", verdict.setup.backbone_forecast),
+            )
+        },
+        "advice": [{"text": step.text, "command": step.command} for step in list_advice(verdict)],
         "giveaways": [
             {
                 "kind": entry.kind,

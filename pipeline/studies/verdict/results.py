@@ -7,6 +7,7 @@ from functools import cached_property, partial
 import pyarrow as pa
 
 from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.classifications import read_matrix
 from ...analysis.statistics.units import Units, list_image_names
 from ...core.compat.old_members import serve_old_members
 from ...core.storage import Storage
@@ -27,6 +28,7 @@ from .failure_groups import FailureGroup, find_failure_groups
 from .giveaways import Giveaway, find_giveaways
 from .group_kinds import iter_splits, read_metadata_columns
 from .leaks import Leaks, assess_leaks
+from .remedies import Forecast, forecast_biases, forecast_probe
 from .subjects import SuspectedSubjects, suspect_subjects
 from .thresholds import ThresholdGain, find_better_thresholds
 
@@ -113,6 +115,16 @@ class Verdict:
     def thresholds(self) -> list[ThresholdGain]:
         """The decision thresholds that would remove many mistakes."""
         return find_better_thresholds(self.labelled)
+
+    @cached_property
+    def bias_forecast(self) -> Forecast | None:
+        """What other biases would achieve, or None if these images cannot tell."""
+        return forecast_biases(self.labelled)
+
+    @cached_property
+    def refit_forecast(self) -> Forecast | None:
+        """What a new layer on the model's features would achieve, or None if that is unknown."""
+        return forecast_probe(self.labelled, read_matrix(self.labelled.rows, "embedding"))
 
     @cached_property
     def suspected_subjects(self) -> SuspectedSubjects | None:

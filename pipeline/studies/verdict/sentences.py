@@ -4,10 +4,10 @@ import textwrap
 
 from ...core.system.counts import format_count
 from ..findings.rows import EVIDENCE
-from .data_sentences import advise_on_data, describe_leak, list_data_warnings, state_data
+from .advice import list_advice
+from .data_sentences import describe_leak, list_data_warnings, state_data
 from .failure_groups import FailureGroup
 from .metric_sentences import (
-    advise_on_thresholds,
     describe_weak_classes,
     list_metric_warnings,
     state_metrics,
@@ -16,18 +16,14 @@ from .metric_sentences import (
 from .results import Verdict
 from .shortcut_splits import list_directed_findings
 from .shortcuts import (
-    advise_on_boxes,
-    advise_on_findings,
     list_causes,
     list_shortcut_warnings,
     state_findings,
 )
 from .statements import (
-    MAX_LISTED_ENTRIES,
     Statement,
     format_accuracy,
     format_rate,
-    format_repair_command,
     truncate_statements,
 )
 
@@ -68,7 +64,7 @@ def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
         "How good is it?": [*state_metrics(verdict), *state_data(verdict)],
         "Where does it fail?": _state_failure_groups(verdict),
         "Why?": [*state_thresholds(verdict), *state_findings(verdict)],
-        "What to do next": _state_advice(verdict),
+        "What to do next": list_advice(verdict),
     }
 
 
@@ -132,23 +128,3 @@ def _state_failure_groups(verdict: Verdict) -> list[Statement]:
     if list_causes(verdict):
         text = f"It fails on images that have a shortcut of another class, as shown below. {text}"
     return [Statement(text), *notes]
-
-
-def _state_advice(verdict: Verdict) -> list[Statement]:
-    """Return the next steps, the most useful first."""
-    advice = [*advise_on_data(verdict), *advise_on_thresholds(verdict)]
-    if verdict.overall is None:
-        advice.append(Statement("Put the images into a folder for each class, and audit again."))
-    if groups := verdict.failure_groups:
-        these = "the group" if len(groups) == 1 else "the groups"
-        advice.append(Statement(f"Add training images like those in {these} above, and retrain."))
-    if verdict.findings:
-        advice += advise_on_findings(verdict)
-    elif groups:
-        text = "If every class has images here, you can instead refit the last layer to them:"
-        advice.append(Statement(text, format_repair_command(verdict, groups[:MAX_LISTED_ENTRIES])))
-    if verdict.confusions and not (list_causes(verdict) or verdict.thresholds):
-        advice.append(Statement("Check the labels of the mistakes, in tables/mistakes.csv."))
-    return [*advice, *advise_on_boxes(verdict)] or [
-        Statement("Audit harder images, such as those of another camera, site or season.")
-    ]

@@ -18,7 +18,6 @@ from .results import Verdict
 from .statements import (
     MAX_LISTED_ENTRIES,
     Statement,
-    format_repair_command,
     quote_class,
     truncate_statements,
 )
@@ -125,14 +124,3 @@ def list_shortcut_warnings(verdict: Verdict) -> list[str]:
     if subjects := [findings[0].wording.subject for findings in kinds[MAX_WARNINGS:]]:
         warnings.append(f"The model also relies on {', and on '.join(subjects)}.")
     return warnings
-
-
-def advise_on_findings(verdict: Verdict) -> list[Statement]:
-    """Return how to get rid of the shortcuts. There must be a finding."""
-    texts = dict.fromkeys(finding.wording.advice for finding in verdict.findings)
-    advice, causes = list(map(Statement, texts)), list_causes(verdict)
-    text = "To weaken the shortcut without retraining, refit the last layer:"
-    if not causes:
-        text = f"The shortcut may cause mistakes on other data, so watch it there. {text}"
-    chosen = causes[:MAX_LISTED_ENTRIES] or verdict.findings[:1]
-    return [*advice, Statement(text, format_repair_command(verdict, chosen))]

@@ -20,6 +20,7 @@ class Split:
         own_class: For a context or a concept, its class. The picked images of that class lack it,
             while the picked images of other classes have it.
         own_condition: The words for the picked images of `own_class`.
+        needs_example: Whether the key of the group's most typical image completes `condition`.
     """
 
     kind: str
@@ -29,3 +30,4 @@ class Split:
     score_n: np.ndarray | None = None
     own_class: int | None = None
     own_condition: str = ""
+    needs_example: bool = False

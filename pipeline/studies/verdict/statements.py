@@ -10,7 +10,6 @@ from ...core.system.credentials import redact_secrets
 from ..findings.results import AnyFinding
 from ..findings.wording import format_percent, quote_class_name
 from .accuracy import RateEstimate
-from .failure_groups import FailureGroup
 from .results import Verdict
 
 MAX_LISTED_CLASSES = 5
@@ -36,10 +35,14 @@ class Statement(NamedTuple):
     caption: str = ""
 
 
-def format_repair_command(verdict: Verdict, chosen: Sequence[AnyFinding | FailureGroup]) -> str:
-    """Return the command that repairs some findings or failure groups."""
-    ids = ",".join(entry.id for entry in chosen)
-    settings = [f"out={redact_secrets(verdict.out)}", f"findings=[{ids}]"]
+def format_repair_command(
+    verdict: Verdict, chosen: Sequence[AnyFinding], further: Sequence[str] = ()
+) -> str:
+    """Return the command of a repair, with any chosen findings and further settings."""
+    settings = [f"out={redact_secrets(verdict.out)}"]
+    if chosen:
+        settings.append(f"findings=[{','.join(entry.id for entry in chosen)}]")
+    settings += further
     if verdict.plugins:
         settings.append(f"plugins=[{','.join(verdict.plugins)}]")
     return f"pixel-quorum repair {shlex.join(settings)}"

@@ -21,6 +21,7 @@ from ..similarity.looks import find_looks
 from .accuracy import LabelledImages
 from .audit_setup import AuditSetup
 from .audited_data import AuditedData
+from .remedies import forecast_probe
 
 MIN_GROUP_MISTAKES = 6
 """Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
@@ -77,11 +78,12 @@ def record_setup(
         threshold=settings["threshold"],
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
         leaks=leaks if leaks and leaks.n_training else None,
+        has_last_layer=model.last_layer is not None,
     ).save(run)
 
 
 def record_looks(session: SwitchingSession, settings: Mapping[str, Any]) -> None:
-    """Add the clusters of similar images to the set-up, once the search has stored its verdict."""
+    """Add the looks and their probe to the set-up, once the search has stored its verdict."""
     run = RunDir(settings["out"], EVIDENCE)
     options = AggregationOptions(plugins=settings.get("plugins", ()))
     stored = load_findings(run, options)
@@ -94,4 +96,8 @@ def record_looks(session: SwitchingSession, settings: Mapping[str, Any]) -> None
     if images.is_wrong_n.sum() >= MIN_GROUP_MISTAKES:
         side = min(stored.image_reader.preprocessing["input_size"][1:])
         with session.switch_to_helper_study("similarity"):
-            replace(setup, looks=find_looks(session, settings, images.rows, side)).save(run)
+            looks, embeddings = find_looks(session, settings, images.rows, side)
+        forecast = embeddings and forecast_probe(
+            images.keep(embeddings.is_embedded_n), embeddings.embedding_mD
+        )
+        replace(setup, looks=looks, backbone_forecast=forecast).save(run)

@@ -68,7 +68,7 @@ def _cross_validate(
         if is_large and gain.low > 0 and balance_m @ change_m > 0:
             return ThresholdGain(
                 label,
-                _round_probability(_choose_cut(is_true_m, log_odds_m, weight_m)),
+                round_probability(_choose_cut(is_true_m, log_odds_m, weight_m)),
                 (float(was_right_m.mean()), float(is_right_m.mean())),
                 (float(np.mean(balance_m * was_right_m)), float(np.mean(balance_m * is_right_m))),
             )
@@ -85,7 +85,7 @@ def _choose_cut(is_true_m: np.ndarray, log_odds_m: np.ndarray, weight_m: np.ndar
     return float(score_s[best : best + 2].mean())
 
 
-def _round_probability(log_odds: float) -> float:
+def round_probability(log_odds: float) -> float:
     """Keep three digits of a probability's distance from 0 or 1."""
     log_odds = min(30.0, max(-30.0, log_odds))
     return round(float(expit(log_odds)), 2 - math.floor(math.log10(expit(-abs(log_odds)))))

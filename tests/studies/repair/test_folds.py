@@ -1,11 +1,8 @@
 """The images of one unit share a fold, so that a repair is judged on unseen subjects."""
 
-import pytest
-
 from pipeline.analysis.statistics.units import Units, group_images
-from pipeline.errors import UsageError
 from pipeline.studies.findings.rows import ImageRecord
-from pipeline.studies.repair.folds import NO_FOLD, check_subject_count, divide_into_folds
+from pipeline.studies.repair.folds import NO_FOLD, divide_into_folds
 
 SUBJECTS = [0, 0, "b", None, None, "c", "b", 0]
 IMAGES = [ImageRecord("s", str(i), str(i), 0, "", int(i > 5)) for i in range(len(SUBJECTS))]
@@ -19,9 +16,3 @@ def test_the_images_of_one_subject_share_a_fold_across_classes():
 def test_a_subject_from_which_a_cue_was_estimated_judges_nothing():
     folds = divide_into_folds(IMAGES, UNITS, [IMAGES[2]])
     assert list(folds.values()) == [0, 0, NO_FOLD, 1, 2, 3, NO_FOLD, 0]
-
-
-def test_too_few_subjects_are_refused_with_that_reason():
-    check_subject_count(IMAGES, UNITS)
-    with pytest.raises(UsageError, match="No class has more than 3"):
-        check_subject_count(IMAGES[:4], UNITS)

@@ -47,7 +47,10 @@ def test_a_finding_a_failure_group_or_a_column_corrects_the_mistakes(out, choice
     result = load_repair(tmp_path)
     assert (result.decision, result.fit) == ("accepted", "balanced")
     assert "corrects 16 of 16 mistakes and introduces 0" in str(result).splitlines()[1]
-    assert result.numbers[f"{group['id']}/after"] == result.numbers["worst_group/change"] == 1
+    assert result.numbers[f"{group['id']}/after"] == result.numbers["worst_group/after"] == 1
+    # A group that was chosen for its mistakes cannot be the worst group, so all dogs are.
+    worst = 40 / 56 if "{id}" in choice else 0
+    assert result.numbers["worst_group/before"] == pytest.approx(worst)
 
     network = pets.network()
     network.load_state_dict(torch.load(result.weights))

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from pipeline.studies.repair.gains import Cost, Gains
-from pipeline.studies.repair.guard import decide
+from pipeline.studies.repair.guard import check_unit_count, decide
 from pipeline.studies.repair.options import RepairTolerance
 from pipeline.studies.repair.rates import compare_groups, compare_rates
 from pipeline.studies.repair.result import Measurement
@@ -17,6 +17,7 @@ UNCHANGED = [(20, 0, 0, 280)] * 2
 SLIGHTLY_WORSE = [(2, 0, 2, 21), (68, 0, 0, 157)]
 MUCH_WORSE = [(60, 0, 0, 240), (0, 0, 30, 270)]
 RARE_GROUP_LOST = [(0, 0, 10, 10), (0, 0, 0, 3000)]
+COSTLY = [(5, 45, 0, 0), (0, 0, 150, 400)]
 GONE, LEFT, REVERSED = 0.0, 0.55, -0.4
 
 
@@ -26,25 +27,24 @@ def build_outcomes(counts_G4):
     return hit_2N, cell_N // 4 == np.arange(len(counts_G4))[:, None]
 
 
-def judge(counts_G4, remainder, **tolerance):
+def judge(counts_G4, remainder, has_other_grown=False, **tolerance):
     hit_2N, is_member_GN = build_outcomes(counts_G4)
     worst, mean = compare_groups(hit_2N, is_member_GN, 0.95)
     cost = Cost(compare_rates("accuracy", "accuracy", hit_2N, 0.95), "accuracy")
     before, after, change = ((x, x - 0.1, x + 0.1) for x in (0.6, remainder, remainder - 0.6))
     effect = Measurement(name="gap", title="gap", n=50, before=before, after=after, change=change)
-    _, corrected, introduced, _ = np.sum(counts_G4, 0)
-    mistakes = {"corrected": corrected, "introduced": introduced}
-    gains = Gains(costs=[cost], mistakes=mistakes, worst_group=worst, group_mean=mean)
-    return decide(gains, [effect], RepairTolerance(**tolerance))
+    gains = Gains(costs=[cost], worst_group=worst, group_mean=mean)
+    return decide(gains, [effect], RepairTolerance(**tolerance), has_other_grown)
 
 
 @pytest.mark.parametrize(
     ("counts", "remainder", "word", "writes_weights", "phrase"),
     [
         (BIASED, LEFT, "accepted", True, "can be the price of a right repair"),
-        (UNCHANGED, GONE, "accepted", True, "lowers a risk, but not the number of mistakes"),
+        (UNCHANGED, GONE, "accepted", True, "accepted only because it weakens"),
         (FEW_BIASED, GONE, "undecided", False, "100 images are too few"),
         (SLIGHTLY_WORSE, GONE, "undecided", True, "not as a proven repair"),
+        (COSTLY, GONE, "refused", False, "falls by 17.5 points"),
         (GUESSING, GONE, "refused", False, "costs too much"),
         (MUCH_WORSE, GONE, "refused", False, "costs too much"),
         (RARE_GROUP_LOST, GONE, "refused", False, "the worst group loses"),
@@ -61,6 +61,37 @@ def test_each_outcome_gets_its_decision(counts, remainder, word, writes_weights,
 def test_a_given_tolerance_binds_even_if_the_worst_group_gains():
     assert judge(BIASED, GONE, accuracy=0.02).word == "refused"
     assert judge(BIASED, GONE, accuracy=0.025).word == "accepted"
+
+
+@pytest.mark.parametrize("counts", [UNCHANGED, SLIGHTLY_WORSE, FEW_BIASED])
+def test_a_repair_without_a_shown_gain_says_that_first(counts):
+    assert judge(counts, GONE).headline.startswith("No gain on real images was shown.")
+
+
+def test_a_weaker_shortcut_does_not_count_if_another_has_grown():
+    assert judge(UNCHANGED, GONE, has_other_grown=True).word == "refused"
+
+
+def test_a_stricter_tolerance_never_accepts_more():
+    rng = np.random.default_rng(0)
+    drawn = [rng.multinomial(300, rng.dirichlet([0.5, 0.3, 0.1, 8]), 2) for _ in range(12)]
+    words = set()
+    for counts in (BIASED, UNCHANGED, RARE_GROUP_LOST, COSTLY, *drawn):
+        for limits in ((0.0, 0.005, 0.01, None), (0.01, 0.03, 0.1, 1.0)):
+            decisions = [judge(counts, GONE, accuracy=limit) for limit in limits]
+            for outcomes in zip(
+                *((x.word == "accepted", x.writes_weights) for x in decisions), strict=True
+            ):
+                assert list(outcomes) == sorted(outcomes)
+            words |= {decision.word for decision in decisions}
+    assert words == {"accepted", "refused", "undecided"}
+
+
+def test_few_subjects_cannot_decide_however_many_images_they_have():
+    decision = check_unit_count(n_images=160, n_units=8)
+    assert (decision.word, decision.writes_weights) == ("undecided", False)
+    assert "only 8 independent subjects" in decision.headline and decision.images_needed == 400
+    assert check_unit_count(n_images=20, n_units=20) is None
 
 
 def test_about_the_stated_number_of_images_settles_an_undecided_repair():

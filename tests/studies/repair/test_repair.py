@@ -123,7 +123,9 @@ def test_a_repeated_repair_computes_nothing_and_another_overwrites_nothing(out, 
 
 def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, capsys):
     out = search(tmp_path, colour_network().state_dict())
-    assert f"pixel-quorum repair out={out} '{CONTEXT}'" in capsys.readouterr().out
+    advice = " ".join(capsys.readouterr().out.split())
+    assert f"pixel-quorum repair out={out} 'field=<those images>'" in advice
+    assert "too few to decide a repair" in advice and CONTEXT not in advice
 
     arguments = (f"baseline={out}", f"out={tmp_path / 'nightly'}", "tolerance.auc=null", PLUGINS)
     run_job_inline("reevaluate", *arguments, "gallery=0")
@@ -135,7 +137,6 @@ def test_unusable_requests_name_their_cause(out, tmp_path):
     concepts = pixel_quorum.load_findings(out, plugins=["tests"]).concepts
     object_id = next(concept.id for concept in concepts if concept.role == "object")
     for argument, message in (
-        ("findings=[]", r"such as 'findings=\[.*context-0"),
         ("findings=[context-9]", "findings=context-9: No finding or concept has this ID"),
         ("groups=[camera]", "no such column. Their columns are strength"),
         ("groups=[strength]", "the limit is 50"),
@@ -178,9 +179,8 @@ def test_a_repair_that_costs_more_than_a_tolerance_is_refused(out, tmp_path, mon
         text = " ".join(str(pixel_quorum.load_repair(tmp_path)).split())
         assert f"allows a fall of only {100 * limit:.1f} points" in text
         assert ("losing a single image" in text) == is_below_one_image
-    assert run_job_inline(*arguments, "tolerance.accuracy=0.5") == 0 and list(
-        tmp_path.glob("*.pth")
-    )
+    assert run_job_inline(*arguments, "tolerance.accuracy=0.5") == 3
+    assert "because the worst group loses" in str(pixel_quorum.load_repair(tmp_path))
 
 
 def test_a_model_without_a_linear_end_gets_training_images(tmp_path):

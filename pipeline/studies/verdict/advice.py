@@ -1,0 +1,163 @@
+"""Say what to do next, in the order in which the steps should be taken.
+
+Data whose accuracy cannot be believed is mended first. The cheapest remedy follows, then more
+labels, a repair, and another network. A repair is suggested only if these images can decide it.
+"""
+
+import math
+from collections.abc import Sequence
+
+from ...core.system.counts import format_count
+from .data_sentences import advise_on_data
+from .remedies import MIN_GAIN, MIN_REPAIR_UNITS, Forecast, has_all_classes
+from .results import Verdict
+from .shortcuts import advise_on_boxes, list_causes
+from .statements import MAX_LISTED_ENTRIES, Statement, format_repair_command
+
+MAX_LEAKED_SHARE = 0.1
+"""If more of the images have leaked, they would flatter the original model and mislead a fit."""
+MIN_UNITS_FOR_COST = 1000
+"""A repair that corrects nothing must show a loss below one point, which takes about this many."""
+MAX_UNSTATED_LOSS = 0.05
+FIELD_IMAGES_PER_CLASS = 10
+MIN_FIELD_IMAGES = 60
+
+
+def list_advice(verdict: Verdict) -> list[Statement]:
+    """Return the next steps."""
+    advice = advise_on_data(verdict)
+    if verdict.overall is None:
+        advice.append(Statement("Put the images into a folder for each class, and audit again."))
+    advice += _advise_on_threshold(verdict)
+    advice += _advise_on_images(verdict)
+    advice += _advise_on_repair(verdict)
+    advice += _advise_on_backbone(verdict)
+    is_explained = list_causes(verdict) or verdict.thresholds or _is_clear(verdict.bias_forecast)
+    if verdict.confusions and not is_explained:
+        advice.append(Statement("Check the labels of the mistakes, in tables/mistakes.csv."))
+    return [*advice, *advise_on_boxes(verdict)] or [
+        Statement("Audit harder images, such as those of another camera, site or season.")
+    ]
+
+
+def _advise_on_threshold(verdict: Verdict) -> list[Statement]:
+    """Return how to use a better threshold, or better biases."""
+    forecast, advice = verdict.bias_forecast, []
+    condition = "If these images are like those in use"
+    if forecast and forecast.is_clear and not _find_obstacle(verdict):
+        part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
+        text = f"{condition}, move the {part}. {_describe(forecast)} This writes the weights:"
+        advice.append(Statement(text, _format_command(verdict, forecast)))
+    elif verdict.thresholds:
+        advice.append(Statement(f"{condition}, move the threshold as described above."))
+    if verdict.thresholds and not verdict.is_multi_label:
+        setting = f"threshold={verdict.thresholds[0].threshold}"
+        advice.append(Statement("To audit your own weights with that threshold, add:", setting))
+    return advice
+
+
+def _advise_on_images(verdict: Verdict) -> list[Statement]:
+    """Return which images to label or to collect."""
+    advice = []
+    if groups := verdict.failure_groups:
+        worst = max(groups, key=lambda group: group.error_rate.value)
+        text = (
+            f"Label more images like these, and retrain with them. {worst.description} fail most "
+            f"often, with {worst.error_rate.n_counted} mistakes in {worst.error_rate.n}."
+        )
+        advice.append(Statement(text, images=worst.mistakes, caption="images like these"))
+    advice += map(Statement, dict.fromkeys(entry.wording.advice for entry in verdict.findings))
+    if verdict.findings and verdict.setup.has_last_layer and has_all_classes(verdict.labelled):
+        n_images = max(MIN_FIELD_IMAGES, FIELD_IMAGES_PER_CLASS * len(verdict.class_accuracies))
+        text = (
+            f"Label about {n_images} images from where the model will be used. They show what the "
+            "shortcut costs there, and a refit to them can win much of it back:"
+        )
+        advice.append(Statement(text, format_repair_command(verdict, (), ["field=<those images>"])))
+    return advice
+
+
+def _advise_on_repair(verdict: Verdict) -> list[Statement]:
+    """Return the command of a repair that these images can decide, or the reason for none."""
+    causes, refit = list_causes(verdict)[:MAX_LISTED_ENTRIES], verdict.refit_forecast
+    biases = verdict.bias_forecast
+    if refit and biases and biases.is_clear and refit.after < biases.after + MIN_GAIN:
+        refit = None
+    if not verdict.findings and not _is_clear(refit):
+        return []
+    if obstacle := _find_obstacle(verdict):
+        if verdict.findings and not verdict.setup.has_last_layer:
+            text = "To get images that contradict the shortcut, for your own training, run:"
+            chosen = causes or verdict.findings[:1]
+            return [Statement(text, format_repair_command(verdict, chosen, ["export=true"]))]
+        return [Statement(f"A repair of the last layer is not advised, because {obstacle}.")]
+    if causes:
+        text = "To weaken the shortcut without retraining, refit the last layer:"
+        return [Statement(text, format_repair_command(verdict, causes))]
+    if refit and refit.is_clear:
+        text = f"Refit the last layer to these images. {_describe(refit)}"
+        return [Statement(text, _format_command(verdict, refit))]
+    text = "The shortcut may cause mistakes on other data, so watch it there."
+    if verdict.n_units < MIN_UNITS_FOR_COST:
+        return [Statement(f"{text} These images alone are too few to decide a repair of it.")]
+    text += " A refit can weaken it, but will show no gain on these images:"
+    return [Statement(text, format_repair_command(verdict, verdict.findings[:1]))]
+
+
+def _advise_on_backbone(verdict: Verdict) -> list[Statement]:
+    """Return what a general network's features would achieve, if they clearly beat the model."""
+    probe = verdict.setup.backbone_forecast
+    if probe is None or not probe.is_clear:
+        return []
+    text = (
+        f"A linear probe on DINOv2-S, fitted to these images, has a balanced accuracy of "
+        f"{probe.after:.1%} in cross-validation. That is {_format_gain(probe)} above the model."
+    )
+    own = [entry.after for entry in (verdict.bias_forecast, verdict.refit_forecast) if entry]
+    if max(own, default=0) + MIN_GAIN > probe.after:
+        return [Statement(f"{text} A new last layer reaches {max(own):.1%}, so try that first.")]
+    return [Statement(f"A stronger backbone would help. {text}")]
+
+
+def _find_obstacle(verdict: Verdict) -> str:
+    """Return a clause on why a repair could not be fitted or judged, or an empty string."""
+    if not verdict.setup.has_last_layer:
+        return "this model does not end in a linear layer that can be refitted"
+    if verdict.n_units < MIN_REPAIR_UNITS:
+        units = format_count(verdict.n_units, "independent images or subjects")
+        return f"{units} cannot decide it. Audit at least {MIN_REPAIR_UNITS}"
+    if verdict.leaks and len(verdict.leaks.images) > MAX_LEAKED_SHARE * verdict.n_images:
+        return "leaked images cannot decide it. Audit clean images first"
+    return ""
+
+
+def _is_clear(forecast: Forecast | None) -> bool:
+    return forecast is not None and forecast.is_clear
+
+
+def _describe(forecast: Forecast) -> str:
+    """Return the sentences on what a remedy has gained in cross-validation, and on its price."""
+    text = (
+        f"In cross-validation, that takes the balanced accuracy from {forecast.before:.1%} to "
+        f"{forecast.after:.1%}, by {_format_gain(forecast)}."
+    )
+    if forecast.accuracy_change < 0:
+        text += f" The accuracy falls by {-100 * forecast.accuracy_change:.1f} points."
+    return text
+
+
+def _format_gain(forecast: Forecast) -> str:
+    gain, low, high = (
+        100 * x for x in (forecast.after - forecast.before, forecast.low, forecast.high)
+    )
+    return f"{gain:.1f} points [{low:.1f}, {high:.1f}]"
+
+
+def _format_command(verdict: Verdict, forecast: Forecast) -> str:
+    """Return the repair without findings, with a tolerance for any large loss that is foreseen."""
+    settings: Sequence[str] = ()
+    if (loss := -forecast.accuracy_change) > MAX_UNSTATED_LOSS:
+        settings = [
+            f"tolerance.accuracy={min(1, math.ceil(100 * (loss + MAX_UNSTATED_LOSS)) / 100)}"
+        ]
+    return format_repair_command(verdict, (), settings)
