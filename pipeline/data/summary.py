@@ -4,7 +4,9 @@ The summary indexes only the first few shards. Larger datasets are counted by th
 else estimated, so that its cost does not grow with the number of shards.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 import numpy as np
 
@@ -12,8 +14,9 @@ from ..core.system.credentials import redact_secrets
 from ..errors import UsageError
 from .archive_names import is_pipe
 from .classes.class_matching import N_IMAGENET_CLASSES
+from .decoding.dicom import DicomImage, UnsupportedDicomError
 from .description import LeftOutFile, SourceDescription, join_examples
-from .dicom_summary import describe_dicom_windows
+from .file_types import EXTENSIONS_BY_FORMAT, is_dicom
 from .locations import to_local_path
 from .packers.entries import count_entries
 from .packing import PackingPlan
@@ -28,6 +31,7 @@ MAX_REASONS = 8
 SELECTION_SETTINGS = ("split", "keys", "only_with_boxes", "per_class", "limit", "seed")
 """The settings that choose samples. `slice` only divides these among several runs."""
 _NO_LABELS = "none, the images have no labels"
+MAX_SAMPLED_FILES = 16
 
 
 def summarize_dataset(data: Shards, *, with_selection: bool = True) -> str:
@@ -188,3 +192,28 @@ def _count(number: int, noun: str) -> str:
 def _escape_controls(line: str) -> str:
     """Escape the characters of file names that would break a line or act on a terminal."""
     return "".join(letter if letter.isprintable() else ascii(letter)[1:-1] for letter in line)
+
+
+def describe_dicom_windows(data: Shards, index: ShardIndex) -> Iterator[str]:
+    """Yield a line about a sample of a shard's files, if it has DICOM files.
+
+    Raises:
+        UsageError: If all sampled files are volumes, or need pydicom and it is missing.
+    """
+    if set(index.extensions).isdisjoint(EXTENSIONS_BY_FORMAT["DICOM"]):
+        return
+    positions = np.unique(np.linspace(0, len(index) - 1, MAX_SAMPLED_FILES).astype(int))
+    windows, refusals = Counter[str](), []
+    for ref in index.iter_refs(positions):
+        with suppress(OSError, ValueError):  # The row of a damaged file reports the cause.
+            try:
+                if is_dicom(encoded := data.read(ref).encoded):
+                    windows[DicomImage(encoded).describe_window(data.window)] += 1
+            except UnsupportedDicomError as error:
+                refusals.append(f"{ref.key}: {error}")
+    if len(refusals) == len(positions):
+        raise UsageError(f"dataset: {refusals[0]}")
+    if windows:
+        counts = join_examples(f"{text} for {count}" for text, count in windows.most_common())
+        advice = "" if data.window else "; dataset.window=[level,width] sets the training's window"
+        yield f"{counts} of {windows.total()} sampled files{advice}"

@@ -8,25 +8,28 @@ because a page that is opened from disk may load scripts but may not fetch data.
 import base64
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import chain, count, islice
 from pathlib import Path
 from typing import Any
 
 import matplotlib
 import numpy as np
+import pyarrow.compute as pc
 from markupsafe import Markup
 
-from ...core.storage import Storage
+from ...core.storage import RunDir, Storage
+from ...core.system.failures import group_failure_reasons
+from ..statistics import IMAGE_COLUMNS
 from . import figures
 from .bundle import bundle_scripts, read_style_sheets, read_uplot_script
 from .content import GalleryEntry, MeanCurve, Section
-from .failures import group_failures
 from .provenance import collect_provenance
 from .templates import render_template
 
 MAX_INLINE_IMAGES = 200
 IMAGES_PER_CHUNK = 50
+MAX_EXAMPLES_PER_GROUP = 50
 
 
 def write_report(
@@ -200,3 +203,34 @@ def _to_script_json(value: Mapping[str, Any]) -> Markup:
     """Return JSON that cannot close its `<script>` element or start an HTML comment."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     return Markup(text.replace("<", "\\u003c").replace("\u2028", "\\u2028"))
+
+
+@dataclass(frozen=True)
+class FailureGroup:
+    """Failed rows whose error messages are similar.
+
+    Attributes:
+        message: The error message of the first row.
+        n_rows: The number of rows in the group.
+        examples: The image (`<dataset>/<shard>/<key>`), method and message of the first rows.
+    """
+
+    message: str
+    n_rows: int
+    examples: Sequence[tuple[str, str, str]]
+
+
+def group_failures(run: RunDir) -> Iterator[FailureGroup]:
+    """Group the failed rows of a run by similar error messages, the largest group first."""
+    rows = run.read([*IMAGE_COLUMNS, "method", "status", "error"])
+    failed_rows = rows.filter(pc.not_equal(rows["status"], "ok"))
+    failed_rows = failed_rows.sort_by([(name, "ascending") for name in (*IMAGE_COLUMNS, "method")])
+    failures_by_reason: dict[str, list[tuple[str, str, str]]] = {}
+    for row in failed_rows.to_pylist():
+        message = str(row["error"])
+        ((reason, _),) = group_failure_reasons({message: 1})
+        image = "/".join(str(row[column]) for column in IMAGE_COLUMNS)
+        failures_by_reason.setdefault(reason, []).append((image, str(row["method"]), message))
+    for failures in sorted(failures_by_reason.values(), key=len, reverse=True):
+        _, _, first_message = failures[0]
+        yield FailureGroup(first_message, len(failures), failures[:MAX_EXAMPLES_PER_GROUP])

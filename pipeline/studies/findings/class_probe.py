@@ -1,10 +1,13 @@
 """Run the model on edited images through the engine, and read its response to one class."""
 
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
+from typing import Any
 
 import torch
+from scipy import special
 from torch import Tensor
 
 from ...analysis.report.encoding import encode_rgb_image
@@ -16,12 +19,20 @@ from ...models import Model
 from ..base.work import Row
 from ..base.work.forward import ForwardProgram
 from .cues import compute_background_colour
-from .futility import is_futile, plan_looks
 
 MAX_LOG_ODDS = 13.8
 """Trials clip log-odds to this size, the probability 1e-6, so that no image dominates a mean."""
 PAIRS_PER_REQUEST = 16
 """Edited images are built in portions of this many pairs, which bounds their memory."""
+DETECTABLE_FLIPS = 8
+"""A finding needs about five pairs in which only the edit changes the prediction. A complete test
+has them in about nine of ten samples if this many are expected."""
+MAX_DETECTABLE_RATE = 0.5
+"""A short test needs fewer flips, because their number varies less."""
+LOOK_FRACTIONS = (0.45, 0.7)
+"""The fractions of its pairs after which a test may stop."""
+MIN_PAIRS_FOR_LOOKS = 12
+TAIL_PROBABILITY = 0.025
 
 
 def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
@@ -126,3 +137,21 @@ class ClassProbe:
     def clip(self, pixels_BCHW: Tensor) -> Tensor:
         """Clip normalised pixels to the range between black and white."""
         return pixels_BCHW.clamp(self.model.normalise(0), self.model.normalise(1))
+
+
+def plan_looks(n_pairs: int) -> list[int]:
+    """Return the numbers of pairs at which a test is examined. The last is the whole test."""
+    fractions = LOOK_FRACTIONS if n_pairs >= MIN_PAIRS_FOR_LOOKS else ()
+    return [*(math.ceil(fraction * n_pairs) for fraction in fractions), n_pairs]
+
+
+def is_futile(test: str, outcomes: Sequence[Mapping[str, Any]], n_pairs: int) -> bool:
+    """Return whether the exact 95% interval of the rate of flips is below the detectable rate.
+
+    A stopped test counts as not significant, so stopping cannot add a false finding. A promising
+    test runs to its end, because its interval is reported, and later models repeat its pairs.
+    """
+    flip = (False, True) if test == "removed" else (True, False)
+    n_flips = sum((outcome["hit"], outcome["hit_control"]) == flip for outcome in outcomes)
+    detectable_rate = min(MAX_DETECTABLE_RATE, DETECTABLE_FLIPS / n_pairs)
+    return bool(special.bdtr(n_flips, len(outcomes), detectable_rate) <= TAIL_PROBABILITY)

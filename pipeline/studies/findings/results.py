@@ -34,6 +34,7 @@ from .swaps.result import Swap, judge_swaps
 
 AnyFinding = Finding | Concept | Swap
 """A `Shortcut` of any kind. All also have `images` and `summary`."""
+NOT_SEARCHED = "Shortcuts were not looked for."
 MAX_SUSPECTS = 5
 _Shortcut = TypeVar("_Shortcut", bound=Shortcut)
 
@@ -69,6 +70,21 @@ class StoredFindings:
     image_reader: RunImageReader | None = field(default=None, repr=False)
     untested_contexts: Mapping[int, str] = field(default_factory=dict, repr=False)
     units: Units = field(default_factory=Units, repr=False)
+
+    @classmethod
+    def from_predictions(
+        cls, run: RunDir, rows: pa.Table, plugins: Sequence[str], reason: str = NOT_SEARCHED
+    ) -> "StoredFindings":
+        """Present the classified images of an audit without a search, which has no findings.
+
+        Args:
+            run: The run directory, opened for the kind of `rows`.
+            rows: One or more successful rows of one model.
+            plugins: Other packages whose classes the stored settings may name.
+            reason: The sentence on why there are no findings.
+        """
+        reader = RunImageReader(rows["fingerprint"][0].as_py(), run.index_provenance(), plugins)
+        return cls(verdict=reason, evidence=rows, image_reader=reader, units=Units.load(run))
 
     def __str__(self) -> str:
         sentences = [f"{finding.id}: {self.describe(finding)}" for finding in self.findings]

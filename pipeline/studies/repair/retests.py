@@ -254,7 +254,7 @@ def _open_audit(out: str, weights: str | None, plugins: Sequence[str]) -> Findin
         return None
     settings = build_step_settings(config, FindingsOptions()) | {"plugins": list(plugins)}
     check_targets(settings, plugins)
-    stored = StoredFindings(verdict="Shortcuts were not looked for.", evidence=rows)
+    stored = StoredFindings.from_predictions(run, rows, plugins)
     return FindingsSource(run, stored, settings, provenance["weights_hash"])
 
 

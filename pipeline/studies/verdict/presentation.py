@@ -13,15 +13,14 @@ import pyarrow.compute as pc
 from markupsafe import Markup
 
 from ...analysis.report import Section
-from ...analysis.report.image_reader import RunImageReader
 from ...analysis.report.templates import render_template
 from ...analysis.statistics.class_metrics import METRIC_TITLES
-from ...analysis.statistics.units import ImageName, Units, list_image_names
+from ...analysis.statistics.units import ImageName, list_image_names
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..audit.statistics import AuditAggregate
 from ..base import AggregationOptions, StudySummary
-from ..findings.results import StoredFindings
+from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
 from .records import build_group_record, build_tables
 from .results import Verdict, build_verdict
@@ -54,12 +53,8 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
     rows = audit.results.rows.filter(pc.field("status") == "ok")
     if not len(rows):
         return None
-    provenance = audit.run.index_provenance()
-    stored = StoredFindings(
-        verdict=search.results.verdict if search else "Shortcuts were not looked for.",
-        image_reader=RunImageReader(rows["fingerprint"][0].as_py(), provenance, options.plugins),
-        units=Units.load(audit.run),
-    )
+    reason = search.results.verdict if search else NOT_SEARCHED
+    stored = StoredFindings.from_predictions(audit.run, rows, options.plugins, reason)
     return build_verdict(audit.run.out, rows, stored, options, len(audit.results.rows) - len(rows))
 
 

@@ -10,7 +10,7 @@ from torch.nn.functional import avg_pool2d
 from pipeline.analysis.statistics.paired_proportions import estimate_rate_difference
 from pipeline.core.storage import RunDir
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.findings import futility, map_store, steps
+from pipeline.studies.findings import class_probe, map_store, steps
 from pipeline.studies.findings.cues.image_ops import (
     box_blur,
     compute_background_colour,
@@ -91,8 +91,8 @@ def test_stopping_loses_few_of_the_findings_of_complete_tests(n_pairs):
         n_lost = 0
         for hits in rng.random((400, n_pairs)) < expected_flips / n_pairs:
             outcomes = [{"hit": hit, "hit_control": False} for hit in hits.tolist()]
-            looks = futility.plan_looks(n_pairs)[:-1]
-            is_stopped = any(futility.is_futile("alone", outcomes[:n], n_pairs) for n in looks)
+            looks = class_probe.plan_looks(n_pairs)[:-1]
+            is_stopped = any(class_probe.is_futile("alone", outcomes[:n], n_pairs) for n in looks)
             n_lost += is_stopped and estimate_rate_difference(hits, no_hits, 0.95).low > 0
         assert n_lost / 400 <= 0.03
 
