@@ -38,13 +38,13 @@ def pytest_collection_modifyitems(items):
 def pytest_collection_finish():
     """Exclude imported objects from garbage collection, because they live until the end."""
     gc.freeze()
-    atexit.register(gc.unfreeze)  # Otherwise DuckDB and Triton print long leak reports.
 
 
 def pytest_sessionfinish():
     """Freeze all objects, to speed up the five garbage collections that pytest runs on exit."""
     gc.collect()  # One collection still reveals unraisable exceptions.
     gc.freeze()
+    atexit.register(gc.unfreeze)  # Otherwise DuckDB and Triton print long leak reports.
 
 
 def pytest_fixture_setup():
