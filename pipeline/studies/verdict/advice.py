@@ -18,6 +18,8 @@ MAX_LEAKED_SHARE = 0.1
 """If more of the images have leaked, they would flatter the original model and mislead a fit."""
 MIN_UNITS_FOR_COST = 1000
 """A repair that corrects nothing must show a loss below one point, which takes about this many."""
+MIN_CAUSED_MISTAKES = 10
+"""A repair corrects only some of them and makes a few others, so fewer could not show its gain."""
 MAX_UNSTATED_LOSS = 0.05
 FIELD_IMAGES_PER_CLASS = 10
 MIN_FIELD_IMAGES = 60
@@ -91,17 +93,17 @@ def _advise_on_repair(verdict: Verdict) -> list[Statement]:
             chosen = causes or verdict.findings[:1]
             return [Statement(text, format_repair_command(verdict, chosen, ["export=true"]))]
         return [Statement(f"A repair of the last layer is not advised, because {obstacle}.")]
-    if causes:
+    if sum(cause.cost[1] for cause in causes) >= MIN_CAUSED_MISTAKES:
         text = "To weaken the shortcut without retraining, refit the last layer:"
         return [Statement(text, format_repair_command(verdict, causes))]
     if refit and refit.is_clear:
         text = f"Refit the last layer to these images. {_describe(refit)}"
         return [Statement(text, _format_command(verdict, refit))]
-    text = "The shortcut may cause mistakes on other data, so watch it there."
+    text = "The shortcut may cause more mistakes on other data, so watch it there."
     if verdict.n_units < MIN_UNITS_FOR_COST:
         return [Statement(f"{text} These images alone are too few to decide a repair of it.")]
-    text += " A refit can weaken it, but will show no gain on these images:"
-    return [Statement(text, format_repair_command(verdict, verdict.findings[:1]))]
+    text += " A refit can weaken it, but will hardly show a gain on these images:"
+    return [Statement(text, format_repair_command(verdict, causes or verdict.findings[:1]))]
 
 
 def _advise_on_backbone(verdict: Verdict) -> list[Statement]:
