@@ -70,11 +70,11 @@ def decide(
         Interval(*rate.change) if rate else Interval(0, 0, 0)
         for rate in (gains.group_mean, gains.worst_group)
     )
-    may_gain = gain.value > 0 and worst.value >= 0
+    may_gain = gain.value > 0
     if excesses := _list_excesses(gains.costs, tolerance, with_gain=may_gain):
         advice = "A higher tolerance accepts this price for the gain." if may_gain else NO_GAIN
         return _refuse("it costs too much", *excesses, advice)
-    if may_gain and gain.low > 0:
+    if gain.low > 0 and worst.value >= 0:
         return _accept_gain(gains)
 
     if worst.high < 0:
@@ -82,7 +82,7 @@ def decide(
     if any(effect.after[2] < 0 for effect in effects):
         advice = f"Audit more images, or {EXPORT_ADVICE}."
         return _refuse("a shortcut now counts against its class", advice)
-    if has_other_grown:
+    if effects and has_other_grown:
         return _refuse("another shortcut has grown", "Repair both findings together.")
     weakened = [effect for effect in effects if _is_weakened(effect)]
     if not weakened and not may_gain:
@@ -98,9 +98,11 @@ def decide(
         )
         return Decision("accepted", True, headline, [FIELD_ADVICE])
 
-    growths = [_estimate_growth(gain)] if may_gain else []
-    excesses = _list_excesses(costs, tolerance, with_gain=False)
-    if weakened and not excesses:
+    growths = [_estimate_growth(gain if gain.low <= 0 else worst)] if may_gain else []
+    # A gain of one class costs another some recall, but an unproven gain may cost no accuracy.
+    accuracies = [cost for cost in costs if cost.setting == "accuracy"]
+    excesses = _list_excesses(accuracies, tolerance, with_gain=False)
+    if weakened and all(reserve.value >= 0 for reserve in reserves):
         benefit = min(_estimate_growth(effect.change) for effect in weakened)
         growths.append(max(benefit, *map(_estimate_growth, reserves)))
     return _leave_undecided(costs, min(growths), excesses)
