@@ -101,7 +101,7 @@ def measure_seed(seed: int, arguments: argparse.Namespace) -> dict[str, Any]:
     test = load_images(data, "test", model, weights)
     predictions = {"no repair": test.log_odds_N > 0}
     repairs = {"repair, class folders": run_repair(data, weights, arguments, has_column=False)}
-    if arguments.bias != 0.5:
+    if arguments.bias != 0.5 and not arguments.folders_only:
         repairs["repair, true groups"] = run_repair(data, weights, arguments, has_column=True)
         train = load_images(data, "audit", model, weights)
         predictions |= {name: refit.tune_and_predict(train, test) for name, refit in REFITS.items()}
@@ -147,6 +147,7 @@ def main() -> None:
     parser = build_parser(__doc__)
     parser.add_argument("--seeds", type=int, nargs="+", required=True)
     parser.add_argument("--model", default="resnet18", help="Each model needs its own `out`.")
+    parser.add_argument("--folders-only", action="store_true", help="Runs only the first repair.")
     parser.add_argument("--settings", nargs="*", default=[], help="Such as cluster.threads=1.")
     arguments = parser.parse_args()
     results = [measure_seed(seed, arguments) for seed in arguments.seeds]
