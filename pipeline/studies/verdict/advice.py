@@ -48,7 +48,8 @@ def _advise_on_threshold(verdict: Verdict) -> list[Statement]:
     condition = "If these images are like those in use"
     if forecast and forecast.is_clear and not _find_obstacle(verdict):
         part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
-        text = f"{condition}, move the {part}. {_describe(forecast)} This writes the weights:"
+        text = f"{condition}, move the {part}. {_describe(forecast)}"
+        text += " This command does so, unless a refit of the last layer is clearly better:"
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:
         advice.append(Statement(f"{condition}, move the threshold as described above."))
@@ -96,6 +97,8 @@ def _advise_on_repair(verdict: Verdict) -> list[Statement]:
     if sum(cause.cost[1] for cause in causes) >= MIN_CAUSED_MISTAKES:
         text = "To weaken the shortcut without retraining, refit the last layer:"
         return [Statement(text, format_repair_command(verdict, causes))]
+    if refit and refit.is_clear and _is_clear(biases):
+        return [Statement(f"A refit promises more than the biases alone. {_describe(refit)}")]
     if refit and refit.is_clear:
         text = f"Refit the last layer to these images. {_describe(refit)}"
         return [Statement(text, _format_command(verdict, refit))]
@@ -118,6 +121,8 @@ def _advise_on_backbone(verdict: Verdict) -> list[Statement]:
     own = [entry.after for entry in (verdict.bias_forecast, verdict.refit_forecast) if entry]
     if max(own, default=0) + MIN_GAIN > probe.after:
         return [Statement(f"{text} A new last layer reaches {max(own):.1%}, so try that first.")]
+    if max(own, default=0) > probe.before + MIN_GAIN:
+        text += f" A new last layer reaches only {max(own):.1%}."
     return [Statement(f"A stronger backbone would help. {text}")]
 
 
