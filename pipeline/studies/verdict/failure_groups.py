@@ -34,6 +34,9 @@ MAX_CHOSEN = 12
 MIN_SHARED_MISTAKES = 2 / 3
 """Two groups are merged if each has this share of its mistakes in the other."""
 
+MIN_INSIDE_SHARE = 0.8
+"""A cluster lies in another if this share of its images does."""
+
 MIN_RATE_RATIO = 1.5
 MIN_RATE_DIFFERENCE = 0.05
 """The error rate of a group must exceed that of the rest by this factor, and by this difference."""
@@ -153,7 +156,10 @@ def find_failure_groups(
     whole_test = _StratifiedTest(images, np.ones(len(images.names), bool))
     halves = [_StratifiedTest(images, side) for side in (is_first_half_n, ~is_first_half_n)]
     shortlists: list[list[_Candidate]] = [[], []]
+    clusters: list[Split] = []
     for split in splits:
+        if split.needs_example:
+            clusters.append(split)
         for half, shortlist in zip(halves, shortlists, strict=True):
             shortlist[:] = _keep_most_significant([*shortlist, *half.screen(split)])
 
@@ -169,7 +175,8 @@ def find_failure_groups(
                 )
 
     confirmed.sort(key=lambda entry: whole_test.compute_p_value(entry.split, entry.label))
-    groups = (_build_group(images, candidate, name_class) for candidate in confirmed)
+    cores = (_narrow_to_core(images, candidate, clusters) for candidate in confirmed)
+    groups = (_build_group(images, core, name_class) for core in cores)
     clear = {id(entry): group for entry, group in zip(confirmed, groups, strict=True) if group}
     kept = _drop_redundant([entry for entry in confirmed if id(entry) in clear], whole_test)
     merged = _merge_groups([clear[id(entry)] for entry in kept], list(clear.values()))
@@ -237,6 +244,30 @@ def _narrow_to_affected_classes(
         if part.label is not None and n_tests * part.p_value <= FAMILYWISE_ALPHA
     ]
     return parts or [candidate]
+
+
+def _narrow_to_core(
+    images: LabelledImages, candidate: _Candidate, clusters: Sequence[Split]
+) -> _Candidate:
+    """Replace a confirmed cluster by the smallest cluster in it that has mostly its mistakes.
+
+    The test favours large clusters, which mix the look that fails with its harmless neighbours.
+    """
+    if not candidate.split.needs_example:
+        return candidate
+    is_member_n = _compute_member_mask(images, candidate)
+    best, size = candidate, is_member_n.sum()
+    is_mistake_n = is_member_n & images.is_wrong_n
+    for split in clusters:
+        core = candidate._replace(split=split)
+        is_core_n = _compute_member_mask(images, core)
+        n_core, n_shared = is_core_n.sum(), (is_core_n & is_mistake_n).sum()
+        is_inside = (is_core_n & is_member_n).sum() >= MIN_INSIDE_SHARE * n_core
+        is_denser = n_shared * is_member_n.sum() > is_mistake_n.sum() * n_core
+        has_most = n_shared >= MIN_SHARED_MISTAKES * is_mistake_n.sum()
+        if is_inside and is_denser and has_most and n_core < size:
+            best, size = core, n_core
+    return best
 
 
 def _compute_member_mask(images: LabelledImages, candidate: _Candidate) -> np.ndarray:
