@@ -78,6 +78,7 @@ class Manifest(TypedDict):
         options: The options of the search that differ from their defaults.
         located: The objects that were found, if the dataset has no boxes.
         seeks_foregrounds: Whether foregrounds may stand in for the detector's boxes.
+        corrects_contexts_apart: Whether the tests of contexts are corrected only for each other.
         object_problems: The result of `check_objects`.
     """
 
@@ -99,6 +100,7 @@ class Manifest(TypedDict):
     options: NotRequired[dict[str, Any]]
     located: NotRequired[Located]
     seeks_foregrounds: NotRequired[bool]
+    corrects_contexts_apart: NotRequired[bool]
     object_problems: NotRequired[dict[str, str]]
 
 

@@ -290,7 +290,13 @@ def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Co
     return [
         replace(entry, profile=profiles.get((entry.group["name"], entry.row["objective"]), {}))
         for entry in judge_concepts(
-            steps, usual_log_odds, marks, confidence, postponed_rows, n_swaps
+            steps,
+            usual_log_odds,
+            marks,
+            confidence,
+            postponed_rows,
+            n_swaps,
+            manifest.get("corrects_contexts_apart", False),
         )
     ]
 

@@ -102,6 +102,7 @@ def compute_findings(
     if "stray_classes" in previous or not previous:  # An earlier release's search keeps its rows.
         search.set_stray_classes_aside()
     manifest["seeks_foregrounds"] = previous.get("seeks_foregrounds", not previous)
+    manifest["corrects_contexts_apart"] = previous.get("corrects_contexts_apart", not previous)
     search.locate_objects()
     search.test_classes()
     search.test_cues()

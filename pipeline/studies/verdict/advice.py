@@ -19,7 +19,8 @@ MAX_LEAKED_SHARE = 0.1
 MIN_UNITS_FOR_COST = 1000
 """A repair that corrects nothing must show a loss below one point, which takes about this many."""
 MIN_CAUSED_MISTAKES = 10
-"""A repair corrects only some of them and makes a few others, so fewer could not show its gain."""
+"""A repair also moves other images near the boundary. Among many other mistakes, it could therefore
+not show that it corrects fewer than this."""
 MAX_UNSTATED_LOSS = 0.05
 FIELD_IMAGES_PER_CLASS = 10
 MIN_FIELD_IMAGES = 60
@@ -94,7 +95,8 @@ def _advise_on_repair(verdict: Verdict) -> list[Statement]:
             chosen = causes or verdict.findings[:1]
             return [Statement(text, format_repair_command(verdict, chosen, ["export=true"]))]
         return [Statement(f"A repair of the last layer is not advised, because {obstacle}.")]
-    if sum(cause.cost[1] for cause in causes) >= MIN_CAUSED_MISTAKES:
+    n_caused = sum(cause.cost[1] for cause in causes)
+    if causes and n_caused >= min(MIN_CAUSED_MISTAKES, verdict.labelled.is_wrong_n.sum() / 2):
         text = "To weaken the shortcut without retraining, refit the last layer:"
         return [Statement(text, format_repair_command(verdict, causes))]
     if refit and refit.is_clear and _is_clear(biases):

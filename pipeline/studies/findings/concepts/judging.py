@@ -31,6 +31,7 @@ def judge_concepts(
     confidence: float,
     postponed_rows: Sequence[Row] = (),
     n_other_tests: int = 0,
+    corrects_contexts_apart: bool = False,
 ) -> list[Concept]:
     """Estimate the effects of all contexts and concepts, and correct for the number of tests.
 
@@ -44,6 +45,7 @@ def judge_concepts(
         confidence: The confidence level of the intervals.
         postponed_rows: The rows of the step `object_concepts`.
         n_other_tests: The number of swaps, which belong to the same family of tests.
+        corrects_contexts_apart: Whether the contexts are corrected only for each other.
 
     Returns:
         The contexts, and the concepts that some image has, by class.
@@ -69,7 +71,14 @@ def judge_concepts(
             )
             concepts.append(replace(concept, mark=marks.get(concept.id)))
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
-    return _add_suspicion(_add_p_values(concepts, count_tests(concepts) + n_other_tests))
+    concepts = _add_p_values(concepts, count_tests(concepts) + n_other_tests)
+    if corrects_contexts_apart:
+        # The many concepts would drown the few contexts. The family can afford both corrections,
+        # because its p values are two-sided, while only reliance can be a finding.
+        contexts = [concept for concept in concepts if isinstance(concept, Context)]
+        apart = {context.id: context for context in _add_p_values(contexts, count_tests(contexts))}
+        concepts = [apart.get(concept.id, concept) for concept in concepts]
+    return _add_suspicion(concepts)
 
 
 def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
@@ -77,9 +86,6 @@ def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
 
     The postponed tests count in the number of tests. Their results do not loosen the correction of
     the other tests, so the verdict is the same before and after they have run.
-
-    The few contexts are corrected only for each other, or the many concepts would drown them. The
-    family can afford that: its p values are two-sided, but only reliance can be a finding.
     """
     finished = {
         (index, test): effect.p_value
@@ -91,9 +97,6 @@ def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
     corrected: dict[tuple[int, str], float] = {}
     for tests in (finished, deciding):
         corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
-    contexts = {key: value for key, value in finished.items() if concepts[key[0]].kind == "context"}
-    n_contexts = count_tests([concept for concept in concepts if concept.kind == "context"])
-    corrected |= zip(contexts, correct_p_values(list(contexts.values()), n_contexts), strict=True)
     return [
         replace(
             concept, p_values={test: corrected.get((index, test), 1.0) for test in concept.effects}
