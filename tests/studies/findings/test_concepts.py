@@ -376,6 +376,13 @@ def test_every_test_of_every_class_counts_in_the_correction(stored, out):
     assert alone.p_values["alone"] / alone.effects["alone"].p_value == pytest.approx(2)
 
 
+def test_a_new_search_corrects_its_contexts_only_for_each_other(stored):
+    context = stored.find("context-0")
+    assert stored.parts
+    factor = context.p_values["alone"] / context.effects["alone"].p_value
+    assert factor == pytest.approx(2 * len(stored.contexts))
+
+
 def build_network() -> nn.Module:
     return build_model(grass=2).module
 
