@@ -165,7 +165,8 @@ def test_a_lost_class_among_many_does_not_pass(size, expected):
     objections = {name: word for name, word in list_objections(result).items() if "accu" in name}
     assert objections == {"class_accuracy: 0": expected}
     assert expected == "regression" or result.images_needed > len(labels)
-    assert "The 10 worst of 60" in result.to_text() and len(result.build_table().rows) == 12
+    listed = [title for title, *_ in result.build_table().rows if title.startswith("class_")]
+    assert "The 10 worst of 60" in result.to_text() and len(listed) == 10
 
 
 def test_a_single_mistake_in_a_small_class_passes():

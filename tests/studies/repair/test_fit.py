@@ -6,6 +6,7 @@ import torch
 from torch import Tensor
 from torch.nn.functional import interpolate
 
+from pipeline.analysis.statistics.units import Units
 from pipeline.models import Model
 from pipeline.studies.findings.cues.overlay import Overlay
 from pipeline.studies.findings.rows import ImageRecord
@@ -14,7 +15,6 @@ from pipeline.studies.repair.cross_fitting import cross_fit
 from pipeline.studies.repair.features import ImageFeatures, PairFeatures
 from pipeline.studies.repair.invariant_fit import InvariantSearch
 from pipeline.studies.repair.layer import Layer
-from pipeline.studies.repair.options import RepairTolerance
 from pipeline.studies.repair.plan import N_FOLDS, Edit, PlannedImage
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -38,6 +38,8 @@ def build_features(views_NVD: Tensor, class_N: Tensor, pairs: dict, group_N: Ten
         class_N=class_N,
         group_NA=group_N[:, None],
         fold_N=index_N % N_FOLDS,
+        unit_N=index_N,
+        is_field_N=~is_true_N,
         has_label_N=is_true_N,
         has_cue_N=~is_true_N,
         is_sampled_N=is_true_N,
@@ -55,7 +57,6 @@ def refit(original: Layer, views_NVD: Tensor, class_N: Tensor, pairs: dict) -> L
         original=original,
         cues={finding_id: 0 for finding_id, test in pairs if test == "cue"},
         regions={finding_id: 0 for finding_id, test in pairs if test != "cue"},
-        tolerance=RepairTolerance(),
         unseen_fraction=0,
     )
     return cross_fit(search, original, build_features(views_NVD, class_N, pairs, class_N)).layer
@@ -190,5 +191,5 @@ def test_a_mirrored_pair_has_no_label_and_a_foreign_pair_has_its_hosts():
         )
     ]
     row = {"shard": "shard", "key": "a", "has_cue": False, "features": [[0.0]] * 4, "pairs": pairs}
-    images = ImageFeatures.from_rows(pa.Table.from_pylist([row]), plan, [], n_views=2)
+    images = ImageFeatures.from_rows(pa.Table.from_pylist([row]), plan, [], 2, Units())
     assert [entry.label_M.tolist() for entry in images.pairs.values()] == [[3, -1], [5]]
