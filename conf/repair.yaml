@@ -11,7 +11,7 @@ groups: []  # Your columns whose groups are balanced, such as 'groups=[camera]'.
 field: null  # Labelled images from the place of use, as a folder or a list. They get half of the weight in the fit, and judge the repair.
 to: null  # A new or empty directory for the weights and the report. null takes the next free one of <out>/repairs/1, 2, ...
 export: false  # With true, the counter-examples are written as a WebDataset, and the last layer is not refitted.
-images: 2000  # The size of the random sample of the run's images.
+images: 2000  # The size of the random sample of the run's images, and of the field images.
 tolerance:  # A repair that costs more is refused. 0.01 is one percentage point.
   accuracy: null  # The fall of the accuracy on unedited images. Without labels, the fraction of changed predictions. null is 0.01, or 0.1 if the groups gain.
   recall: null  # The fall of the recall of a class whose shortcut is repaired. Without findings, it applies to every class. null is 0.1, unless the groups gain.

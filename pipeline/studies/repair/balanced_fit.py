@@ -98,14 +98,14 @@ class BalancedSearch:
 
         Field images are too few to have a worst group, so their accuracy takes its place.
         """
-        unit = SOFTNESS * scores["all",].abs().mean().clamp(min=1e-9)
+        unit = SOFTNESS * torch.cat([scores["all",], scores["field",]]).abs().mean().clamp(min=1e-9)
         accuracies = {
             name: float((margin_B / unit).sigmoid().mean())
             for name, margin_B in scores.items()
             if len(margin_B) >= MIN_GROUP_IMAGES or (len(name) == 1 and len(margin_B))
         }
         first = accuracies.pop(("field",), min(accuracies.values()))
-        score = (first + MEAN_WEIGHT * mean(accuracies.values())) / (1 + MEAN_WEIGHT)
+        score = (first + MEAN_WEIGHT * mean(accuracies.values() or [first])) / (1 + MEAN_WEIGHT)
         if candidate == BIASES:
             score += -TIE_MARGIN if self.has_findings else TIE_MARGIN
         return (-score,)

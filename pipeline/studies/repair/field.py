@@ -13,6 +13,7 @@ from ...analysis.report.image_reader import RunImageReader
 from ...analysis.statistics.classifications import NO_CLASS
 from ...analysis.statistics.intervals import estimate_mean
 from ...analysis.statistics.units import ImageName, Units, group_images
+from ...core.components import compute_fingerprint
 from ...core.storage import RunDir
 from ...data import build_dataset
 from ...data.classes.class_matching import expand_class_spellings, match_class_names
@@ -26,7 +27,7 @@ from ..base.work.class_level import fit_class_level
 from ..findings.duplicates import find_copies, read_run_picture
 from ..findings.results import StoredFindings
 from ..findings.rows import ImageRecord
-from ..findings.sampling import shuffle_images
+from ..findings.sampling import draw_sort_key, shuffle_images
 from ..findings.step_runner import Session
 from ..verdict.audited_data import inherit_reading, is_written_by_api
 from .balanced_fit import BalancedSearch
@@ -65,6 +66,7 @@ class FieldImages:
         session: Session,
         settings: Mapping[str, Any],
         model: Model,
+        max_images: int,
     ) -> Self:
         """Let the workers compute the features of the dataset that `field=<path>` names.
 
@@ -78,15 +80,19 @@ class FieldImages:
         field_settings = {**settings, "dataset": dataset}
         data = build_dataset(field_settings)
         names = [(ref.shard, ref.key) for ref in data.index()]
+        notes = []
+        if len(names) > max_images:
+            notes.append(f"A random {max_images} of the {len(names)} field images were used.")
+            names = sorted(names, key=lambda name: draw_sort_key("field", *name))[:max_images]
         print("Computing the features of the field images ...", flush=True)
-        rows = compute_step(session, field_settings, "field", names, {"images": names} | dataset)
+        step_input = {"images": compute_fingerprint([names, dataset])}
+        rows = compute_step(session, field_settings, "field", names, step_input)
         rows = rows.filter(pc.field("label") >= 0)
         if not len(rows):
             raise UsageError(
                 "field: None of these images is labelled with a class of the model. Give a folder "
                 "for each class, or a list with labels, as for the audit."
             )
-        notes = []
         if n_left_out := len(names) - len(rows):
             notes.append(f"{n_left_out} field images have no label or failed, and were left out.")
         provenance = RunDir(settings["out"], REPAIR).index_provenance()
@@ -127,6 +133,13 @@ def _match_classes(
     audited, classes, _ = open_dataset_for_model(settings, model)
     data = fit_class_level(build_dataset({**settings, "dataset": dataset}), model)
     names = data.names()
+    if names and not classes.names:
+        if len(names) != model.n_classes and not all(map(str.isdecimal, names)):
+            raise UsageError(
+                f"field: The images have {len(names)} of {model.n_classes} classes, and nothing "
+                "says which outputs these are. Audit again with dataset.class_names=<file>."
+            )
+        return dict(dataset)
     if not names or names == replace(audited, class_names=None).names():
         inherited = ("class_names", "class_outputs")
         return {**dataset, **{name: settings["dataset"].get(name) for name in inherited}}

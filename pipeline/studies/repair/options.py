@@ -41,7 +41,7 @@ class RepairOptions:
         field: The path of labelled images from the place of use, which then judge the repair.
         to: The directory of the outcome, or None for a numbered directory in `<out>/repairs`.
         export: Whether to write training images instead of refitting the last layer.
-        images: The size of the random sample of the run's images that the repair uses.
+        images: The size of the random sample of the run's images, and of the field images.
         tolerance: What the repair may cost.
         confidence: The confidence level of the intervals.
     """

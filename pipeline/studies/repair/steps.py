@@ -110,7 +110,7 @@ def repair_model(
     if field_dataset is not None:
         if network is None:
             raise UsageError(f"field: These images refit the last layer, but {export_reason}.")
-        field = FieldImages.compute(field_dataset, source, session, settings, model)
+        field = FieldImages.compute(field_dataset, source, session, settings, model, options.images)
     units = field.units if field else verdict.units
     records = field.records if field else ()
     plan = plan_images(source.stored, chosen, groupings, options.images, records, units)

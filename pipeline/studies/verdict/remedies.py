@@ -20,7 +20,7 @@ MIN_REPAIR_UNITS = 20
 """With fewer units, an interval is too unreliable to accept a repair."""
 MAX_REFIT_CLASSES = 40
 """The time of a refit grows with the number of classes, and each class needs its own images."""
-MAX_IMAGES_PER_CLASS = 250
+MAX_IMAGES = 2000
 N_FOLDS = 4
 MIN_GAIN = 0.02
 PROBE_PENALTY = 1e-3
@@ -85,7 +85,9 @@ def forecast_probe(images: LabelledImages, features_nD: np.ndarray | None) -> Fo
             np.nan_to_num(features_nD[x]).astype(float) for x in (fitted_m, judged_p)
         )
         centre_D, scale = fitted_mD.mean(0), float(np.sqrt(fitted_mD.var(0).sum())) or 1.0
-        probe = LogisticRegression(C=1 / (PROBE_PENALTY * len(fitted_m)), class_weight="balanced")
+        probe = LogisticRegression(
+            C=1 / (PROBE_PENALTY * len(fitted_m)), class_weight="balanced", max_iter=500
+        )
         probe.fit((fitted_mD - centre_D) / scale, images.label_n[fitted_m])
         return np.asarray(probe.predict((judged_pD - centre_D) / scale))
 
@@ -103,7 +105,7 @@ def _cross_validate(
         return None
     size_K, rng = np.bincount(images.label_n), np.random.default_rng(0)
     members = (np.flatnonzero(images.label_n == label) for label in range(len(size_K)))
-    sample_s = np.concatenate([rng.permutation(x)[:MAX_IMAGES_PER_CLASS] for x in members])
+    sample_s = np.concatenate([rng.permutation(x)[: MAX_IMAGES // len(size_K)] for x in members])
     label_s, unit_s = images.label_n[sample_s], images.unit_n[sample_s]
     if len(np.unique(unit_s)) < MIN_REPAIR_UNITS:
         return None

@@ -116,6 +116,19 @@ def test_field_images_repair_what_the_audited_images_cannot_show():
         run_job_inline("repair", "out=run", "field=field.csv", "plugins=[tests]")
 
 
+def test_field_images_repair_an_audit_without_labels():
+    pets.save_pets(Path("field"), [CAT, DOG_ON_GRASS] * 16, with_boxes=False, seed=1)
+    rng = np.random.default_rng(0)
+    Path("pets").mkdir()
+    for number in range(24):
+        pets.draw_pet(("cat", "dog")[number % 2], rng)[0].save(f"pets/{number}.png")
+    assert audit("pets", "model.kwargs.grass=20")["accuracy"] is None
+    assert run_job_inline("repair", "out=run", "field=field", "images=28", "plugins=[tests]") == 0
+    result = load_repair("run")
+    assert result.numbers["field/accuracy/after"] == result.numbers["accuracy/after"] == 1
+    assert "A random 28 of the 32 field images" in str(result)
+
+
 def test_copies_of_a_few_field_images_cannot_decide():
     pets.save_pets(Path("pets"), [CAT, DOG] * 20, with_boxes=False)
     audit("pets", "model.kwargs.grass=20", "findings.duplicates=true")
