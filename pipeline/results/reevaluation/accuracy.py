@@ -220,12 +220,14 @@ class PredictionTests:
             # A much better model also makes some new mistakes.
             if has_improved or not self.counts_labelled_flips:
                 is_flipped_n &= ~is_labelled_n
+        # Without any flip, a design effect is a mere guess, which would hold back equal models.
+        unit_n = self.groups.units.number_images(pairs.names)[pairs.is_compared_n]
         yield Quantity(
             kind="flips",
             subject="",
             tolerance=tolerance,
             values_n=is_flipped_n[pairs.is_compared_n].astype(float),
-            unit_n=self.groups.units.number_images(pairs.names)[pairs.is_compared_n],
+            unit_n=unit_n if is_flipped_n.any() else None,
             is_binary=True,
             has_same_rows=has_same_weights and not is_flipped_n.any(),
             n_missing=int((~pairs.is_compared_n).sum()),

@@ -181,6 +181,12 @@ def test_copies_count_in_the_rate_but_are_one_piece_of_evidence():
     assert result.verdict == "inconclusive" and "to 96.5% on 1000 images" in result.changes[0]
 
 
+def test_the_same_predictions_pass_although_some_images_are_copies():
+    labels = np.arange(80) // 40
+    result = judge(labels, labels, labels, duplicates=[name_images(range(8))])
+    assert result.verdict == "pass" and result.possible_loss > 0.07
+
+
 def test_a_class_that_could_not_be_compared_does_not_pass():
     labels = np.repeat([0, 1], [990, 10])
     result = judge(labels, labels[:990], labels)
