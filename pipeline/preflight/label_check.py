@@ -86,9 +86,11 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
 
 
 def _describe_misspelt_class(sample: ClassifiedSample) -> str:
-    """Name two spellings of one class, if they make more classes than the model has outputs."""
+    """Name two spellings of one class, if such spellings account for all surplus classes."""
     names, n_outputs = sample.classes.names, sample.model.n_classes
     if len(names) <= n_outputs or not (groups := group_similar_names(list(filter(None, names)))):
+        return ""
+    if len(names) - sum(len(group) - 1 for group in groups) != n_outputs:
         return ""
     return (
         f"{' and '.join(map(repr, groups[0]))} count as different classes, so {len(names):,} "

@@ -316,3 +316,8 @@ def test_a_second_spelling_that_shifts_the_classes_stops():
     result = check(build_model(COLOURS[:2]), data)
     assert result.stops and "'ant' and 'ant_'" in str(result.build_error())
     assert not check(build_model(COLOURS[:3]), data).stops
+
+
+def test_a_second_spelling_is_not_blamed_for_other_surplus_classes():
+    result = check(build_model(COLOURS[:2]), save_photos(("ant", "ant_", "bee", "cow"), 3))
+    assert not any("Spell them" in warning for warning in result.report.warnings)
