@@ -206,7 +206,7 @@ def _to_script_json(value: Mapping[str, Any]) -> Markup:
 
 
 @dataclass(frozen=True)
-class FailureGroup:
+class FailedRows:
     """Failed rows whose error messages are similar.
 
     Attributes:
@@ -220,7 +220,7 @@ class FailureGroup:
     examples: Sequence[tuple[str, str, str]]
 
 
-def group_failures(run: RunDir) -> Iterator[FailureGroup]:
+def group_failures(run: RunDir) -> Iterator[FailedRows]:
     """Group the failed rows of a run by similar error messages, the largest group first."""
     rows = run.read([*IMAGE_COLUMNS, "method", "status", "error"])
     failed_rows = rows.filter(pc.not_equal(rows["status"], "ok"))
@@ -233,4 +233,4 @@ def group_failures(run: RunDir) -> Iterator[FailureGroup]:
         failures_by_reason.setdefault(reason, []).append((image, str(row["method"]), message))
     for failures in sorted(failures_by_reason.values(), key=len, reverse=True):
         _, _, first_message = failures[0]
-        yield FailureGroup(first_message, len(failures), failures[:MAX_EXAMPLES_PER_GROUP])
+        yield FailedRows(first_message, len(failures), failures[:MAX_EXAMPLES_PER_GROUP])

@@ -12,8 +12,8 @@ import numpy as np
 
 from ...analysis.statistics.class_metrics import METRIC_TITLES, MetricRecord, tabulate_metrics
 from ...analysis.statistics.classifications import Classifications
-from ...analysis.statistics.metric_shares import share_metrics
 from ...analysis.statistics.paired_proportions import PairedOutcomes, compute_score
+from ...analysis.statistics.pseudo_values import compute_pseudo_values
 from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count
 from ...studies.findings.wording import quote_class_name
@@ -261,7 +261,7 @@ class PredictionTests:
         # Of several valid labels, the stored label depends on the prediction.
         if (before.label_n != now.label_n).any():
             return
-        (old_means, old_labels), (new_means, new_labels) = map(share_metrics, (before, now))
+        (old_means, old_labels), (new_means, new_labels) = map(compute_pseudo_values, (before, now))
         compared = [
             (name, METRIC_TITLES[name], old_means[name], new_n)
             for name, new_n in new_means.items()

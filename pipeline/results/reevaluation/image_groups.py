@@ -17,7 +17,7 @@ from ...analysis.statistics.units import ImageName, Units, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...studies.base import AggregationOptions
-from ...studies.findings.duplicates import find_copies, make_thumbnail, read_run_picture
+from ...studies.findings.duplicates import find_copies, make_thumbnail, read_grey_picture
 from ...studies.repair.source import FindingsSource
 from ...studies.verdict.results import build_verdict
 from .baselines import Baseline
@@ -94,7 +94,7 @@ def find_duplicates(
         {"shard": shard, "key": key, "label": labels[shard, key], "thumbnail": thumbnail}
         for (shard, key), thumbnail in thumbnails.items()
     ]
-    read = partial(read_run_picture, reader)
+    read = partial(read_grey_picture, reader)
     groups = find_copies(pa.Table.from_pylist(described), read) if described else []
     if len(described) == len(contents):
         out.write(out.path(path), json.dumps({"groups": groups}).encode())

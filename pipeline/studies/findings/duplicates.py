@@ -53,8 +53,8 @@ def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
     return Image.fromarray(pixels_HWC).resize(size, Image.Resampling.BILINEAR).tobytes()
 
 
-def read_run_picture(reader: RunImageReader, image: ImageName) -> np.ndarray:
-    """Return the grey picture in which an image of a run is compared with another."""
+def read_grey_picture(reader: RunImageReader, image: ImageName) -> np.ndarray:
+    """Decode an image of a run as the small greyscale array that duplicate checks compare."""
     ref = reader.find_sample(*image)
     assert ref is not None
     return read_picture(reader.data.read(ref), reader.transform.channels)

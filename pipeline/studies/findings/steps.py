@@ -25,7 +25,7 @@ from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_
 from .concepts.verdicts import Concept, separate_contexts
 from .cue_findings import Finding, attach_images, attach_presence, select_significant_cues
 from .cue_groups import build_groups
-from .duplicates import find_copies, read_run_picture
+from .duplicates import find_copies, read_grey_picture
 from .features import DEFAULT_ENCODER, load_encoder
 from .image_text import load_network
 from .locating.phrases import convert_to_phrase, names_an_object
@@ -153,7 +153,7 @@ class _Search:
 
     def keep_independent_images(self) -> None:
         """Group the copies, and keep the first image of each unit and class for the tests."""
-        read = partial(read_run_picture, self._reader)
+        read = partial(read_grey_picture, self._reader)
         copies = find_copies(self.evidence, read) if self.options.duplicates else ()
         self._units = Units.load(self.runner.run, copies)
         self.shuffled = select_independent(self.shuffled, self._units)

@@ -111,7 +111,7 @@ class BalancedSearch:
         return (-score,)
 
     def _move_biases(self, images: ImageFeatures) -> Layer:
-        """Return the original layer with the biases that suit equally frequent classes."""
+        """Return the original weights with biases refitted to class-balanced images."""
         weight_KD, bias_K = self.original
         assert bias_K is not None
         if len(images.class_N.unique()) < len(bias_K):  # A class of one subject can miss a fit.

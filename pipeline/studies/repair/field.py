@@ -24,7 +24,7 @@ from ...errors import UsageError
 from ...models import Model
 from ..base.work import open_dataset_for_model
 from ..base.work.class_level import fit_class_level
-from ..findings.duplicates import find_copies, read_run_picture
+from ..findings.duplicates import find_copies, read_grey_picture
 from ..findings.results import StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import draw_sort_key, shuffle_images
@@ -172,9 +172,9 @@ def _find_copies(
     def read(image: ImageName) -> np.ndarray:
         shard, key = image
         if shard.startswith(FIELD_SHARD_PREFIX):
-            return read_run_picture(reader, (shard.removeprefix(FIELD_SHARD_PREFIX), key))
+            return read_grey_picture(reader, (shard.removeprefix(FIELD_SHARD_PREFIX), key))
         assert stored.image_reader is not None
-        return read_run_picture(stored.image_reader, image)
+        return read_grey_picture(stored.image_reader, image)
 
     columns = ["shard", "key", "label", "thumbnail"]
     audited = stored.evidence.select(columns).filter(pc.field("thumbnail").is_valid())

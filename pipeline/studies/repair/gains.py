@@ -204,11 +204,11 @@ class AccuracyComparison:
 
     def _compare_judged_groups(self) -> list[Measurement]:
         """Return the worst and the mean of the judged groups, and the mean of the classes."""
-        classes = self._list_large_groups([CLASSES])
+        classes = self._list_group_masks([CLASSES])
         if not classes:
             return []
         unbiased = [entry for entry in self.groupings if not entry.follows_mistakes]
-        groups = self._list_large_groups(unbiased) or classes
+        groups = self._list_group_masks(unbiased) or classes
         unit_N, confidence = self.images.unit_N.numpy(), self.verdict.confidence
         (worst, mean), (_, balanced) = (
             compare_groups(self._is_right_2N, np.stack(masks), confidence, unit_N)
@@ -230,7 +230,7 @@ class AccuracyComparison:
         outcomes = PairedOutcomes(was_right_N, is_right_N, self.images.unit_N.numpy())
         return outcomes.select(is_counted_N).count_mistakes() if is_counted_N.any() else {}
 
-    def _list_large_groups(self, groupings: Sequence[Grouping]) -> list[np.ndarray]:
+    def _list_group_masks(self, groupings: Sequence[Grouping]) -> list[np.ndarray]:
         """Return the masks of the distinct groups that some groupings form in each class."""
         return [mask_N for *_, mask_N in self._add_class_groups([], groupings)]
 

@@ -19,7 +19,7 @@ from .result import RepairResult
 
 
 def record_decision(draft: RepairResult, decision: Decision) -> RepairResult:
-    """Return a result with the guard's answer, which is its whole summary so far."""
+    """Return a copy of `draft` with the status, the decision and the headline filled in."""
     return replace(
         draft,
         status="repaired" if decision.writes_weights else "refused",

@@ -49,7 +49,7 @@ def _advise_on_threshold(verdict: Verdict) -> list[Statement]:
     condition = "If these images are like those in use"
     if forecast and forecast.is_clear and not _find_obstacle(verdict):
         part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
-        text = f"{condition}, move the {part}. {_describe(forecast)}"
+        text = f"{condition}, move the {part}. {_describe_forecast(forecast)}"
         text += " This command does so, unless a refit of the last layer is clearly better:"
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:
@@ -100,9 +100,11 @@ def _advise_on_repair(verdict: Verdict) -> list[Statement]:
         text = "To weaken the shortcut without retraining, refit the last layer:"
         return [Statement(text, format_repair_command(verdict, causes))]
     if refit and refit.is_clear and _is_clear(biases):
-        return [Statement(f"A refit promises more than the biases alone. {_describe(refit)}")]
+        return [
+            Statement(f"A refit promises more than the biases alone. {_describe_forecast(refit)}")
+        ]
     if refit and refit.is_clear:
-        text = f"Refit the last layer to these images. {_describe(refit)}"
+        text = f"Refit the last layer to these images. {_describe_forecast(refit)}"
         return [Statement(text, _format_command(verdict, refit))]
     text = "The shortcut may cause more mistakes on other data, so watch it there."
     if verdict.n_units < MIN_UNITS_FOR_COST:
@@ -144,7 +146,7 @@ def _is_clear(forecast: Forecast | None) -> bool:
     return forecast is not None and forecast.is_clear
 
 
-def _describe(forecast: Forecast) -> str:
+def _describe_forecast(forecast: Forecast) -> str:
     """Return the sentences on what a remedy has gained in cross-validation, and on its price."""
     text = (
         f"In cross-validation, that takes the balanced accuracy from {forecast.before:.1%} to "

@@ -5,7 +5,7 @@ import pytest
 from sklearn import metrics
 
 from pipeline.analysis.statistics.classifications import Classifications, convert_to_log_odds
-from pipeline.analysis.statistics.metric_shares import share_metrics
+from pipeline.analysis.statistics.pseudo_values import compute_pseudo_values
 
 N_IMAGES, N_CLASSES = 90, 3
 LABELS = np.arange(N_IMAGES) % N_CLASSES
@@ -26,7 +26,7 @@ def test_a_value_is_the_metric_plus_its_change_with_the_images_weight(name):
     images = Classifications(
         label_n=LABELS, prediction_n=PREDICTIONS, unit_n=np.arange(N_IMAGES), log_odds_nK=SCORES
     )
-    value_n = share_metrics(images)[0][name]
+    value_n = compute_pseudo_values(images)[0][name]
     function, *arguments = REFERENCES[name]
     metric = function(*arguments, average="macro")
     assert value_n.mean() == pytest.approx(metric)
