@@ -33,7 +33,7 @@ from pipeline.data.shards import Shards
 from pipeline.data.summary import summarize_dataset
 from pipeline.data.unpacked import Images
 from pipeline.errors import RunError, UsageError
-from pipeline.runtime.config.pipe_arguments import find_typed_pipes
+from pipeline.runtime.config.arguments import find_typed_pipes
 from pipeline.runtime.config.shorthands import derive_dataset_name, resolve_shorthand
 from tests.support.files import encode, write_tar
 from tests.support.processes import run_job

@@ -136,9 +136,13 @@ class RunDir(Storage):
             if not set(fingerprints).isdisjoint(provenance.get("fingerprints", {}).values())
         ]
 
+    def read_provenance(self, fingerprint: str) -> Provenance:
+        """Return the last provenance that lists a fingerprint."""
+        return self.index_provenance()[fingerprint]
+
     def read_settings(self, fingerprint: str) -> dict[str, Any]:
         """Return the settings of the rows with a fingerprint."""
-        return self.index_provenance()[fingerprint]["config"]
+        return self.read_provenance(fingerprint)["config"]
 
     def list_settings(self) -> list[dict[str, Any]]:
         """Return the settings of every provenance that has any."""

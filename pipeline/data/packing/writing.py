@@ -4,7 +4,8 @@ import hashlib
 import io
 import json
 import tarfile
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from pathlib import Path
@@ -18,11 +19,11 @@ from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
 from ..byte_ranges import RangeReader
 from ..decoding.images import read_image_size
+from ..packers.entries import Entry
 from ..packers.inspection import PlannedSample
 from ..shard_listing import CLASS_NAMES_FILE, MANIFEST_FILE
 from ..tar.tar_index import INDEX_SUFFIX, deserialize_index, scan_index_content, serialize_index
-from .manifests import build_manifest
-from .planning import PackingPlan, ShardPlan
+from .planning import PACKING_FORMAT_VERSION, PackingPlan, ShardPlan
 
 _CHECK_PERMISSIONS = "Check the path and its permissions."
 
@@ -215,3 +216,39 @@ def _remove_temporary_files(out: Storage, tar_names: set[str]) -> None:
         if match and match[1].removesuffix(INDEX_SUFFIX) in tar_names:
             with suppress(OSError):
                 out.remove(out.path(name))
+
+
+def build_manifest(
+    plan: PackingPlan, records: Mapping[str, Mapping[str, Any]], source: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Describe a packed dataset.
+
+    Returns:
+        The content of manifest.json. Its `splits` count the samples, the samples with boxes and
+        the samples of each class, and its `shards` list the tars.
+    """
+    entries_by_split: dict[str, list[Entry]] = {}
+    for shard in plan.shards:
+        entries = entries_by_split.setdefault(shard.split, [])
+        entries.extend(sample.entry for sample in shard.samples)
+    return {
+        "format": PACKING_FORMAT_VERSION,
+        "name": plan.name,
+        "source": dict(source),
+        "samples": plan.n_images,
+        "splits": {split: _count_split(entries) for split, entries in entries_by_split.items()},
+        "shards": [
+            {"name": shard.name, "split": shard.split, **records[shard.name]}
+            for shard in plan.shards
+        ],
+    }
+
+
+def _count_split(entries: Sequence[Entry]) -> dict[str, Any]:
+    """Count the samples of one split: in total, with boxes, and by class index."""
+    class_counts = Counter(entry.label for entry in entries if entry.label is not None)
+    return {
+        "samples": len(entries),
+        "boxes": sum(bool(entry.boxes) for entry in entries),
+        "classes": {str(label): count for label, count in sorted(class_counts.items())},
+    }

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from ...analysis.statistics.classifications import NO_CLASS, Classifications
 from ...analysis.statistics.units import ImageName, list_image_names
 from ...core.storage import RunDir
+from ...core.storage.provenance import Provenance
 from ...data.content import IMAGE_INPUT, have_different_inputs
 from ...studies.findings.rows import SCORE_COLUMNS
 from ...studies.repair.retests import Checkpoint, Reference, open_retests
@@ -27,7 +28,7 @@ class Predictions(NamedTuple):
     """
 
     rows: pa.Table
-    provenance: Mapping[str, Any]
+    provenance: Provenance
 
     @classmethod
     def read(cls, run: RunDir, fingerprints: Collection[str]) -> Self:
@@ -48,7 +49,7 @@ class Predictions(NamedTuple):
             return cls.from_retest(reference.run, reference.checkpoint)
         rows = reference.read_predictions()
         fingerprint = rows["fingerprint"][0].as_py()
-        return cls(rows, reference.sources[-1].run.index_provenance()[fingerprint])
+        return cls(rows, reference.sources[-1].run.read_provenance(fingerprint))
 
     def measure_balanced_accuracy(self) -> float:
         """Return the mean of the accuracies of the classes, or 0 without labels."""

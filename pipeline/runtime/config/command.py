@@ -29,11 +29,10 @@ from ...errors import MultilineUsageError, RunError, UsageError
 from ..sweep import Sweep
 from ..sweep.grid import iterate_combinations
 from . import history
-from .arguments import HYDRA_FLAGS, split_arguments
+from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .help_text import format_help
 from .hydra_versions import VERSION_BASE_OPTIONS
-from .pipe_arguments import find_typed_pipes
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR
 

@@ -100,7 +100,7 @@ def _read_evidence_options(settings: Mapping[str, Any]) -> EvidenceOptions:
 
 def keep_stored_definition(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Let a run directory that is older than `evidence.log_odds_share` keep its default."""
-    stored = (metadata["config"] for metadata in RunDir(settings["out"], AUDIT).read_all_metadata())
+    stored = iter(RunDir(settings["out"], AUDIT).list_settings())
     is_older = any("log_odds_share" not in config["evidence"] for config in stored)
     if not is_older or settings["evidence"]["share"] is not None:
         return dict(settings)

@@ -159,9 +159,14 @@ def _build_detection(step: _StepInput) -> StepWork:
     return DetectionWork(**step.common, detector=step.file["detector"], phrases=phrases)
 
 
-def _build_profiles(step: _StepInput) -> StepWork:
-    source, namer = step.file["source"], step.file["image_text_model"]
-    return ProfileWork(**step.for_concepts, run=step.run, source=source, image_text_model=namer)
+def _build_profiles(step: _StepInput, editor_type: type[ConceptEditor]) -> StepWork:
+    return ProfileWork(
+        **step.for_concepts,
+        run=step.run,
+        source=step.file["source"],
+        image_text_model=step.file["image_text_model"],
+        editor_type=editor_type,
+    )
 
 
 _BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
@@ -178,8 +183,8 @@ _BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
     "object_concepts": lambda step: PostponedTestWork(
         **step.for_concepts, run=step.run, source=step.file["source"]
     ),
-    "context_profiles": _build_profiles,
-    "concept_profiles": _build_profiles,
+    "context_profiles": lambda step: _build_profiles(step, ContextEditor),
+    "concept_profiles": lambda step: _build_profiles(step, ConceptEditor),
     "trials": lambda step: TrialWork(**step.for_groups, image_loader=step.build_loader()),
     "census": lambda step: CensusWork(**step.for_census),
     "presence": lambda step: PresenceWork(**step.for_census),

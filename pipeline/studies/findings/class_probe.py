@@ -1,5 +1,6 @@
 """Run the model on edited images through the engine, and read its response to one class."""
 
+import hashlib
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -33,6 +34,7 @@ LOOK_FRACTIONS = (0.45, 0.7)
 """The fractions of its pairs after which a test may stop."""
 MIN_PAIRS_FOR_LOOKS = 12
 TAIL_PROBABILITY = 0.025
+MAX_SHARED_LOGITS = 4096
 
 
 def compute_log_odds(model: Model, logits_BK: Tensor, target: int) -> Tensor:
@@ -55,14 +57,30 @@ class ClassProbe:
         model: The classifier.
         target: The class whose response is measured.
         cost: The columns `evaluations` and `seconds`, summed over all calls so far.
+        shared: The logits that other probes of the same work have computed, by a hash of the
+            pixels. The tests of different classes often have the same controls.
     """
 
     model: Model
     target: int
     cost: Row = field(default_factory=lambda: {"evaluations": 0, "seconds": 0.0})
+    shared: dict[bytes, Tensor] | None = None
 
     def run_model(self, pixels_BCHW: Tensor, *, features: bool = False) -> EngineCoroutine[Tensor]:
         """Return the logits (B, K) or features (B, D) of normalised images, and add to `cost`."""
+        if self.shared is None or features:
+            return (yield from self._request_outputs(pixels_BCHW, features))
+        keys = [hashlib.sha256(image.tobytes()).digest() for image in pixels_BCHW.cpu().numpy()]
+        known = {key: logits_K for key in keys if (logits_K := self.shared.get(key)) is not None}
+        if missing := {key: index for index, key in enumerate(keys) if key not in known}:
+            logits_BK = yield from self._request_outputs(pixels_BCHW[list(missing.values())], False)
+            known |= zip(missing, logits_BK, strict=True)
+            if len(self.shared) > MAX_SHARED_LOGITS:
+                self.shared.clear()
+            self.shared.update(known)
+        return torch.stack([known[key] for key in keys])
+
+    def _request_outputs(self, pixels_BCHW: Tensor, features: bool) -> EngineCoroutine[Tensor]:
         images = ObjectRows(list(to_device(pixels_BCHW, self.model.device)))
         outputs, seconds, *_ = yield Request(ForwardProgram(features), images)
         self.cost["evaluations"] += len(pixels_BCHW)

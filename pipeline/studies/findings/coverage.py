@@ -210,9 +210,11 @@ def _describe_concepts(manifest: Manifest, concepts: Sequence[Concept]) -> str:
     source = f"the encoder {encoder}" if (encoder := manifest.get("encoder")) else "the model"
     text = (
         f"The features of {source} gave {len(concepts)} concepts for {n_classes} of the "
-        f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were frequent "
-        f"enough to test. {requirement} Small or rare things get no concept of their own."
+        f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were "
+        f"tested. {requirement} Small or rare things get no concept of their own."
     )
+    if n_screened := sum(bool(concept.row["screened_out"]) for concept in concepts):
+        text += f" A pilot has ruled out {n_screened} further concepts."
     if reason := manifest.get("no_names"):
         text += f" The concepts have no names. {reason}"
     if n_unknown := sum(concept.role == "unknown" for concept in concepts):

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
+import torch
 from torch import Tensor
 
 from ...core.storage import RunDir
@@ -107,6 +108,40 @@ class Editor(ABC):
     @abstractmethod
     def remove(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
         """Take the shortcut out of the image, in which it has this region."""
+
+    def correct(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
+        """Take the shortcut out of an image that wrongly gets its class."""
+        return self.remove(trio, region_HW)
+
+    def examine(
+        self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage], label: int | None
+    ) -> EngineCoroutine[dict[str, bool]]:
+        """Edit an image as a test of `STRESS_TYPE` demands, and return a `MISTAKE_TYPE`."""
+        pair = yield from self._edit(probe, test, trio)
+        is_right, is_control_right = False, False
+        if pair is not None:
+            logits_2K = yield from probe.run_model(torch.stack(pair))
+            is_right, is_control_right = (logits_2K.argmax(1) == label).tolist()
+        return {
+            "present": pair is not None,
+            "corrected": is_right,
+            "corrected_control": is_control_right,
+        }
+
+    def _edit(
+        self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage]
+    ) -> EngineCoroutine[ImagePair | None]:
+        """Add or remove the shortcut. The result is None for an image that does not suit."""
+        if test in ("present", "absent"):
+            is_present = yield from self.detect(probe, trio)
+            if is_present != (test == "present"):
+                return None
+        is_added = test in ("added", "absent")
+        region_HW = yield from self.locate(trio.carrier if is_added else trio.image)
+        if region_HW is None:
+            return None
+        edit = self.add if is_added else self.correct if test == "present" else self.remove
+        return edit(trio, region_HW)
 
     @abstractmethod
     def build_test_pairs(self, images: RepairImages, tests: Iterable[str]) -> list[Pair]:

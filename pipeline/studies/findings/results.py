@@ -17,7 +17,7 @@ from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
 from . import cue_findings, wording
-from .concepts.judging import count_tests, judge_concepts, select_concept_findings
+from .concepts.judging import judge_concepts, select_concept_findings
 from .concepts.verdicts import Concept, separate_contexts
 from .coverage import (
     describe_coverage,
@@ -28,6 +28,7 @@ from .coverage import (
 from .cue_findings import Finding
 from .cue_groups import is_misclassified
 from .manifest import Manifest, create_manifest, get_located, is_trusted, read_manifest
+from .paired_tests import count_tests
 from .rows import DESCRIPTION_COLUMNS, EVIDENCE
 from .shortcut import Shortcut
 from .swaps.result import Swap, judge_swaps

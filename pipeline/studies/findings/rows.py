@@ -163,6 +163,7 @@ SCHEMA = pa.schema(
         ("cut_object", pa.bool_()),  # Whether the tests leave the objects out of these regions.
         ("held_out", pa.int32()),  # The number of images in which the concept could be tested.
         ("component", pa.list_(pa.float32())),  # The concept's direction in feature space.
+        ("screened_out", pa.bool_()),  # Whether a pilot has shown the concept's tests to be futile.
         ("pairs", pa.list_(PAIR_TYPE)),
         *DESCRIPTION_COLUMNS.items(),
         ("boxes", pa.list_(pa.list_(pa.int32()))),  # The located object, in pixels of the image.

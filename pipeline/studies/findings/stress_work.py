@@ -5,17 +5,14 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import ClassVar
 
-import torch
-
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ..base.work import Row
 from .class_probe import ClassProbe
 from .editor import Editor
-from .edits import AnnotatedImage, ImagePair
 from .rows import METHOD, Group, ImageRecord
 from .shortcut import Shortcut
-from .trios import Trio, TrioPlanner, index_trios
+from .trios import TrioPlanner, index_trios
 from .work import GroupWork
 
 MAX_STRESSED_IMAGES = 48
@@ -84,30 +81,10 @@ class StressWork(GroupWork):
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
         editor = self.open_editor(group["source"])
-        probe = ClassProbe(self.model, group["predicted"])
+        probe = ClassProbe(self.model, group["predicted"], shared=self.shared_logits)
         outcomes: list[Row] = []
         for test, trios in group["trios"].items():
             for (index, *_), trio in zip(trios, self.read_trios(trios), strict=True):
-                pair = yield from _edit(editor, probe, test, trio)
-                is_right = [False, False]
-                if pair is not None:
-                    logits_2K = yield from probe.run_model(torch.stack(pair))
-                    is_right = (logits_2K.argmax(1) == self.pool[index].label).tolist()
-                results = dict(zip(("corrected", "corrected_control"), is_right, strict=True))
-                outcomes.append({"test": test, "present": pair is not None, **results})
+                outcome = yield from editor.examine(probe, test, trio, self.pool[index].label)
+                outcomes.append({"test": test, **outcome})
         return [{"stress": outcomes} | probe.cost]
-
-
-def _edit(
-    editor: Editor, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage]
-) -> EngineCoroutine[ImagePair | None]:
-    """Add or remove the shortcut as a test demands. The result is None for unsuitable images."""
-    if test in ("present", "absent"):
-        is_present = yield from editor.detect(probe, trio)
-        if is_present != (test == "present"):
-            return None
-    is_added = test in ("added", "absent")
-    region_HW = yield from editor.locate(trio.carrier if is_added else trio.image)
-    if region_HW is None:
-        return None
-    return editor.add(trio, region_HW) if is_added else editor.remove(trio, region_HW)

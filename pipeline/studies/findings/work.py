@@ -88,10 +88,12 @@ class GroupWork(StepWork):
         groups: The groups, by the shard and key of their first image.
         pool: A random sample of the run's images, from which each group takes those of other
             classes.
+        shared_logits: The field `shared` of the probes whose images are built on the host.
     """
 
     groups: Mapping[tuple[str, str], Group]
     pool: Sequence[ImageRecord]
+    shared_logits: dict[bytes, Tensor] = field(default_factory=dict, repr=False)
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the size of the pool, because an active group may hold that many images."""

@@ -47,7 +47,7 @@ class FindingsSource:
                 f"`pixel-quorum audit` into it, or `{EVIDENCE.job} out={shlex.quote(out)}` if it "
                 "has results."
             )
-        provenance = run.index_provenance()[stored.manifest["evidence"]]
+        provenance = run.read_provenance(stored.manifest["evidence"])
         settings = dict(provenance["config"]) | {"plugins": list(plugins)}
         check_targets(settings, plugins)
         return cls(run, stored, settings, provenance["weights_hash"])

@@ -129,7 +129,7 @@ def _describe_form(dataset: DatasetSettings) -> tuple[str, str]:
 
 def _has_rows_of_all_splits(settings: Mapping[str, Any]) -> bool:
     """Return whether an earlier release has searched the whole dataset in the run directory."""
-    stored = (entry["config"] for entry in RunDir(settings["out"], EVIDENCE).read_all_metadata())
+    stored = RunDir(settings["out"], EVIDENCE).list_settings()
     return any(
         config["dataset"]["name"] == settings["dataset"]["name"]
         and config["model"].get("weights") == settings["model"].get("weights")

@@ -1,8 +1,16 @@
-"""Let a model's classes decide which level of a dataset's nested folders gives the labels."""
+"""Let a model's classes decide how the labels of nested folders, or of one column, are read."""
 
-from ....data.classes.class_matching import expand_class_spellings, load_imagenet_spellings
+from dataclasses import replace
+
+from ....data.classes.class_matching import (
+    expand_class_spellings,
+    load_imagenet_spellings,
+    match_class_names,
+)
 from ....data.folders.class_levels import choose_class_level
 from ....data.shards import Shards
+from ....data.unpacked import Images
+from ....errors import UsageError
 from ....models import Model
 
 
@@ -21,3 +29,23 @@ def fit_class_level(data: Shards, model: Model) -> Shards:
     else:
         known = load_imagenet_spellings() if model.has_imagenet_classes else []
     return data.with_class_level(choose_class_level(levels, known, model.n_classes))
+
+
+def fit_label_column(data: Shards, model: Model) -> Shards:
+    """Keep the 0 and 1 of a column from being taken for the model's first two outputs."""
+    column = data.label
+    if model.output != "sigmoid" or not isinstance(data, Images) or not isinstance(column, str):
+        return data
+    if column == "cls" or column.startswith("json.") or data.class_outputs is not None:
+        return data
+    names = (data.names() if data.class_names else None) or model.class_names
+    if any(match_class_names([column], expand_class_spellings(names))):
+        return replace(data, label=[column])
+    whole = replace(data, keys=None, limit=None, per_class=None, seed=None, slice=None)
+    if model.n_classes > 2 and not data.names() and whole.read_labels().max(initial=0) <= 1:
+        raise UsageError(
+            f"dataset.label={column}: This column says yes or no, but none of the multi-label "
+            f"model's {model.n_classes} outputs has its name. Write 'dataset.label=[{column}]' "
+            "'dataset.class_outputs=[<the number of its output>]'."
+        )
+    return data

@@ -18,10 +18,9 @@ from ....inference.players.model_input import read_model_input
 from ....models import PRECISION_DTYPES, Model
 from ....models.recorded_options import log_once
 from ....models.weight_files.weights import split_source
-from .class_level import fit_class_level
+from .class_level import fit_class_level, fit_label_column
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
-from .label_column import fit_label_column
 
 
 class MatchedDataset(NamedTuple):

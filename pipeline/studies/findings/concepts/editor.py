@@ -125,6 +125,12 @@ class ContextEditor(ConceptEditor):
         """Put the object before the other image's background, and before the carrier's."""
         return ImagePair(*reversed(self.add(trio, region_HW)))
 
+    def correct(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
+        """Show the object alone, and before the carrier's background."""
+        pixels_CHW = trio.image.pixels_CHW
+        control_CHW = torch.where(region_HW, _lend(trio.carrier), pixels_CHW)
+        return ImagePair(pixels_CHW * ~region_HW, control_CHW)
+
     def build_counter_examples(self, images: RepairImages) -> list[Pair]:
         """Also compare the two backgrounds with their objects painted over."""
         backgrounds = Pair("region", _lend(images.image), _lend(images.partners[0]))

@@ -21,7 +21,8 @@ class FollowUpWork(ConceptWork):
     @cached_property
     def _tested_rows(self) -> dict[str, dict[str, Row]]:
         """The rows of the tests, by the name of their class and by their `objective`."""
-        columns = ["finding", "objective", "regions", "grid", "cut_object", "component", "pairs"]
+        columns = [*self.run.kind.identity_columns, "finding", "regions", "grid", "cut_object"]
+        columns.append("pairs")
         rows: dict[str, dict[str, Row]] = {}
         for row in self.run.read(columns, fingerprint=self.source, status="ok").to_pylist():
             rows.setdefault(row["finding"], {})[row["objective"]] = row

@@ -6,22 +6,10 @@ from dataclasses import replace
 
 import pyarrow as pa
 
-from ..effects import (
-    TESTS,
-    Effect,
-    correct_p_values,
-    estimate_effect,
-)
-from ..rows import (
-    Group,
-)
+from ..paired_tests import add_p_values, count_tests
+from ..rows import Group
 from ..shortcut import Row
 from .verdicts import Concept, Context
-
-
-def count_tests(concepts: Sequence[Concept]) -> int:
-    """Count the planned tests, whether they have finished or not."""
-    return sum(len(concept.unfinished_tests.union(concept.effects)) for concept in concepts)
 
 
 def judge_concepts(
@@ -62,7 +50,6 @@ def judge_concepts(
             concept = (Context if row["objective"] == "context" else Concept)(
                 group=groups_by_name[row["finding"]],
                 row=row | {"pairs": measured},
-                effects=_estimate_effects(measured, confidence),
                 confidence=confidence,
                 usual_log_odds=usual_log_odds[row["prediction"]],
                 n_choices=len(usual_log_odds) if row["without"] in usual_log_odds else None,
@@ -71,38 +58,14 @@ def judge_concepts(
             )
             concepts.append(replace(concept, mark=marks.get(concept.id)))
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
-    concepts = _add_p_values(concepts, count_tests(concepts) + n_other_tests)
+    concepts = add_p_values(concepts, count_tests(concepts) + n_other_tests)
     if corrects_contexts_apart:
         # The many concepts would drown the few contexts. The family can afford both corrections,
         # because its p values are two-sided, while only reliance can be a finding.
         contexts = [concept for concept in concepts if isinstance(concept, Context)]
-        apart = {context.id: context for context in _add_p_values(contexts, count_tests(contexts))}
+        apart = {context.id: context for context in add_p_values(contexts, count_tests(contexts))}
         concepts = [apart.get(concept.id, concept) for concept in concepts]
     return _add_suspicion(concepts)
-
-
-def _add_p_values(concepts: Sequence[Concept], n_tests: int) -> list[Concept]:
-    """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
-
-    The postponed tests count in the number of tests. Their results do not loosen the correction of
-    the other tests, so the verdict is the same before and after they have run.
-    """
-    finished = {
-        (index, test): effect.p_value
-        for index, concept in enumerate(concepts)
-        for test, effect in concept.effects.items()
-        if test not in concept.unfinished_tests
-    }
-    deciding = {key: value for key, value in finished.items() if not concepts[key[0]].is_postponed}
-    corrected: dict[tuple[int, str], float] = {}
-    for tests in (finished, deciding):
-        corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
-    return [
-        replace(
-            concept, p_values={test: corrected.get((index, test), 1.0) for test in concept.effects}
-        )
-        for index, concept in enumerate(concepts)
-    ]
 
 
 def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
@@ -122,16 +85,6 @@ def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
         if concept.kind == "context" or concept.mark or concept.target not in classes
     ]
     return sorted(findings, key=lambda concept: (-concept.severity, concept.id))
-
-
-def _estimate_effects(pairs: Sequence[Row], confidence: float) -> dict[str, Effect]:
-    """Return the effect of each test that has pairs."""
-    pairs_by_test = {test: [pair for pair in pairs if pair["test"] == test] for test in TESTS}
-    return {
-        test: estimate_effect(test, test_pairs, confidence)
-        for test, test_pairs in pairs_by_test.items()
-        if test_pairs
-    }
 
 
 def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:

@@ -4,7 +4,7 @@ Each gets a name. One that the model relies on is also removed from the model's 
 gets a direction in the space of the model's features, along which every image can be scored.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -19,12 +19,13 @@ from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import Row
 from ..class_probe import PAIRS_PER_REQUEST, ClassProbe
-from ..edits import AnnotatedImage, ImagePair, hide_region
+from ..edits import AnnotatedImage
 from ..image_properties import reduce_features
 from ..image_text import match_texts
 from ..rows import METHOD, ImageRecord
 from ..sampling import has_context
-from .factorisation import measure_strengths
+from ..trios import Trio
+from .editor import ConceptEditor
 from .follow_ups import FollowUpWork
 from .vocabulary import SURROUNDINGS, THINGS
 from .work import ClassImages
@@ -53,11 +54,13 @@ class ProfileWork(FollowUpWork):
 
     Attributes:
         image_text_model: The model that chooses the names, or None for no names.
+        editor_type: The editor of the rows.
     """
 
     forwards_per_row: ClassVar[int] = N_DIRECTION_PAIRS
 
     image_text_model: str | None
+    editor_type: type[ConceptEditor]
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
@@ -139,42 +142,23 @@ class ProfileWork(FollowUpWork):
         self, probe: ClassProbe, images: ClassImages, facet: str
     ) -> EngineCoroutine[list[Row]]:
         """Return an entry of `MISTAKE_TYPE` for each mistake in which the region can be found."""
-        tested = self._tested_rows[images.group["name"]]
+        row = self._tested_rows[images.group["name"]][facet]
+        editor = self.editor_type(self, self.run, row)
+        carriers = _select_shown(images, row, len(images.members))
         outcomes = []
         for number, values in enumerate(images.group["mistakes"]):
             record = ImageRecord(*values)
-            if tested[facet]["cut_object"] and not has_context(record):
+            if row["cut_object"] and not has_context(record):
                 continue
-            mistake = self.read_annotated(record)
-            if facet == "context":
-                # The context of any other image of the class will do for the control.
-                others = _select_shown(images, tested[facet], len(images.members))
-                other = others[number % len(others)]
-                edits = yield from _remove_context(probe, mistake, other)
-            else:
-                edits = yield from self._remove_concept(mistake, tested, facet)
-            is_correct = [False, False]
-            if edits is not None:
-                logits_2K = yield from probe.run_model(torch.stack(edits))
-                is_correct = (logits_2K.argmax(1) == record.label).tolist()
-            corrections = dict(zip(("corrected", "corrected_control"), is_correct, strict=True))
-            outcomes.append({"present": edits is not None, **corrections})
+            mistake = self.read_annotated(record if row["cut_object"] else _drop_object(record))
+            carrier = carriers[number % len(carriers)]
+            trio = Trio(mistake, carrier, carrier)  # The correction needs no other image.
+            outcomes.append((yield from editor.examine(probe, "present", trio, record.label)))
         return outcomes
 
-    def _remove_concept(
-        self, mistake: AnnotatedImage, tested: Mapping[str, Row], facet: str
-    ) -> EngineCoroutine[ImagePair | None]:
-        """Return the pair of the test `removed`, or None if the image lacks the concept."""
-        row = tested[facet]
-        components_QD = np.array([other["component"] for other in tested.values()], np.float32)
-        (map_Dhw,), _ = yield from self.compute_maps([mistake.pixels_CHW])
-        strength_hw = measure_strengths(map_Dhw, components_QD)[list(tested).index(facet)]
-        cells = np.flatnonzero(strength_hw).tolist()
-        region_HW = mistake.build_region(cells, row["grid"], cut_object=row["cut_object"])
-        if not region_HW.any():
-            return None
-        spared_HW = mistake.object_HW if row["cut_object"] else None
-        return hide_region(mistake.pixels_CHW, region_HW, spared_HW)
+
+def _drop_object(record: ImageRecord) -> ImageRecord:
+    return record._replace(object_share=None)
 
 
 def _select_shown(
@@ -183,21 +167,3 @@ def _select_shown(
     """Return images whose context gives the class, or any images if there are none."""
     hits = [pair["image"] for pair in row["pairs"] if pair["hit"]]
     return [images.members[member] for member in hits[:count]] or images.members[:count]
-
-
-def _remove_context(
-    probe: ClassProbe, mistake: AnnotatedImage, other: AnnotatedImage
-) -> EngineCoroutine[ImagePair | None]:
-    """Return a mistake's object alone, and in the context of another image of the wrong class.
-
-    The result is None if the mistake lacks that class's context, which means that its surroundings
-    alone do not give the class.
-    """
-    pixels_CHW, object_HW = mistake
-    assert object_HW is not None
-    (has_context_of_class,), _ = yield from probe.measure((pixels_CHW * ~object_HW)[None])
-    if not has_context_of_class:
-        return None
-    return ImagePair(
-        pixels_CHW * object_HW, torch.where(object_HW, pixels_CHW, other.remove_object())
-    )

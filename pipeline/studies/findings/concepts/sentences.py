@@ -59,6 +59,10 @@ _CONTROLS = {
     "removed": "when a region of the same shape is hidden elsewhere",
     "added": "for the same region of a third image",
 }
+SCREENED_OUT = (
+    "It was not tested, because the predictions hardly rest on it, and it gave the class alone in "
+    "none of a few other images."
+)
 TOO_FAINT = "It changes predictions, but its effect on the log-odds is too faint to count."
 
 

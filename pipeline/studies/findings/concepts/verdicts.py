@@ -1,6 +1,6 @@
 """The results of a concept and of a context."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import compress
@@ -20,6 +20,7 @@ from ..effects import (
     Effect,
 )
 from ..impact import Impact
+from ..paired_tests import PairedShortcut
 from ..rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -27,7 +28,7 @@ from ..rows import (
     MANY_FLIPS_OVER_CHANCE,
     ImageRecord,
 )
-from ..shortcut import Outcomes, Row, Shortcut
+from ..shortcut import Outcomes, Row
 from ..tiles import decode_tile
 from ..wording import Wording, format_log_odds, format_percent
 from .sentences import (
@@ -35,43 +36,33 @@ from .sentences import (
     CONTEXT_EXPLANATION,
     CONTEXT_WORDING,
     FEW_CLASSES_EXPLANATION,
+    SCREENED_OUT,
     TOO_FAINT,
     describe_effect,
 )
 
 
 @dataclass(frozen=True, kw_only=True)
-class Concept(Shortcut):
+class Concept(PairedShortcut):
     """A concept of a class, or the class's whole context, with the results of its tests.
 
     Attributes:
-        group: The class and its images.
-        row: The stored row, with only those pairs that were measured.
-        effects: The result of each test that had enough images, by its name in `TESTS`.
-        confidence: The confidence level of the intervals.
         usual_log_odds: The median log-odds of the class in the whole images that get the class.
         n_choices: The number of distinct predictions in the run, if a blank image gets one of them.
             None means that the model has other classes to give to an image without an object.
-        p_values: The p-value of each test, corrected for all tests of the search.
         mark: `object` or `context` if the user has marked the concept, or else None.
         suspicion: A guess from 0 to 1 that a concept of unknown role is context which the model
             relies on. It is None if the role is known.
         profile: The stored row of `ProfileWork`. It is empty if that step has not covered it.
         n_mistakes: The different images that wrongly get the class, or None without labels.
-        unfinished_tests: The tests that have stopped as futile, or that have not run yet.
-        is_postponed: Whether it is the object, and its tests therefore run after the verdict.
     """
 
-    effects: Mapping[str, Effect]
     usual_log_odds: float
     n_choices: int | None
-    p_values: Mapping[str, float] = field(default_factory=dict)
     mark: str | None = None
     suspicion: float | None = None
     profile: Row = field(default_factory=dict, repr=False)
     n_mistakes: int | None = None
-    unfinished_tests: frozenset[str] = frozenset()
-    is_postponed: bool = False
 
     @property
     def kind(self) -> str:
@@ -131,15 +122,6 @@ class Concept(Shortcut):
         return [effect for effect in self.significant_effects if not self.is_faint(effect)]
 
     @property
-    def significant_effects(self) -> list[Effect]:
-        """The effects whose log-odds differ significantly, and whose predictions change too."""
-        return [
-            effect
-            for test, effect in self.effects.items()
-            if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
-        ]
-
-    @property
     def is_too_faint(self) -> bool:
         """Whether there are significant effects, but all of them are faint."""
         return bool(self.significant_effects) and all(map(self.is_faint, self.significant_effects))
@@ -154,7 +136,7 @@ class Concept(Shortcut):
             The mean log-odds of the edited images on a scale from their controls (0) to
             `usual_log_odds` (1).
         """
-        controls = [pair["log_odds_control"] for pair in self.row["pairs"] if pair["test"] == test]
+        controls = [pair["log_odds_control"] for pair in self._select_pairs(test)]
         gap = max(self.usual_log_odds - float(np.mean(controls)), 10**-LOG_ODDS_DECIMALS)
         return self.effects[test].log_odds_change.value / gap
 
@@ -176,9 +158,7 @@ class Concept(Shortcut):
     @cached_property
     def beats_blank_image(self) -> bool:
         """Whether the region alone gives significantly higher log-odds than a blank image."""
-        alone_n = np.array(
-            [pair["log_odds"] for pair in self.row["pairs"] if pair["test"] == "alone"]
-        )
+        alone_n = np.array([pair["log_odds"] for pair in self._select_pairs("alone")])
         gain_n = (alone_n - self.row["log_odds"]).round(LOG_ODDS_DECIMALS)
         return estimate_mean(gain_n, confidence=1 - FAMILYWISE_ALPHA).low > 0
 
@@ -277,11 +257,7 @@ class Concept(Shortcut):
     @property
     def outcomes(self) -> Outcomes:
         """The results of the tests that show the model's reliance."""
-        pairs = self.row["pairs"]
-        return {
-            test: [(pair["hit"], pair["hit_control"]) for pair in pairs if pair["test"] == test]
-            for test in (effect.test for effect in self.decisive_effects)
-        }
+        return self._list_outcomes(effect.test for effect in self.decisive_effects)
 
     @property
     def has_direction(self) -> bool:
@@ -325,7 +301,9 @@ class Concept(Shortcut):
             self._describe_role(),
             *(describe_effect(effect, class_name) for effect in self.decisive_effects),
         ]
-        if not self.effects:
+        if self.row["screened_out"]:
+            sentences.append(SCREENED_OUT)
+        elif not self.effects:
             sentences.append("It is too rare to be tested.")
         elif not self.significant_effects:
             sentences.append("No test shows that the model relies on it.")

@@ -4,7 +4,6 @@ import threading
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import zip_longest
 from typing import Any, ClassVar
 
 import numpy as np
@@ -17,11 +16,13 @@ from ....inference.engine.device import to_device
 from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import KnownRows, RequestedRows, Row
+from ..cells import pool_to_cells
 from ..class_probe import ClassProbe, compute_log_odds
 from ..edits import ImagePair, hide_region, paste_region
-from ..effects import MIN_PAIRS, TESTS
+from ..effects import MIN_PAIRS
 from ..features import FeatureMapProgram, load_encoder
-from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord
+from ..paired_tests import run_paired_tests
+from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord, decode_cells
 from ..sampling import select_others
 from ..tiles import encode_tile
 from ..work import GroupWork
@@ -36,6 +37,8 @@ MIN_PILOT_FLIPS = 2
 MAX_EXTENDED_PAIRS = 24
 """The limit of `removed` or `added` if its edit changes `MIN_PILOT_FLIPS` predictions in the pilot.
 A test with the usual limit gives an interval, but is too small to be significant among many."""
+MIN_EVIDENCE_SHARE = 0.2
+"""A concept that holds less of the evidence is tested only if its pilot gives the class alone."""
 MAX_OBJECT_PAIRS = MAX_PAIRS | {"alone": 8}
 """The limits for a concept that the annotations show to be the object, which gets no pilot."""
 SHEET_TILES = 8
@@ -121,7 +124,7 @@ class ClassImages:
     def build_pilot_images(self, row: Mapping[str, Any], test: str) -> list[Tensor]:
         """Apply the edit of a test to a few of the images that chose a concept.
 
-        `test` is `removed` or `added`. There are at most `PILOT_IMAGES` images, without controls.
+        There are at most `PILOT_IMAGES` images, without controls.
         """
         members = [member for member in range(len(self.members) // 2) if row["regions"][member]]
         # The tests take their hosts from the front of this list.
@@ -129,11 +132,21 @@ class ClassImages:
         edited: list[Tensor] = []
         for member, host in zip(members[:PILOT_IMAGES], hosts, strict=False):
             image_CHW, region_HW = self.members[member].pixels_CHW, self.build_region(row, member)
-            if test == "removed":
-                edited.append(image_CHW * ~region_HW)
-            else:
+            if test == "added":
                 edited.append(torch.where(region_HW, image_CHW, self._read_other(host)))
+            else:
+                edited.append(image_CHW * (region_HW if test == "alone" else ~region_HW))
         return edited
+
+    def measure_evidence_share(self, row: Mapping[str, Any]) -> float:
+        """Return how much of the first pass's evidence a concept holds where it was chosen."""
+        shares = []
+        for member, values in enumerate(self.group["tried"][: len(self.members) // 2]):
+            evidence_P = decode_cells(ImageRecord(*values).cells).flatten()
+            if row["regions"][member] and evidence_P.any():
+                region_P = np.asarray(pool_to_cells(self.build_region(row, member)))
+                shares.append(evidence_P @ region_P / evidence_P.sum())
+        return float(np.mean(shares)) if shares else 1.0
 
     def _read_other(self, index: int, *, without_object: bool = False) -> Tensor:
         """Return the pixels of an image of the pool, optionally with its object painted over."""
@@ -158,15 +171,11 @@ class ClassWork(GroupWork):
         self, probe: ClassProbe, images: ClassImages, row: Row
     ) -> EngineCoroutine[list[Row]]:
         """Return a row's `pairs` with their outcomes, which the rest of a futile test lacks."""
-        pairs: list[Row] = []
-        for test in TESTS:
-            planned = [pair for pair in row["pairs"] if pair["test"] == test]
-            edits = images.iter_pairs(row | {"pairs": planned}, self.model.device)
-            outcomes = yield from probe.run_test(test, edits, len(planned))
-            pairs += [
-                pair | outcome for pair, outcome in zip_longest(planned, outcomes, fillvalue={})
-            ]
-        return pairs
+        return run_paired_tests(
+            probe,
+            row["pairs"],
+            lambda planned: images.iter_pairs(row | {"pairs": planned}, self.model.device),
+        )
 
     def _classify_blank(self, probe: ClassProbe) -> EngineCoroutine[Row]:
         """Return the prediction for a blank image, and the log-odds of the probe's class in it."""
@@ -251,7 +260,10 @@ class ConceptWork(ClassWork):
         for facet in facets:
             number = self.expected_rows.index((METHOD, facet))
             row = self._describe_concept(image, strength_IQhw[:, number])
-            row["pairs"] = yield from self._plan_tests(probe, image, row)
+            row["screened_out"] = yield from _is_hopeless(probe, image, row)
+            row["pairs"] = []
+            if not row["screened_out"]:
+                row["pairs"] = yield from self._plan_tests(probe, image, row)
             if not _is_object(row):
                 row["pairs"] = yield from self._run_tests(probe, image, row)
             rows.append(row | blank | probe.cost | {"component": components_QD[number]})
@@ -353,6 +365,17 @@ class ConceptWork(ClassWork):
         region_IHW = torch.stack([images.build_region(row, member) for member in objects])
         outside_IHW = region_IHW & ~torch.stack(list(objects.values()))
         return float(outside_IHW.sum() / region_IHW.sum()) if region_IHW.any() else None
+
+
+def _is_hopeless(probe: ClassProbe, images: ClassImages, row: Row) -> EngineCoroutine[bool]:
+    """Screen a concept on the images that chose it, so that the tests of others stay valid."""
+    if _is_object(row) or images.measure_evidence_share(row) >= MIN_EVIDENCE_SHARE:
+        return False
+    alone = images.build_pilot_images(row, "alone")
+    if len(alone) < PILOT_IMAGES:
+        return False
+    hits, _ = yield from probe.measure(torch.stack(alone))
+    return not any(hits)
 
 
 def _is_object(row: Row) -> bool:

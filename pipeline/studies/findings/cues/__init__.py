@@ -10,10 +10,19 @@ from .base import Cue
 from .colours import ColourCast, ObjectColour
 from .image_batch import ImageBatch
 from .image_ops import compute_background_colour
-from .kinds import CUE_TYPES
 from .marks import FixedMark, MovingMark
 from .pattern import OverlaidPattern
 from .position import ObjectPosition
+
+CUE_TYPES: dict[str, type[Cue]] = {
+    "colour": ColourCast,
+    "mark": FixedMark,
+    "moving mark": MovingMark,
+    "place": ObjectPosition,
+    "paint": ObjectColour,
+    "pattern": OverlaidPattern,
+}
+"""The class of each kind. The keys are stored in the column `objective` of a trial's row."""
 
 __all__ = [
     "CUE_TYPES",

@@ -1,7 +1,7 @@
 """Decide which swaps are findings, and word them."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, ClassVar
 
@@ -10,9 +10,10 @@ import pyarrow as pa
 
 from ....analysis.statistics.intervals import estimate_mean
 from ....core.system.counts import format_count
-from ..effects import LOG_ODDS_DECIMALS, Effect, correct_p_values, estimate_effect
+from ..effects import LOG_ODDS_DECIMALS, Effect, estimate_effect
 from ..impact import Impact
 from ..manifest import KindRecord, Manifest
+from ..paired_tests import PairedShortcut, add_p_values
 from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA
 from ..shortcut import Outcomes, Row, Shortcut
 from ..wording import Wording, format_log_odds, format_percent
@@ -22,19 +23,17 @@ MIN_RATIO_TO_REFERENCE = 2.0
 
 
 @dataclass(frozen=True, kw_only=True)
-class Swap(Shortcut):
+class Swap(PairedShortcut):
     """The test of the edge, or of a plugin's kind, for one class.
 
     Attributes:
         record: The description of the kind.
-        p_value: The p value of the test `added`, corrected for all tests of the search.
         n_mistakes: The different images that wrongly get the class.
     """
 
     stress_tests: ClassVar[tuple[str, ...]] = (*Shortcut.stress_tests, "present")
 
     record: KindRecord = field(repr=False)
-    p_value: float = 1.0
     n_mistakes: int = 0
 
     @property
@@ -62,20 +61,22 @@ class Swap(Shortcut):
         )
 
     @cached_property
-    def effects(self) -> dict[str, Effect]:
-        """The results of the test `added`, and of `reference` if that has run."""
-        tests = dict.fromkeys(pair["test"] for pair in self.row["pairs"])
-        return {test: estimate_effect(test, self._select(test), self.confidence) for test in tests}
+    def reference(self) -> Effect | None:
+        """The effect of the kind's reference, if that was measured."""
+        pairs = self._select_pairs("reference")
+        return estimate_effect("reference", pairs, self.confidence) if pairs else None
 
     @property
     def is_relied_on(self) -> bool:
         """Whether it changes log-odds and predictions, and clearly outweighs any reference."""
-        if self.p_value > FAMILYWISE_ALPHA or not self.effects["added"].changes_predictions:
+        if not self.significant_effects:
             return False
-        if "reference" not in self.effects:
+        if not self.reference:
             return True
         gain_n, reference_n = (
-            np.array([pair["log_odds"] - pair["log_odds_control"] for pair in self._select(test)])
+            np.array(
+                [pair["log_odds"] - pair["log_odds_control"] for pair in self._select_pairs(test)]
+            )
             for test in ("added", "reference")
         )
         lead_n = (gain_n - reference_n).round(LOG_ODDS_DECIMALS)
@@ -85,7 +86,7 @@ class Swap(Shortcut):
     @property
     def outcomes(self) -> Outcomes:
         """The results of the test `added`."""
-        return {"added": [(pair["hit"], pair["hit_control"]) for pair in self._select("added")]}
+        return self._list_outcomes(["added"])
 
     @property
     def impact(self) -> Impact | None:
@@ -115,9 +116,9 @@ class Swap(Shortcut):
             "what": self.description,
             "images": len(self.images),
             "of_images": self.effects["added"].n,
-            "p": self.p_value,
+            "p": self.p_values["added"],
         }
-        for effect in self.effects.values():
+        for effect in filter(None, (self.effects["added"], self.reference)):
             columns |= effect.to_columns()
         return columns | self._summarise_cost()
 
@@ -135,13 +136,10 @@ class Swap(Shortcut):
         text = (
             f"It changes the log-odds by {format_log_odds(self.effects['added'].log_odds_change)}"
         )
-        if reference := self.effects.get("reference"):
+        if reference := self.reference:
             change = format_log_odds(reference.log_odds_change)
             text += f", and {self.record['reference']} changes them by {change}"
         return f"{self.state(class_name)} {text}."
-
-    def _select(self, test: str) -> list[Row]:
-        return [pair for pair in self.row["pairs"] if pair["test"] == test]
 
 
 def judge_swaps(
@@ -150,17 +148,21 @@ def judge_swaps(
     """Correct the swaps for their own number and the `n_other_tests` of contexts and concepts."""
     groups, kinds = manifest.get("swap_groups", []), manifest.get("kinds", {})
     rows_by_name = {row["finding"]: row for row in rows.to_pylist()}
-    swaps = [
-        Swap(group=group, row=row, confidence=confidence, record=kinds[group["kind"]])
-        for group in groups
-        if (row := rows_by_name.get(group["name"]))
-    ]
-    p_values = [
-        effect.p_value if (effect := swap.effects["added"]).n == len(swap.carriers) else 1.0
-        for swap in swaps
-    ]
-    corrected = correct_p_values(p_values, len(groups) + n_other_tests)
-    return [replace(swap, p_value=value) for swap, value in zip(swaps, corrected, strict=True)]
+    swaps = []
+    for group in groups:
+        if row := rows_by_name.get(group["name"]):
+            measured = [pair for pair in row["pairs"] if pair["hit"] is not None]
+            is_stopped = len(measured) < len(group["tried"])
+            swaps.append(
+                Swap(
+                    group=group,
+                    row=row | {"pairs": measured},
+                    confidence=confidence,
+                    record=kinds[group["kind"]],
+                    unfinished_tests=frozenset(["added"] if is_stopped else []),
+                )
+            )
+    return add_p_values(swaps, len(groups) + n_other_tests)
 
 
 def describe_swap_coverage(manifest: Manifest, swaps: Sequence[Swap]) -> list[str]:

@@ -17,6 +17,7 @@ from ..concepts.work import SHEET_TILES
 from ..cues import CUE_TYPES
 from ..edits import ImagePair
 from ..manifest import KindRecord
+from ..paired_tests import run_paired_tests
 from ..rows import METHOD, Group, ImageRecord
 from ..tiles import encode_tile
 from ..trios import TrioPlanner, index_trios
@@ -99,20 +100,21 @@ class SwapWork(GroupWork):
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
         kind, trios = self.kinds[group["kind"]], group["trios"]
-        probe = ClassProbe(self.model, group["predicted"])
-        added = yield from probe.run_test("added", self.iter_pairs(kind, trios), len(trios))
-        tests = {"added": added}
-        if kind.reference and len(added) == len(trios):
-            edits = self.iter_pairs(kind.reference, trios)
-            tests["reference"] = yield from probe.compare_pairs(edits)
-        flipped = [trios[i] for i, pair in enumerate(added) if pair["hit"] > pair["hit_control"]]
+        probe = ClassProbe(self.model, group["predicted"], shared=self.shared_logits)
+        planned = [{"test": "added", "image": index} for index in range(len(trios))]
+        pairs = yield from run_paired_tests(probe, planned, lambda _: self.iter_pairs(kind, trios))
+        flipped = [
+            trios[pair["image"]] for pair in pairs if pair.get("hit") and not pair["hit_control"]
+        ]
+        if kind.reference and "hit" in pairs[-1]:
+            outcomes = yield from probe.compare_pairs(self.iter_pairs(kind.reference, trios))
+            pairs += [
+                {"test": "reference", "image": index, **outcome}
+                for index, outcome in enumerate(outcomes)
+            ]
         row = {
             "cut_object": kind.needs_objects,
-            "pairs": [
-                {"test": test, "image": index, **outcome}
-                for test, outcomes in tests.items()
-                for index, outcome in enumerate(outcomes)
-            ],
+            "pairs": pairs,
             "shown": [
                 encode_tile(image.with_image(probe.clip(pair.edited_CHW)))
                 for pair in self.iter_pairs(kind, flipped[:SHEET_TILES])
