@@ -63,6 +63,7 @@ faults: setup ## processes of real clusters are killed; takes a while
 hosts: setup ## several hosts on this machine lose their power, their cables and their store; needs root
 	@$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/runtime/run/test_hosts.py
+	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_audit_on_hosts.py
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/runtime/run/test_gpu_utilisation.py
 
 cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a token, jobs sent to it; Slurm where it is installed

@@ -21,8 +21,9 @@ from pixel_quorum.results.export.findings import export_findings
 from pixel_quorum.runtime.run.session import RunSession
 from pixel_quorum.runtime.run.stopping import listen_for_stop
 from pixel_quorum.studies.base import AggregationOptions
+from pixel_quorum.studies.findings.image_rows import read_step_rows
 from pixel_quorum.studies.findings.options import BoxOptions, FindingsOptions
-from pixel_quorum.studies.findings.results import StoredFindings, load_findings, read_step_rows
+from pixel_quorum.studies.findings.results import StoredFindings, load_findings
 from pixel_quorum.studies.findings.rows import EVIDENCE, STEP_DESCRIPTIONS
 from pixel_quorum.studies.findings.steps import compute_findings
 from pixel_quorum.studies.findings.study import summarise_findings

@@ -99,7 +99,7 @@ def aggregate_and_report(
     summaries = registry.summarize_run(settings, scopes)
     sweep_cells = load_cell_records(run) if scopes is None else []
     for summary in summaries:
-        _save_study_files(run, summary, sweep_cells)
+        save_study_files(run, summary, sweep_cells)
     notes = _list_notes(summaries)
     summaries = _put_verdict_first(summaries, read_options(registry.AggregationOptions, settings))
     paragraphs = [summary.terminal_text for summary in summaries]
@@ -137,7 +137,7 @@ def _put_verdict_first(
     run = summaries[0].run
     has_gallery = any(summary.run.kind.study != "findings" for summary in summaries)
     summary = presentation.summarize_verdict(verdict, run, has_gallery=has_gallery)
-    _save_study_files(run, summary, [])
+    save_study_files(run, summary, [])
     records.save_json(run, verdict)
     return [summary, *summaries]
 
@@ -162,7 +162,7 @@ def _list_notes(summaries: "Sequence[StudySummary]") -> list[str]:
     return [line for line in lines if line]
 
 
-def _save_study_files(
+def save_study_files(
     run: "Storage", summary: "StudySummary", sweep_cells: "Sequence[CellRecord]"
 ) -> None:
     """Write a study's summary, with a column for each swept setting, and its other tables.

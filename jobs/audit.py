@@ -1,8 +1,9 @@
 """Say how good a model is, where it fails and why, and show the evidence of each prediction.
 
-The verdict comes first. It gives the accuracy, the groups of images on which the model fails, and
-the shortcuts behind its mistakes. It is printed, and written to the report and to
-<out>/report/verdict.json. Without boxes, a detector locates each object from its class name.
+A first answer with the accuracy is printed as soon as every image is classified. The verdict gives
+the accuracy, the groups of images on which the model fails, and the shortcuts behind its mistakes.
+It is printed, and written to the report and to <out>/report/verdict.json. Without boxes, a detector
+locates each object from its class name. With -m, several checkpoints are audited and compared.
 
 Of a dataset with splits, the held-out images are judged. The training split, or train=<path>, is
 searched for copies of them and for their subjects, which dataset.identity names.
@@ -16,6 +17,7 @@ after the verdict.
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
     pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.enabled=false
+    pixel-quorum audit -m photos/ model=resnet18 model.weights=a.pth,b.pth evidence.enabled=false
     pixel-quorum audit val.csv train=train.csv model=mine.onnx dataset.identity=patient
     pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
@@ -40,6 +42,8 @@ from pixel_quorum.runtime.config.schema import (
     LockConfig,
     TrackingConfig,
 )
+from pixel_quorum.runtime.sweep import Sweep
+from pixel_quorum.runtime.sweep.grid import run_in_turn
 from pixel_quorum.studies.findings.options import FindingsOptions
 
 from . import aggregate, evaluate, run
@@ -52,7 +56,11 @@ if TYPE_CHECKING:
     from pixel_quorum.runtime.run.session import Preview, RunSession
     from pixel_quorum.runtime.run.worklist import Worklist
     from pixel_quorum.studies.base import StudySummary
+    from pixel_quorum.studies.base.work import Work
+    from pixel_quorum.studies.findings.manifest import Located
     from pixel_quorum.studies.verdict.audited_data import AuditedData
+    from pixel_quorum.studies.verdict.results import Verdict
+    from pixel_quorum.studies.verdict.steps import AuditSteps
 
 MAX_COUNTED_IMAGES = 1000
 """No further shard is indexed before the start, once this many images have been counted."""
@@ -105,11 +113,28 @@ class AuditConfig:
     plugins: list[str] = field(default_factory=list)
 
 
-@entry_point("audit", AuditConfig, positional_setting="dataset")
+def run_sweep(sweep: Sweep) -> int:
+    """Audit each cell in turn. If the cells differ only in their model, say which one to ship."""
+    if {axis.option.lstrip("+").partition(".")[0] for axis in sweep.axes} == {"model"}:
+        from ._checkpoints import compare_audits
+
+        compare_audits(sweep, audit_model)
+    else:
+        run_in_turn(sweep, audit_model)
+    return 0
+
+
+@entry_point("audit", AuditConfig, sweep=run_sweep, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
+    """Audit one model."""
+    audit_model(settings)
+
+
+def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdict | None":
     """Compute the missing rows of the verdict and then of the evidence, and report each.
 
-    All steps share one start of Ray and one loaded model.
+    All steps share one start of Ray and one loaded model. `earlier` is the run directory of
+    another model's audit of the same data, whose work on the images alone is reused.
 
     If too many rows fail, the successful rows are reported before the `RunError` is raised.
     """
@@ -167,19 +192,32 @@ def main(settings: dict[str, Any]) -> None:
                 on_scope=lambda scope: reported.update(audit=scope),
             ) as session,
         ):
-            settings = _check_and_record_settings(session, settings, announcer, parts)
+            settings, work, warnings = _check_and_record_settings(session, settings, announcer)
+            from pixel_quorum.studies.verdict.shared_work import take_over_work
+            from pixel_quorum.studies.verdict.steps import AuditSteps, describe_setup
+
+            located = take_over_work(earlier, settings, work)
+            steps = AuditSteps(
+                session,
+                settings,
+                parts,
+                *describe_setup(settings, parts, work.model, warnings),
+                work.model.transform.channels,
+                on_first_answer=_announce_first_answer,
+                on_verdict=announce_verdict if config.evidence.enabled else lambda: None,
+            )
             if not config.evidence.enabled:
-                _compute_findings(session, settings, on_verdict=lambda: None)
-                write_report(settings, {"findings": None})
-                return
+                _compute_findings(session, steps, located)
+                return write_report(settings, {"findings": None})
             search_error, preview = None, None
             try:
                 if config.findings.enabled:
-                    _compute_findings(session, settings, announce_verdict)
+                    _compute_findings(session, steps, located)
             except RunError as error:
                 if stop.reason is not None:
                     raise
                 search_error = error  # The images that can be read still get their evidence.
+            steps.record_leaks()
             if is_new and verdict_summary is None:
                 preview = _plan_preview(settings, n_images, is_counted, report_so_far)
                 session.images = n_images if preview else 0
@@ -188,30 +226,34 @@ def main(settings: dict[str, Any]) -> None:
     except RunError:
         report_so_far()
         raise
+    verdict = None
     if outcome.failure is None or outcome.row_counts.failures.total() < outcome.row_counts.present:
-        write_report(settings, reported)
+        verdict = write_report(settings, reported)
     if failure := outcome.failure or search_error:
         raise failure
+    return verdict
 
 
 def write_report(
     settings: Mapping[str, Any], scopes: "Mapping[str, RowScope | None]", *, is_final: bool = True
-) -> None:
+) -> "Verdict | None":
     """Aggregate the rows of an audit into the HTML report, and print its results and its path.
 
     `scopes` selects the rows of each study. Unless `is_final`, only the headline is printed.
     """
     report_path, summaries = _aggregate(settings, scopes, is_tracked=is_final)
+    verdict = summaries[0].results if summaries[0].name == "failure_groups" else None
     if not is_final:
         text = next(summary.terminal_text for summary in summaries if summary.name == "audit")
         headline = text.partition("\n")[0]
         print(f"{run.PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
-        return
+        return verdict
     if "findings" in scopes:
         # The verdict came first and has scrolled away, so it is repeated last.
         summaries = [*summaries[1:], summaries[0]]
     text = "\n\n".join(summary.terminal_text for summary in summaries)
     print(f"\n{text}\n\nreport: {report_path}", flush=True)
+    return verdict
 
 
 def _aggregate(
@@ -280,13 +322,12 @@ def _check_and_record_settings(
     session: "RunSession",
     settings: dict[str, Any],
     announcer: "AuditAnnouncer",
-    parts: "AuditedData",
-) -> dict[str, Any]:
-    """Complete the settings for the model, check them, and find the subjects and the leaks."""
+) -> "tuple[dict[str, Any], Work, list[str]]":
+    """Complete the settings for the model and check them, and return the doubts about them too."""
     with collect_warnings(*SETUP_LOGGERS) as warnings:
         model = session.load_model(settings)
         from pixel_quorum.studies.audit.build import build, choose_masking, keep_stored_definition
-        from pixel_quorum.studies.verdict.steps import check_threshold, record_setup
+        from pixel_quorum.studies.verdict.steps import check_threshold
 
         settings = choose_masking(keep_stored_definition(settings), model)
         work = build(settings, model=model)
@@ -296,31 +337,37 @@ def _check_and_record_settings(
     warnings += [work.classes.warning, *session.check_labels(settings, work)]
     session.lock_run_directory(settings, record_settings=False)
     record_command([settings])
-    record_setup(session, settings, parts, model, warnings)
-    return settings
+    return settings, work, warnings
 
 
 def _compute_findings(
-    session: "RunSession", settings: dict[str, Any], on_verdict: Callable[[], None]
+    session: "RunSession", steps: "AuditSteps", located: "Located | None"
 ) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
     from pixel_quorum.studies.findings.steps import compute_findings
-    from pixel_quorum.studies.verdict.steps import record_looks
 
-    def finish_verdict() -> None:
-        """Add the looks to the stored findings, and report the verdict."""
-        record_looks(session, settings)
-        on_verdict()
-
+    settings = steps.settings
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
     try:
         options = read_options(FindingsOptions, settings["findings"])
         with session.switch_to_helper_study("findings"):
-            compute_findings(settings, session, options, finish_verdict)
+            compute_findings(settings, session, options, steps.list_steps(), located)
     except UsageError as error:
         if not settings["evidence"]["enabled"]:
             raise
         print(f"warning: The search for shortcuts is left out. {error}", flush=True)
+
+
+def _announce_first_answer(verdict: "Verdict") -> None:
+    """Print what the first pass shows, and write it as the report. verdict.json waits for more."""
+    from pixel_quorum.analysis.report.page import write_report
+    from pixel_quorum.core.storage import Storage
+    from pixel_quorum.studies.verdict.presentation import build_section
+    from pixel_quorum.studies.verdict.sentences import format_verdict
+
+    section = build_section(verdict, has_gallery=False, gallery_size=1)
+    report_path = write_report(Storage(verdict.out), [section], confidence=verdict.confidence)
+    print(f"\n{format_verdict(verdict)}\n\nThe first answer is in {report_path}", flush=True)
 
 
 def _announce_verdict(session: "RunSession", settings: dict[str, Any]) -> "StudySummary | None":

@@ -50,12 +50,12 @@ class EvidentialConfig:
 @entry_point("evidential", EvidentialConfig)
 def main(settings: dict[str, Any]) -> None:
     """Extract the features, train the head, write it and print how well it does."""
-    from pixel_quorum.core.components import build_from_settings
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.core.system.devices import choose_device
     from pixel_quorum.core.system.torch_state import set_float32_precision
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
+    from pixel_quorum.studies.base.work.loading import build_model_loader
 
     from .training.evidential import HeadTraining, split_train_test
     from .training.features import extract_labelled_features
@@ -66,7 +66,7 @@ def main(settings: dict[str, Any]) -> None:
         raise UsageError(f"out={out}: The output must be the path of a .safetensors file.")
     device = choose_device()
     set_float32_precision(device)
-    model = build_from_settings(settings, "model").load(device, plugins=config.plugins)
+    model = build_model_loader(settings).load(device, plugins=config.plugins)
     data = build_dataset(settings)
     print(summarize_dataset(data), flush=True)
     features_MD, labels_M, n_skipped = extract_labelled_features(model, data, model.encode)

@@ -14,6 +14,7 @@ images. Every test has a control. If the command is interrupted, run it again to
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from omegaconf import MISSING
@@ -44,7 +45,13 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.stopping import listen_for_stop
     from pixel_quorum.studies.base import AggregationOptions
     from pixel_quorum.studies.findings.rows import EVIDENCE
-    from pixel_quorum.studies.findings.steps import compute_findings
+    from pixel_quorum.studies.findings.steps import (
+        FIRST_STEPS,
+        LAST_STEPS,
+        TEST_STEPS,
+        Step,
+        compute_findings,
+    )
     from pixel_quorum.studies.findings.study import summarise_findings
     from pixel_quorum.studies.verdict.presentation import load_verdict
     from pixel_quorum.studies.verdict.records import save_json
@@ -60,8 +67,9 @@ def main(settings: dict[str, Any]) -> None:
     ):
         session.lock_run_directory(run_settings, record_settings=False)
         record_subjects(run_settings)
-        compute_findings(run_settings, session, config)
-        record_looks(session, run_settings)
+        looks = Step("groups of similar images", partial(record_looks, session, run_settings))
+        steps = (*FIRST_STEPS, looks, *TEST_STEPS, *LAST_STEPS)
+        compute_findings(run_settings, session, config, steps)
     run = RunDir(config.out, EVIDENCE)
     options = AggregationOptions(confidence=config.confidence, plugins=config.plugins)
     summary = summarise_findings(run, options)

@@ -14,7 +14,7 @@ submission instead. The exit status is that of the job.
 import importlib
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -171,7 +171,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
         settings = job_command.settings([*first_cell, *extra_overrides], here=not backend.remote)
     _reject_credentials(overrides)
     if backend.remote:
-        _reject_relative_out(settings.get("out"))
+        _reject_relative_results(settings)
     metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
     return Job(
         name=name, overrides=[*overrides, *extra_overrides], settings=settings, metadata=metadata
@@ -217,13 +217,15 @@ def _reject_credentials(overrides: Sequence[str]) -> None:
             )
 
 
-def _reject_relative_out(out: str | None) -> None:
+def _reject_relative_results(settings: Mapping[str, Any]) -> None:
     """Raise `UsageError` if the results of a remote job would be written to a relative path."""
-    if out and "://" not in out and not Path(out).is_absolute():
-        raise UsageError(
-            f"out={out}: A relative directory would be lost together with the remote machine. Use "
-            "a URL, or an absolute path that all nodes share."
-        )
+    for name in ("out", "to", *(["baselines"] if settings.get("promote") else [])):
+        path = settings.get(name)
+        if path and "://" not in path and not Path(path).is_absolute():
+            raise UsageError(
+                f"{name}={path}: A relative directory would be lost together with the remote "
+                "machine. Use a URL, or an absolute path that all nodes share."
+            )
 
 
 def _quote_for_hydra(word: str) -> str:

@@ -12,11 +12,11 @@ import pytest
 import torch
 
 from jobs import demo
-from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from tests.support.forked_workers import use_forked_workers
 from tests.support.games import LinearClassifier
+from tests.support.hub import skip_without_hub
 from tests.support.processes import ROOT, serve_ray_cluster
 
 PRESET_TEST_MODULES = ("test_components.py", "test_fake_gpu.py", "test_fingerprints.py")
@@ -126,11 +126,9 @@ def small_model():
 
 @pytest.fixture(scope="session")
 def resnet18() -> Model:
-    """Load a pretrained ResNet-18, or skip the test if its weights are unavailable."""
-    try:
+    """Load a pretrained ResNet-18, or skip the test if the hub does not answer."""
+    with skip_without_hub():
         return TimmModel(name="resnet18").load()
-    except UsageError as error:
-        pytest.skip(str(error))
 
 
 @pytest.fixture(scope="session")

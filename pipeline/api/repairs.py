@@ -2,14 +2,11 @@
 
 import os
 from collections.abc import Sequence
-from dataclasses import replace
-from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import numpy as np
 from torch import nn
 
-from ..core.components import build_from_settings
 from ..core.storage import RunDir, Storage
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
@@ -17,6 +14,7 @@ from ..models.loading import set_training_mode
 from ..models.pickled_network import CLASS_NAMES_ATTRIBUTE
 from ..results.verification import read_last_accepted_settings
 from ..studies.audit.rows import AUDIT
+from ..studies.base.work.loading import build_model_loader
 from ..studies.repair.field import check_raw_images_will_do
 from ..studies.repair.result import REPAIRS_DIRECTORY, RepairResult
 from ..studies.repair.source import FindingsSource
@@ -201,14 +199,12 @@ def _load_repaired_module(
     """Build the run's network with the repaired weights, or return None if there are none."""
     if report.weights is None:
         return None
-    loader = build_from_settings(FindingsSource.open(out, plugins).settings, "model")
-    directory, weights = Storage(report.directory), report.weights
-    setting = "name" if weights.rstrip("/") == report.directory else "weights"
-    with TemporaryDirectory() as temporary:
-        if not directory.is_local:  # The loaders read only local files.
-            directory.fs.get(directory.path("*"), f"{temporary}/")
-            weights = temporary + weights.removeprefix(report.directory)
-        module = replace(loader, **{setting: weights}).load_network(plugins)
+    settings = FindingsSource.open(out, plugins).settings
+    setting = "name" if report.weights.rstrip("/") == report.directory else "weights"
+    loader = build_model_loader(
+        {**settings, "model": {**settings["model"], setting: report.weights}}
+    )
+    module = loader.load_network(plugins)
     vars(module).pop(CLASS_NAMES_ATTRIBUTE, None)
     set_training_mode(module, False)
     return module

@@ -118,7 +118,7 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     shufflenet = TorchvisionModel(name="shufflenet_v2_x0_5", weights="random", preprocessing=size)
     network, image, heatmap = build_network(), torch.randn(3, 32, 32), torch.rand(32, 32)
 
-    # Only the first, unchecked call runs a job here. All that the caller's process does is real.
+    # Only the first call runs a job here. All that the caller's process does is real.
     use_inline_commands(monkeypatch)
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
     biased, shards, out = OneProbability(), write_dataset(tmp_path)["shards"], tmp_path / "run"
@@ -160,8 +160,15 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     }
     assert {name for name in pixel_quorum.__all__ if name.islower()} <= set(calls)
     for name, call in calls.items():
-        with patch.dict(os.environ), warnings.catch_warnings():
-            call()  # Importing a library may register its loggers, filters and variables.
+        with subtests.test(name), patch.dict(os.environ), warnings.catch_warnings():
+            before = take_snapshot()
+            call()
+            after = take_snapshot()
+            # Importing a library may add loggers, filters and variables, but nothing may change.
+            for key in ("environment", "logging"):
+                after[key] = {entry: after[key].get(entry) for entry in before[key]}
+            assert all(entry in after["warnings"][0] for entry in before["warnings"][0])
+            assert [key for key in before if key != "warnings" and before[key] != after[key]] == []
         for spelling in ("older", "newer"):
             with (
                 subtests.test(name, spelling=spelling),

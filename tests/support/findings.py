@@ -14,7 +14,13 @@ from pipeline.studies.findings.build import build
 from pipeline.studies.findings.options import FindingsOptions
 from pipeline.studies.findings.results import StoredFindings, load_findings
 from pipeline.studies.findings.rows import EVIDENCE
-from pipeline.studies.findings.steps import compute_findings
+from pipeline.studies.findings.steps import (
+    FIRST_STEPS,
+    LAST_STEPS,
+    TEST_STEPS,
+    Step,
+    compute_findings,
+)
 
 
 class InProcessSession:
@@ -63,5 +69,11 @@ def search_for_findings(
         "model": {"_target_": "toy", "name": session.model.name},
         "engine": {"precision": "fp32"},
     }
-    compute_findings(settings, session, FindingsOptions(**defaults | options), on_verdict)
+    steps = (
+        *FIRST_STEPS,
+        *TEST_STEPS,
+        Step("", lambda _: on_verdict and on_verdict()),
+        *LAST_STEPS,
+    )
+    compute_findings(settings, session, FindingsOptions(**defaults | options), steps)
     return load_findings(RunDir(str(out), EVIDENCE), AggregationOptions())

@@ -26,6 +26,7 @@ METRIC_TITLES = {
     "average_precision": "average precision",
     "calibration_error": "calibration error",
 }
+SCORE_METRICS = ("auroc", "average_precision", "calibration_error")
 N_CALIBRATION_BINS = 10
 
 Metrics = dict[str, Interval]

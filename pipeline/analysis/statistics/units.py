@@ -5,7 +5,7 @@ Every image counts in a rate, but intervals, tests, samples and folds go by unit
 """
 
 import json
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -21,6 +21,8 @@ SIBLINGS_PATH = "findings/siblings.json"
 SUBJECTS_PATH = "findings/subjects.json"
 """The files in a run directory that list the shard and key of each image of each group. Siblings
 are copies of one training image."""
+
+NAMES_PER_BATCH = 10_000
 
 ImageName = tuple[str, str]
 """The shard and the key of an image."""
@@ -61,7 +63,12 @@ class Units:
 
     def number_images(self, images: Iterable[Sequence[Any]]) -> np.ndarray:
         """Return the unit of each image, which begins with its shard and key, counted from 0."""
-        return number_values(self.get_representative(*image[:2]) for image in images)
+        first_indices: dict[ImageName, int] = {}  # It holds only the units with several images.
+        units = (self._representatives.get((image[0], image[1])) for image in images)
+        index_n = np.fromiter(
+            (first_indices.setdefault(unit, i) if unit else i for i, unit in enumerate(units)), int
+        )
+        return np.unique(index_n, return_inverse=True)[1]
 
 
 def save_groups(run: Storage, path: str, groups: ImageGroups) -> None:
@@ -71,7 +78,15 @@ def save_groups(run: Storage, path: str, groups: ImageGroups) -> None:
 
 def list_image_names(rows: pa.Table) -> list[ImageName]:
     """Return the shard and key of each row."""
-    return list(zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True))
+    return list(iter_image_names(rows))
+
+
+def iter_image_names(rows: pa.Table) -> Iterator[ImageName]:
+    """Yield the shard and key of each row. The names of one shard share its text."""
+    shards: dict[str, str] = {}
+    for batch in rows.select(["shard", "key"]).to_batches(NAMES_PER_BATCH):
+        for shard, key in zip(*(column.to_pylist() for column in batch.columns), strict=True):
+            yield shards.setdefault(shard, shard), key
 
 
 def group_images(values: Mapping[ImageName, Hashable]) -> list[list[ImageName]]:

@@ -9,6 +9,7 @@ from types import MappingProxyType
 from typing import Any, TypeVar, cast
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ..compat.old_rows import MIGRATED_KEY
@@ -23,6 +24,7 @@ Result = TypeVar("Result")
 
 READ_THREADS = 16
 """The number of parts that are read in parallel. An object store is slow but very concurrent."""
+ROWS_PER_BATCH = 256
 MAX_LISTING_ATTEMPTS = 5
 """How often the parts are listed and read if a concurrent rewrite keeps removing some of them."""
 
@@ -170,6 +172,24 @@ class RunDir(Storage):
             return function(posixpath.basename(path), self._read_with_schema(path, schema))
 
         return self.map_part_paths(read_and_apply, part_names)
+
+    def map_batches(
+        self, columns: Sequence[str], function: Callable[[pa.Table], Result], fingerprint: str
+    ) -> list[Result]:
+        """Apply a function to the successful rows with a fingerprint, a few hundred at a time.
+
+        Only the results are kept. Several threads call `function`, which may see a row twice.
+        """
+        needed = list(dict.fromkeys([*columns, "fingerprint", "status"]))
+        is_wanted = (pc.field("fingerprint") == fingerprint) & (pc.field("status") == "ok")
+
+        def apply(path: str) -> list[Result]:
+            if not len(self.read_part(path, ["status"], {"fingerprint": fingerprint})):
+                return []
+            batches = self.iter_part_batches(posixpath.basename(path), needed, ROWS_PER_BATCH)
+            return [function(batch.filter(is_wanted).select(list(columns))) for batch in batches]
+
+        return [result for results in self.map_part_paths(apply) for result in results]
 
     def map_part_paths(
         self, function: Callable[[str], Result], part_names: Sequence[str] | None = None

@@ -23,11 +23,14 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 from PIL import Image
 from scipy import ndimage
 
 from ...analysis import statistics
 from ...analysis.report.image_reader import RunImageReader
+from ...analysis.statistics.units import list_image_names
 from ...core.components.options import read_options
 from ...core.storage import RunDir, Storage
 from ...core.system.counts import format_count
@@ -38,7 +41,9 @@ from ...data.locations import to_local_path
 from ...data.members import WholeFile
 from ...studies.base.options import AggregationOptions
 from ...studies.findings.cells import upsample_cells, upsample_cells_to_mask
+from ...studies.findings.image_rows import attach_columns, format_image_ids
 from ...studies.findings.results import load_findings
+from ...studies.findings.rows import format_image_id
 from .file_names import key_to_path, shard_to_name
 from .projection import get_original_size, project_to_original
 
@@ -74,8 +79,11 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     aggregation = AggregationOptions(confidence=options.confidence, plugins=options.plugins)
     stored = load_findings(run, aggregation)
     findings, evidence, reader = stored.findings, stored.evidence, stored.image_reader
-    images = zip(evidence["shard"].to_pylist(), evidence["key"].to_pylist(), strict=True)
-    evidence_indices = {image: index for index, image in enumerate(images)}
+    if findings:  # In a large dataset, an image outside the sample lacks these two columns.
+        ids = {format_image_id(row["shard"], row["key"]) for x in findings for row in x.images}
+        evidence = evidence.filter(pc.is_in(format_image_ids(evidence), pa.array(ids, pa.string())))
+        evidence = attach_columns(run, stored.manifest["evidence"], evidence, ["heat", "cells"])
+    evidence_indices = {image: index for index, image in enumerate(list_image_names(evidence))}
     rows: list[dict[str, Any]] = []
     samples: dict[str, dict[str, Any]] = {}
     errors: list[str] = []

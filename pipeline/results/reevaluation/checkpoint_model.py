@@ -19,6 +19,7 @@ from ...data.shards import Shards
 from ...errors import UsageError
 from ...models import Model
 from ...models.recorded_options import RecordedOptions, format_options
+from ...models.weight_files.remote_files import fetch_checkpoint, localise_model_files
 from ...models.weight_files.weights import split_source
 from ...preflight.label_check import OVERRULING_ADVICE, check_labels
 from ...studies.base.work import fit_class_level, load_configured_model
@@ -55,12 +56,13 @@ def match_baseline(
     It returns the settings below `model`, and notes on the preprocessing and on the labels.
     """
     model_settings = dict(settings["model"])
+    local_settings = localise_model_files(model_settings)
     given = model_settings.get("preprocessing", {})
     expected = baseline.provenance["preprocessing"]
-    if overrides.get("weights") and _lacks_image_processor(model_settings):
+    if overrides.get("weights") and _lacks_image_processor(local_settings):
         model_settings["preprocessing"] = {**expected, **given}
     inherited = baseline.provenance.get("recorded_kwargs") if not overrides.get("name") else None
-    if inherited and _is_bare_checkpoint(model_settings.get("weights"), inherited):
+    if inherited and _is_bare_checkpoint(local_settings.get("weights"), inherited):
         model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
         print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
     model = load_configured_model({**settings, "model": model_settings}, "cpu")
@@ -113,15 +115,17 @@ def _check_against_labels(
 
 def _locate_weights(model: Mapping[str, Any], weights: str) -> dict[str, str]:
     """Return the settings for new weights. Loaders take a whole saved model as its `name`."""
-    loader, path = model["_target_"].rpartition(".")[2], Path(weights).expanduser()
+    loader, is_remote = model["_target_"].rpartition(".")[2], "://" in weights
+    path = Path(fetch_checkpoint(weights) if is_remote else weights).expanduser()
+    location = weights if is_remote else path
     if loader in ("OnnxFile", "SavedProgram"):
         return {"name": weights}
     if (path / "config.json").is_file() and not find_adapter_directory(str(path)):
         if loader == "TimmModel":
-            return {"name": f"local-dir:{path}", "weights": "hub"}
+            return {"name": f"local-dir:{location}", "weights": "hub"}
         if loader == "TransformersModel":
             is_pickled = model.get("weights") == "pickled" and not any(path.glob("*.safetensors"))
-            return {"name": str(path), "weights": "pickled" if is_pickled else "hub"}
+            return {"name": str(location), "weights": "pickled" if is_pickled else "hub"}
     return {"weights": weights}
 
 

@@ -1,8 +1,8 @@
 """Pair the predictions of a checkpoint with those of its baseline, image by image."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Any, NamedTuple, Self
+from typing import NamedTuple, Self
 
 import numpy as np
 import pyarrow as pa
@@ -13,6 +13,7 @@ from ...analysis.statistics.units import ImageName, list_image_names
 from ...core.storage import RunDir
 from ...core.storage.provenance import Provenance
 from ...data.content import IMAGE_INPUT, have_different_inputs
+from ...studies.findings.image_rows import format_image_ids
 from ...studies.findings.rows import SCORE_COLUMNS
 from ...studies.repair.retests import Checkpoint, Reference, open_retests
 
@@ -108,26 +109,26 @@ def pair_predictions(
         baseline_rows, rows = (_apply_threshold(side, threshold) for side in (baseline_rows, rows))
     else:
         threshold = None
-    before = _index_by_image(baseline_rows)
-    now = {
-        name: row
-        for name, row in _index_by_image(rows).items()
-        if name in before
-        and not have_different_inputs(row["content"], before[name]["content"], [IMAGE_INPUT])
-    }
-    names = sorted(before)
-
-    def collect(side: Mapping[ImageName, Mapping[str, Any]], column: str) -> np.ndarray:
-        """Return a column of classes in the order of `names`."""
-        values = (side.get(name, {}).get(column) for name in names)
-        return np.array([NO_CLASS if value is None else value for value in values], int)
-
-    before_n, old_label_n = collect(before, "prediction"), collect(before, "label")
-    now_n, new_label_n = collect(now, "prediction"), collect(now, "label")
+    before, now = _keep_one_row_per_image(baseline_rows), _keep_one_row_per_image(rows)
+    positions = pc.index_in(format_image_ids(now), format_image_ids(before).combine_chunks())
+    now, position_m = now.filter(positions.is_valid()), positions.drop_null().to_numpy()
+    contents = zip(now["content"], before["content"].take(position_m), strict=True)
+    is_same_m = np.fromiter(
+        (
+            not have_different_inputs(new.as_py(), old.as_py(), [IMAGE_INPUT])
+            for new, old in contents
+        ),
+        bool,
+    )
+    now, position_m = now.filter(is_same_m), position_m[is_same_m]
+    before_n, old_label_n = (_read_classes(before, name) for name in ("prediction", "label"))
+    now_n, new_label_n = np.full((2, len(before)), NO_CLASS)
+    now_n[position_m] = _read_classes(now, "prediction")
+    new_label_n[position_m] = _read_classes(now, "label")
     is_compared_n = now_n != NO_CLASS
     is_right_n = is_compared_n & (now_n == new_label_n)
     return PairedPredictions(
-        names=names,
+        names=list_image_names(before),
         # Of several labels, a correct row stores the predicted label and a wrong row the first.
         # Using the wrong row's label puts gains and losses into the same class.
         label_n=np.where(is_compared_n & ~is_right_n, new_label_n, old_label_n),
@@ -135,23 +136,24 @@ def pair_predictions(
         now_n=now_n,
         was_right_n=before_n == old_label_n,
         is_right_n=is_right_n,
-        compared_rows=(_take_images(baseline_rows, sorted(now)), _take_images(rows, sorted(now))),
+        compared_rows=(before.take(position_m), now),
         threshold=threshold,
     )
 
 
-def _index_by_image(rows: pa.Table) -> dict[ImageName, dict[str, Any]]:
-    """Return one row with a prediction for each image."""
-    classified = rows.select(COLUMNS).filter(rows["prediction"].is_valid())
-    return {(row["shard"], row["key"]): row for row in classified.to_pylist()}
-
-
-def _take_images(rows: pa.Table, images: list[ImageName]) -> pa.Table:
-    """Return the label, the prediction and any scores of some classified images."""
+def _keep_one_row_per_image(rows: pa.Table) -> pa.Table:
+    """Return the label, the prediction and any scores of each classified image, sorted by name."""
     columns = [name for name in (*COLUMNS, *SCORE_COLUMNS) if name in rows.column_names]
     rows = rows.select(columns).filter(rows["prediction"].is_valid())
-    positions = {image: index for index, image in enumerate(list_image_names(rows))}
-    return rows.take(np.array([positions[image] for image in images], int))
+    rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
+    ids = format_image_ids(rows)
+    is_last_n = np.ones(len(rows), bool)
+    is_last_n[:-1] = pc.not_equal(ids[:-1], ids[1:])
+    return rows.filter(is_last_n)
+
+
+def _read_classes(rows: pa.Table, column: str) -> np.ndarray:
+    return rows[column].cast(pa.int64()).fill_null(NO_CLASS).to_numpy()
 
 
 def _has_scores(rows: pa.Table) -> bool:

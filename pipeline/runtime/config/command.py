@@ -27,7 +27,7 @@ from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...errors import MultilineUsageError, RunError, UsageError
 from ..sweep import Sweep
-from ..sweep.grid import iterate_combinations
+from ..sweep.grid import run_in_turn
 from . import history
 from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
@@ -155,22 +155,10 @@ class Command:
         the first error is raised, and the status is 0 if there is no error.
 
         A cell of a sweep is one combination of the swept values.
-
-        Raises:
-            UsageError: If the job has a `sweep` function, but no setting has several values.
         """
         if self.sweep:
-            if not sweep.axes:
-                raise UsageError(
-                    "-m: Nothing is swept. Give several values for a setting, as in key=a,b."
-                )
             return self.sweep(sweep)
-        for options in iterate_combinations(sweep.axes):
-            cell = sweep.compose(options)
-            print(f"{cell.name}:", flush=True)
-            if cell.error:
-                raise cell.error
-            self.job(dict(cell.settings))
+        run_in_turn(sweep, self.job)
         return 0
 
 

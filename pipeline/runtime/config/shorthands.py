@@ -12,6 +12,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from ...core.system.credentials import redact_secrets
 from ...core.system.foreign_models import (
     FASTAI_WEIGHTS_ADVICE,
     are_fastai_weights,
@@ -111,6 +112,12 @@ def _resolve_model(text: str) -> Shorthand | None:
     """
     if text.startswith(("hf-hub:", "hf_hub:", "local-dir:")):
         return Shorthand("timm", {"name": text})
+    if "://" in text and not text.lower().endswith((".onnx", ".pt2")):
+        raise UsageError(
+            f"model={redact_secrets(text)}: Name the architecture of a model in an object store, "
+            "as in model=resnet50 model.weights=<url>, or model=transformers model.name=<url> for "
+            "a saved folder."
+        )
     path = os.path.expanduser(text)
     if adapter_directory := find_adapter_directory(path):
         return Shorthand("transformers", {"name": str(adapter_directory)})

@@ -40,6 +40,8 @@ RAY_DEFAULT_ENVIRONMENT = {
     # Actors cannot use prestarted workers, because they have an environment of their own.
     "RAY_prestart_worker_first_driver": "0",
     "RAY_enable_worker_prestart": "0",
+    # The workers keep the command's priority. Beside a training, they would get little of a core.
+    "RAY_worker_niceness": "0",
 }
 """Variables that apply unless the user has set them. Ray ignores any that it does not support."""
 PREPARED_RESOURCE = "prepared"

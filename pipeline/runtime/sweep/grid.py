@@ -1,12 +1,12 @@
 """The grid strategy, which runs every combination of the swept values."""
 
 import itertools
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from ...errors import UsageError
-from .definition import Axis
+from .definition import Axis, Sweep
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,3 +32,12 @@ def iterate_combinations(axes: Sequence[Axis]) -> Iterator[dict[str, str]]:
     options = [axis.option for axis in axes]
     for values in dict.fromkeys(itertools.product(*(axis.values for axis in axes))):
         yield dict(zip(options, values, strict=True))
+
+
+def run_in_turn(sweep: Sweep, job: Callable[[dict[str, Any]], object]) -> None:
+    """Run a job once for each cell, and raise the first error."""
+    for cell in map(sweep.compose, iterate_combinations(sweep.axes)):
+        print(f"{cell.name}:", flush=True)
+        if cell.error:
+            raise cell.error
+        job(dict(cell.settings))

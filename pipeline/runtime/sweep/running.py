@@ -36,6 +36,8 @@ def run_sweep(
         UsageError: If the settings of the sweep itself are invalid.
         RunError: If Ray dies, or an adaptive search is stopped.
     """
+    if not sweep.axes:
+        raise UsageError("-m: Nothing is swept. Give several values for a setting, as in key=a,b.")
     strategy = build_component(sweep.strategy, "sweep")
     runner = _SweepRunner(study, kind, sweep, prepare, record, strategy.fail_fast)
     return runner.run_search(strategy) if strategy.adaptive else runner.run_grid()

@@ -1,11 +1,12 @@
 """Build the work of one step from the settings that `steps` sends to the workers."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
+from ...analysis.statistics.units import ImageName, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.components.options import read_options
 from ...core.storage import RunDir
@@ -138,10 +139,15 @@ class _StepInput:
         """The arguments of a `CensusWork`."""
         # The settings of earlier releases lack this. They are only built for their fingerprints.
         fingerprint = self.options.first_pass
+        targets = {group["predicted"] for group in self.file["groups"]} if fingerprint else ()
         return self.for_images | {
             "groups": self.file["groups"],
             "image_loader": self.build_loader(),
-            "first_pass": _read_first_pass(self.run, fingerprint) if fingerprint else {},
+            "first_pass": {
+                name: (target, cells)
+                for target in targets
+                for name, cells in _read_cells(self.run, fingerprint, target)
+            },
         }
 
     def build_loader(self) -> TrialImageLoader:
@@ -203,12 +209,11 @@ _EDITORS: dict[str, Callable[..., Editor]] = {
 """The editor of the shortcuts that each step tests."""
 
 
-def _read_first_pass(run: RunDir, fingerprint: str) -> dict[tuple[str, str], tuple[int, str]]:
-    """Return the prediction and the encoded cells of each image, by shard and key."""
-    rows = run.read(["shard", "key", "prediction", "cells"], fingerprint=fingerprint, status="ok")
-    names = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
-    cells = map(encode_cells, rows["cells"].to_numpy())
-    return dict(zip(names, zip(rows["prediction"].to_pylist(), cells, strict=True), strict=True))
+def _read_cells(run: RunDir, fingerprint: Any, prediction: int) -> Iterator[tuple[ImageName, str]]:
+    """Yield each image with a prediction, and the encoded cells of its evidence."""
+    where = {"fingerprint": fingerprint, "prediction": prediction, "status": "ok"}
+    rows = run.read(["shard", "key", "cells"], **where)
+    return zip(list_image_names(rows), map(encode_cells, rows["cells"].to_numpy()), strict=True)
 
 
 def build_work_arguments(

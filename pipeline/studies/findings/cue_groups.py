@@ -34,7 +34,7 @@ the images of a moving mark. If a model relies on a position, its features show 
 
 def build_groups(
     evidence: pa.Table,
-    is_distinct: Sequence[bool],
+    is_distinct: Sequence[bool] | np.ndarray,
     images: Sequence[ImageRecord],
     shuffled: Sequence[ImageRecord],
     images_per_group: int,
@@ -46,7 +46,7 @@ def build_groups(
 
     Args:
         evidence: The rows of the evidence step.
-        is_distinct: False for each row whose image is a copy. It is counted, but not grouped.
+        is_distinct: False for each row that is counted but not grouped, such as a copy.
         images: The record of each distinct row.
         shuffled: The same records in random order.
         images_per_group: The largest number of a group's images that cues are fitted to.
@@ -57,7 +57,8 @@ def build_groups(
     prediction_n = np.asarray(evidence["prediction"])
     images_by_class = Counter(prediction_n)
     mistakes_by_class = Counter(prediction_n[is_misclassified(evidence)])
-    evidence = evidence.filter(pa.array(is_distinct, pa.bool_()))
+    columns = ["label", "prediction", "log_odds", "features", "cells"]
+    evidence = evidence.select(columns).filter(pa.array(is_distinct, pa.bool_()))
     log_odds_n = np.clip(evidence["log_odds"], -MAX_LOG_ODDS, MAX_LOG_ODDS)
     log_odds_by_image = dict(zip(images, log_odds_n, strict=True))
     random_rank = {image: rank for rank, image in enumerate(shuffled)}

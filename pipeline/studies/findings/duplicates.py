@@ -5,11 +5,14 @@ that different objects in front of the same backdrop stay different images. The 
 verified in its fine detail, which tells apart the parts before a fixed camera.
 """
 
+import tempfile
+import threading
 from collections.abc import Callable, Sequence
 from functools import cache, lru_cache
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from PIL import Image
 from scipy import fft, ndimage
 from scipy.cluster.hierarchy import DisjointSet
@@ -18,9 +21,13 @@ from scipy.spatial import KDTree
 from ...analysis.copies.pictures import read_picture
 from ...analysis.copies.search import are_copies
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.units import ImageName, group_images, list_image_names
+from ...analysis.statistics.units import ImageName, list_image_names, number_values
+from ...core.storage import RunDir
+from .image_rows import format_image_ids
 
 THUMBNAIL_SIDE = 16
+THUMBNAIL_BYTES = 3 * THUMBNAIL_SIDE**2
+THUMBNAILS_PER_BATCH = 1024
 MIN_VERIFIED_SIDE = 64
 """A smaller image has little detail that its thumbnail lacks."""
 MAX_CACHED_PICTURES = 2048
@@ -60,14 +67,51 @@ def read_grey_picture(reader: RunImageReader, image: ImageName) -> np.ndarray:
     return read_picture(reader.data.read(ref), reader.transform.channels)
 
 
-def find_copies(rows: pa.Table, read: Callable[[ImageName], np.ndarray]) -> list[list[ImageName]]:
-    """Group the copies among rows with a `thumbnail`. Images with different labels stay apart."""
-    names = list_image_names(rows)
-    thumbnails = dict(zip(names, rows["thumbnail"].to_pylist(), strict=True))
-    labels = dict(zip(names, map(str, rows["label"].to_pylist()), strict=True))
-    read = lru_cache(MAX_CACHED_PICTURES)(read)
+def find_stored_copies(
+    run: RunDir, fingerprint: str, rows: pa.Table, read: Callable[[ImageName], np.ndarray]
+) -> list[list[ImageName]]:
+    """Apply `find_copies` to stored thumbnails, which wait in a temporary file for their class."""
+    with tempfile.TemporaryFile() as file:
+        lock = threading.Lock()
 
-    def group_class(members: Sequence[ImageName]) -> list[list[ImageName]]:
+        def spool(batch: pa.Table) -> pa.Table:
+            """Write the thumbnails of a batch, and return the ID and the offset of each."""
+            batch = batch.drop_null()
+            with lock:
+                offset_n = file.tell() + THUMBNAIL_BYTES * np.arange(len(batch))
+                file.write(b"".join(batch["thumbnail"].to_pylist()))
+            return pa.table({"id": format_image_ids(batch), "offset": offset_n})
+
+        def read_thumbnail(index: int) -> bytes:
+            file.seek(offset_n[index])
+            return file.read(THUMBNAIL_BYTES)
+
+        if not len(rows):
+            return []
+        spooled = pa.concat_tables(
+            run.map_batches(["shard", "key", "thumbnail"], spool, fingerprint)
+        )
+        positions = pc.index_in(format_image_ids(rows), spooled["id"].combine_chunks())
+        offset_n = spooled["offset"].take(positions).to_numpy()
+        return find_copies(rows, read, read_thumbnail)
+
+
+def find_copies(
+    rows: pa.Table,
+    read: Callable[[ImageName], np.ndarray],
+    read_thumbnail: Callable[[int], bytes] | None = None,
+) -> list[list[ImageName]]:
+    """Group the copies among rows. Images with different labels stay apart.
+
+    `read_thumbnail` takes the index of a row. By default, it reads the column `thumbnail`.
+    """
+    read_thumbnail = read_thumbnail or rows["thumbnail"].to_pylist().__getitem__
+    read = lru_cache(MAX_CACHED_PICTURES)(read)
+    names = rows.select(["shard", "key"]).combine_chunks()
+
+    def group_class(index_m: np.ndarray) -> list[list[ImageName]]:
+        members = list_image_names(names.take(index_m))
+
         @cache
         def verify(first: int, second: int) -> bool:
             pictures = read(members[first]), read(members[second])
@@ -75,10 +119,12 @@ def find_copies(rows: pa.Table, read: Callable[[ImageName], np.ndarray]) -> list
                 *pictures
             )
 
-        groups = group_duplicates([thumbnails[name] for name in members], verify)
+        groups = group_duplicates(list(map(read_thumbnail, index_m.tolist())), verify)
         return [[members[index] for index in group] for group in groups]
 
-    return [group for members in group_images(labels) for group in group_class(members)]
+    class_n = number_values(rows["label"].to_pylist())
+    classes = np.split(class_n.argsort(kind="stable"), np.bincount(class_n).cumsum()[:-1])
+    return [group for index_m in classes for group in group_class(index_m)]
 
 
 def group_duplicates(
@@ -89,10 +135,15 @@ def group_duplicates(
     Each image is compared with a few neighbours only. A group can be larger than their number, so
     the search is repeated on one image of each group until no groups merge.
     """
-    shape = (len(thumbnails), THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
-    thumbnails_nHWC = np.frombuffer(b"".join(thumbnails), np.uint8).reshape(shape)
+    if len(thumbnails) < 2:
+        return []
     groups = DisjointSet(range(len(thumbnails)))
-    signatures_nF = np.array([_compute_signature(thumbnail) for thumbnail in thumbnails_nHWC])
+    signatures_nF = np.concatenate(
+        [
+            _compute_signatures(_decode(*thumbnails[start : start + THUMBNAILS_PER_BATCH]))
+            for start in range(0, len(thumbnails), THUMBNAILS_PER_BATCH)
+        ]
+    )
     remaining = list(range(len(thumbnails)))
     while len(remaining) > 1:
         searched_nF = signatures_nF[remaining]
@@ -100,14 +151,15 @@ def group_duplicates(
         distances_nk, neighbours_nk = KDTree(searched_nF).query(
             searched_nF, k, eps=NEIGHBOUR_SLACK, distance_upper_bound=MAX_MEAN_DIFFERENCE
         )
-        for position, rank in np.argwhere(np.isfinite(distances_nk)):
+        is_other_nk = np.asarray(neighbours_nk) != np.arange(len(remaining))[:, None]
+        for position, rank in np.argwhere(np.isfinite(distances_nk) & is_other_nk):
             first, second = (
                 remaining[position],
                 remaining[np.asarray(neighbours_nk)[position, rank]],
             )
             if (
                 not groups.connected(first, second)
-                and _look_alike(thumbnails_nHWC[first], thumbnails_nHWC[second])
+                and _look_alike(*_decode(thumbnails[first], thumbnails[second]))
                 and verify(min(first, second), max(first, second))
             ):
                 groups.merge(first, second)
@@ -125,13 +177,20 @@ def _standardise(thumbnail_HWC: np.ndarray) -> tuple[np.ndarray, np.ndarray, flo
     return (values_HWC - colour_C) / contrast, colour_C, contrast
 
 
-def _compute_signature(thumbnail_HWC: np.ndarray) -> np.ndarray:
+def _decode(*thumbnails: bytes) -> np.ndarray:
+    """Return thumbnails as one array (n, side, side, 3)."""
+    values = np.frombuffer(b"".join(thumbnails), np.uint8)
+    return values.reshape(-1, THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
+
+
+def _compute_signatures(thumbnails_nHWC: np.ndarray) -> np.ndarray:
     """Return low frequencies, whose distance is at most the mean difference of two thumbnails."""
-    grey_HW = _standardise(thumbnail_HWC)[0].mean(2)
-    spectrum_HW = np.asarray(fft.dctn(grey_HW, norm="ortho")) / THUMBNAIL_SIDE
-    lowest_FF = spectrum_HW[:N_FREQUENCIES, :N_FREQUENCIES]
-    lowest_FF[:, 1::2] = np.abs(lowest_FF[:, 1::2])  # Mirroring changes the sign of these.
-    return lowest_FF.flatten()
+    centred_nHWC = (thumbnails_nHWC - thumbnails_nHWC.mean((1, 2), keepdims=True)) / 255
+    contrast_n11 = centred_nHWC.std((1, 2, 3)).clip(1 / 255)[:, None, None]
+    spectrum_nHW = fft.dctn(centred_nHWC.mean(3) / contrast_n11, axes=(1, 2), norm="ortho")
+    lowest_nFF = np.asarray(spectrum_nHW)[:, :N_FREQUENCIES, :N_FREQUENCIES] / THUMBNAIL_SIDE
+    lowest_nFF[..., 1::2] = np.abs(lowest_nFF[..., 1::2])  # Mirroring changes the sign of these.
+    return lowest_nFF.reshape(len(lowest_nFF), -1)
 
 
 def _look_alike(first_HWC: np.ndarray, second_HWC: np.ndarray) -> bool:

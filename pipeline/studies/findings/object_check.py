@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from .image_rows import mark_sampled
 from .mask_files import MaskFolder
 from .options import MaskOptions
 from .rows import ImageRecord
@@ -64,9 +65,9 @@ def drop_objects(images: Sequence[ImageRecord], problems: Mapping[str, str]) -> 
 
 
 def group_annotated_rows(evidence: pa.Table) -> dict[int, list[dict[str, Any]]]:
-    """Return the rows with usable or faulty annotations by their label, or else prediction."""
+    """Return the sampled rows with usable or faulty annotations, by label or else prediction."""
     rows_by_class = defaultdict[int, list[dict[str, Any]]](list)
-    for row in evidence.select(list(_COLUMNS)).to_pylist():
+    for row in evidence.select(list(_COLUMNS)).filter(mark_sampled(evidence)).to_pylist():
         if row["object_share"] is not None or row["object_error"]:
             rows_by_class[row["prediction"] if row["label"] is None else row["label"]].append(row)
     return dict(rows_by_class)
@@ -81,7 +82,8 @@ def summarise_objects(evidence: pa.Table) -> str:
             f" The objects cover {shares.min():.0%} to {shares.max():.0%} of an image, with a "
             f"median of {np.median(shares):.0%}."
         )
-    if n_overhanging := sum(map(_overhangs, evidence["box_bounds"].drop_null().to_pylist())):
+    bounds = evidence["box_bounds"].drop_null()
+    if n_overhanging := sum(_overhangs(entry.as_py()) for entry in bounds):
         text += f" The boxes reach beyond the edge in {n_overhanging} of the images."
     return text
 

@@ -8,10 +8,9 @@ from typing import Any, TypeVar
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.units import Units
+from ...analysis.statistics.units import Units, iter_image_names
 from ...core.compat.old_members import serve_old_members
 from ...core.storage import RunDir
 from ...errors import UsageError
@@ -27,9 +26,10 @@ from .coverage import (
 )
 from .cue_findings import Finding
 from .cue_groups import is_misclassified
-from .manifest import Manifest, create_manifest, get_located, is_trusted, read_manifest
+from .image_rows import read_images, read_step_rows
+from .manifest import Manifest, create_manifest, is_trusted, read_manifest
 from .paired_tests import count_tests
-from .rows import DESCRIPTION_COLUMNS, EVIDENCE
+from .rows import EVIDENCE, PRESENCE_COLUMNS
 from .shortcut import Shortcut
 from .swaps.result import Swap, judge_swaps
 
@@ -54,7 +54,7 @@ class StoredFindings:
         concepts: The context and the concepts of each class, whether they are findings or not.
         coverage: Sentences on what was looked for, and on what could have been missed.
         manifest: The content of the file `MANIFEST_PATH`.
-        evidence: The row of each image, from `read_images`.
+        evidence: The row of each image. In a large dataset, only a sample has features and scores.
         image_reader: The reader of the run's images and class names, or None without a result.
         untested_contexts: Why the context of a class was not tested, by class.
         units: The copies and the subjects of the dataset.
@@ -163,12 +163,15 @@ class StoredFindings:
         return text
 
 
-def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
+def load_findings(
+    run: RunDir, options: AggregationOptions, *, with_images: bool = True
+) -> StoredFindings:
     """Read the rows of all steps, and decide which of their tests are findings.
 
     Args:
         run: The run directory, opened for rows of the kind `EVIDENCE`.
         options: The options of the aggregation. Only `confidence` and `plugins` are used.
+        with_images: Whether to read the row of each image, which workers do not need.
 
     Returns:
         The findings, and the data that is needed to show or export them. If the search is
@@ -179,11 +182,11 @@ def load_findings(run: RunDir, options: AggregationOptions) -> StoredFindings:
         return StoredFindings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
-    evidence = read_images(run, manifest)
-    trials, census, cures, presence, stress = (
-        read_step_rows(run, manifest, step)
-        for step in ("trials", "census", "cures", "presence", "stress")
+    evidence = read_images(run, manifest) if with_images else EVIDENCE.schema.empty_table()
+    trials, census, cures, stress = (
+        read_step_rows(run, manifest, step) for step in ("trials", "census", "cures", "stress")
     )
+    presence = read_step_rows(run, manifest, "presence", PRESENCE_COLUMNS)
     significant = cue_findings.select_significant_cues(
         manifest["groups"], trials, manifest.get("classes", 0), options.confidence
     )
@@ -238,34 +241,11 @@ def select_findings(
     return sorted(findings, key=attrgetter("cost"), reverse=True)
 
 
-def read_images(run: RunDir, manifest: Manifest) -> pa.Table:
-    """Read the rows of the evidence step in a fixed order, with what later steps add to them.
-
-    That is the share of each located object, and the `DESCRIPTION_COLUMNS` of rows that an earlier
-    release has written.
-    """
-    rows = read_step_rows(run, manifest, "evidence")
-    rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
-    columns: dict[str, Any] = {}
-    if "survey" in manifest:
-        survey = read_step_rows(run, manifest, "survey")
-        positions = pc.index_in(format_image_ids(rows), format_image_ids(survey).combine_chunks())
-        columns = {name: survey[name].take(positions) for name in DESCRIPTION_COLUMNS}
-    if objects := get_located(manifest)["objects"]:
-        entries = map(objects.get, format_image_ids(rows).to_pylist())
-        columns["object_share"] = pa.array([entry and entry["share"] for entry in entries])
-    for name, values in columns.items():
-        rows = rows.set_column(rows.schema.get_field_index(name), name, values)
-    return rows
-
-
 def _count_mistakes(evidence: pa.Table, units: Units) -> Counter[int]:
     """Count the false positives of each class, and those of one unit only once."""
     mistakes = evidence.select(["shard", "key", "prediction"]).filter(is_misclassified(evidence))
-    distinct = {
-        (row["prediction"], units.get_representative(row["shard"], row["key"]))
-        for row in mistakes.to_pylist()
-    }
+    unit_m = units.number_images(iter_image_names(mistakes))
+    distinct = set(zip(mistakes["prediction"].to_pylist(), unit_m.tolist(), strict=True))
     return Counter(prediction for prediction, _ in distinct)
 
 
@@ -275,11 +255,12 @@ def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Co
         (manifest.get(groups, ()), read_step_rows(run, manifest, step))
         for step, groups in (("context", "context_groups"), ("concepts", "concept_groups"))
     ]
-    evidence = read_step_rows(run, manifest, "evidence").select(["prediction", "log_odds"])
+    evidence = read_step_rows(run, manifest, "evidence", ["shard", "key", "prediction", "log_odds"])
     # The rows of earlier releases have no log-odds, and no concepts that would need them.
     by_class = evidence.drop_null().group_by("prediction").aggregate([("log_odds", "list")])
     usual_log_odds = {
-        row["prediction"]: float(np.median(row["log_odds_list"])) for row in by_class.to_pylist()
+        target.as_py(): float(np.median(log_odds.values))
+        for target, log_odds in zip(by_class["prediction"], by_class["log_odds_list"], strict=True)
     }
     profiles = {
         (row["finding"], row["objective"]): row
@@ -308,22 +289,3 @@ def load_swaps(
     """Read and judge the tests of the edge and of plugins' kinds."""
     rows = read_step_rows(run, manifest, "swaps")
     return judge_swaps(manifest, rows, count_tests(concepts), confidence)
-
-
-def read_step_rows(run: RunDir, manifest: Manifest, step: str) -> pa.Table:
-    """Read the successful rows of one step, without the images that have left the dataset.
-
-    The table is empty if the step did not run.
-    """
-    if step not in manifest:
-        return run.kind.schema.empty_table()
-    rows = run.read(fingerprint=manifest[step], status="ok")
-    removed_images = manifest.get("gone")
-    if not removed_images:
-        return rows
-    return rows.filter(pc.invert(pc.is_in(format_image_ids(rows), pa.array(removed_images))))
-
-
-def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """Join the shard and key of each row with a tab, as the manifest's key `gone` does."""
-    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

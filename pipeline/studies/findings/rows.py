@@ -67,6 +67,7 @@ STEP_UNITS = {
     **dict.fromkeys(("object_concepts", "context_profiles", "concept_profiles"), "classes"),
 }
 """What the progress of a step counts, if it does not count images."""
+PRESENCE_COLUMNS = ("shard", "key", "cues")
 OUTCOME_COLUMNS = (
     "put",  # The test images with the cue added.
     "put_control",  # The test images with the control added.

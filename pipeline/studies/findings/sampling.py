@@ -4,8 +4,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
+import numpy as np
+import pyarrow as pa
+
 from ...analysis.statistics.bootstrap import hash_unit
-from ...analysis.statistics.units import Units
+from ...analysis.statistics.units import Units, iter_image_names
 from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7
@@ -19,6 +22,14 @@ FOLDER_SHARD = "images"
 def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
     """Give an image its place in the random order, which is independent of the dataset's name."""
     return hash_unit(FOLDER_SHARD if shard == dataset else shard, key)
+
+
+def draw_sort_keys(rows: pa.Table) -> np.ndarray:
+    """Apply `draw_sort_key` to the rows of one dataset."""
+    dataset = rows["dataset"][0].as_py() if len(rows) else None
+    return np.fromiter(
+        (draw_sort_key(dataset, *name) for name in iter_image_names(rows)), np.uint64
+    )
 
 
 def find_stray_classes(images: Sequence[ImageRecord]) -> set[int]:

@@ -17,9 +17,10 @@ from .concepts.sentences import TEST_EXPLANATIONS
 from .concepts.verdicts import Concept, Context
 from .cue_findings import Finding
 from .cue_sheet import MAX_IMAGES_PER_FINDING, CueSheet, get_image_id
+from .image_rows import read_step_rows
 from .manifest import get_located
 from .object_sheet import draw_hidden_objects
-from .results import StoredFindings, read_step_rows
+from .results import StoredFindings
 from .rows import BOXES_FILE
 from .sheet import Sheet
 from .shortcut import Shortcut

@@ -16,8 +16,8 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...data.key_lists import format_key_list
+from .image_rows import read_step_rows
 from .manifest import Manifest, create_manifest
-from .results import read_step_rows
 from .rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_DESCRIPTIONS, STEP_UNITS, Group, ImageRecord
 
 
@@ -62,9 +62,9 @@ class StepRunner:
         """The run directory."""
         return RunDir(self.settings["out"], EVIDENCE)
 
-    def read_rows(self, step: str) -> pa.Table:
+    def read_rows(self, step: str, columns: Sequence[str] | None = None) -> pa.Table:
         """Return the successful rows of a step. There are none if the step has not run."""
-        return read_step_rows(self.run, self.manifest, step)
+        return read_step_rows(self.run, self.manifest, step, columns)
 
     def run_on_dataset(self, step: str, **overrides: Any) -> None:
         """Announce a step, compute its missing rows, and note their fingerprint in the manifest."""

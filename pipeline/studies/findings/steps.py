@@ -3,52 +3,55 @@
 import json
 import math
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict
+from collections.abc import Callable, Collection, Mapping, Sequence
+from copy import deepcopy
 from functools import cached_property, partial
-from itertools import chain, compress
-from typing import Any
+from itertools import chain
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.units import COPIES_PATH, Units, save_groups
-from ...core.components.options import read_options
+from ...analysis.statistics.units import COPIES_PATH, Units, iter_image_names, save_groups
 from ...core.storage import RunDir, rewrite
 from ...data import build_dataset
 from ...data.listings import share_listings
 from ...errors import UsageError
-from .concepts.judging import select_concept_findings
 from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
 from .concepts.verdicts import Concept, separate_contexts
 from .cue_findings import Finding, attach_images, attach_presence, select_significant_cues
 from .cue_groups import build_groups
-from .duplicates import find_copies, read_grey_picture
+from .duplicates import find_stored_copies, read_grey_picture
 from .features import DEFAULT_ENCODER, load_encoder
+from .image_rows import format_image_ids, get_description_fingerprint, mark_sampled, read_images
 from .image_text import load_network
 from .locating.phrases import convert_to_phrase, names_an_object
 from .locating.plan import MIN_IMAGE_SIDE, ObjectSearch, attach_objects, build_step_input
 from .locating.table import save_box_table
-from .manifest import read_manifest
+from .manifest import Located, read_manifest
 from .object_check import check_objects, drop_objects
 from .options import FindingsOptions
-from .results import format_image_ids, load_concepts, load_swaps, read_images, select_findings
+from .results import load_concepts, load_swaps, select_findings
 from .rows import (
     EVIDENCE,
     MANIFEST_PATH,
-    METHOD,
+    PRESENCE_COLUMNS,
     STEP_DESCRIPTIONS,
     Group,
     ImageRecord,
     encode_cells,
-    format_image_id,
 )
 from .sampling import build_pool, find_stray_classes, select_independent, shuffle_images
 from .step_runner import Session, StepRunner
+from .step_settings import (
+    build_step_settings,
+    inherit_options,
+    select_changed_options,
+    update_marks,
+)
 from .stress_work import MAX_EXAMINED_MISTAKES, plan_stress
-from .swaps import ShortcutKind
 from .swaps.work import build_kinds, describe_kind, plan_swaps
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
@@ -56,13 +59,13 @@ MAX_MARK_SHARE = 0.5
 """A cue that covers more of an image is no mark, but a property of the whole image."""
 MAX_CURES_PER_FINDING = 8
 """The number of a finding's misclassified images for which a cure is searched."""
-RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
-"""The settings of a run that the steps take over, besides `engine`."""
-SEARCH_OPTIONS = (
-    *("images", "groups", "concepts", "encoder", "boxes", "masks"),
-    *("detector", "image_text_model", "phrases", "duplicates", "kinds"),
-)
-"""The options that decide which rows a search computes."""
+
+
+class Step(NamedTuple):
+    """One step of a search. Its `title` says in the user's words what it finds out."""
+
+    title: str
+    run: Callable[["Search"], object]
 
 
 @share_listings()
@@ -70,7 +73,8 @@ def compute_findings(
     settings: Mapping[str, Any],
     session: Session,
     options: FindingsOptions | None = None,
-    on_verdict: Callable[[], object] | None = None,
+    steps: Sequence[Step] | None = None,
+    located: Located | None = None,
 ) -> None:
     """Compute the missing rows of all steps, and write the manifest that `load_findings` reads.
 
@@ -82,86 +86,78 @@ def compute_findings(
         session: A `RunSession` of the study `evidence`, whose workers compute the rows.
         options: The options of the search, or None for the defaults. If they mark concepts, the
             options that are at their defaults take the values of the previous search.
-        on_verdict: Called as soon as the stored rows give the verdict. The steps after it only
-            describe the concepts that are no findings.
+        steps: The steps in their order. By default, these are `FIRST_STEPS`, `TEST_STEPS` and
+            `LAST_STEPS`, between which an audit puts its own.
+        located: The objects that another search has found in the same inputs, if any.
 
     Raises:
         UsageError: If the model is no classifier, or if an option is invalid.
         RunError: If a step is stopped, or if too many of its rows fail.
     """
-    previous = read_manifest(RunDir(settings["out"], EVIDENCE))
-    previous_marks = previous.get("marks", {})
-    options = _inherit_options(options or FindingsOptions(), previous.get("options", {}))
-    kinds = build_kinds(options.kinds, settings.get("plugins", ()))
-    runner = StepRunner(build_step_settings(settings, options), session)
-    manifest = runner.manifest
-    manifest["options"] = _select_changed_options(options)
-
-    search = _Search(runner, options, _survey_images(runner))
-    search.keep_independent_images()
-    if "stray_classes" in previous or not previous:  # An earlier release's search keeps its rows.
-        search.set_stray_classes_aside()
-    manifest["seeks_foregrounds"] = previous.get("seeks_foregrounds", not previous)
-    manifest["corrects_contexts_apart"] = previous.get("corrects_contexts_apart", not previous)
-    search.locate_objects()
-    search.test_classes()
-    search.test_cues()
-    search.test_swaps(kinds)
-    concepts = load_concepts(runner.run, manifest, options.confidence)
-
-    ids = {concept.id for concept in concepts}
-    manifest["marks"] = {
-        concept_id: role for concept_id, role in previous_marks.items() if concept_id in ids
-    }
-    if n_lost := len(previous_marks) - len(manifest["marks"]):
-        print(f"The concepts have changed, so {n_lost} of your marks no longer apply.")
-    try:
-        manifest["marks"] = _update_marks(manifest["marks"], options, ids)
-    except UsageError:  # A mistyped ID must not hide the results, which list the valid IDs.
-        search.describe_concepts(concepts, None)
-        raise
-    search.describe_concepts(concepts, on_verdict)
+    search = Search(settings, session, options or FindingsOptions(), located)
+    for step in steps or (*FIRST_STEPS, *TEST_STEPS, *LAST_STEPS):
+        step.run(search)
 
 
-class _Search:
-    """The steps that follow the first pass over the images, and what they hand to each other.
+class Search:
+    """The steps of a search, and what they hand to each other.
 
     Attributes:
         evidence: The rows of the first pass, in a fixed order.
-        images: The record of each of these rows.
+        images: The record of each of these rows that belongs to the sample.
         shuffled: The records in random order, with only one image of each unit and class.
+        units: The copies and the subjects.
+        is_repeated: Whether the run directory has a finished search of the same model.
     """
 
-    def __init__(self, runner: StepRunner, options: FindingsOptions, evidence: pa.Table):
-        self.runner = runner
-        self.options = options
-        self.manifest = runner.manifest
-        self.evidence = evidence
-        self.images = _build_image_records(evidence)
-        dataset = evidence["dataset"][0].as_py() if self.images else None
-        self.shuffled = shuffle_images(self.images, dataset)
-        self._all_shuffled = self.shuffled
-        self._units = Units()
+    def __init__(
+        self,
+        settings: Mapping[str, Any],
+        session: Session,
+        options: FindingsOptions,
+        located: Located | None,
+    ):
+        self._previous = previous = read_manifest(RunDir(settings["out"], EVIDENCE))
+        self.options = inherit_options(options, previous.get("options", {}))
+        self._kinds = build_kinds(self.options.kinds, settings.get("plugins", ()))
+        self.runner = StepRunner(build_step_settings(settings, self.options), session)
+        self.manifest = manifest = self.runner.manifest
+        manifest["options"] = select_changed_options(self.options)
+        # An earlier release's search keeps its rules, and thus its rows.
+        manifest["seeks_foregrounds"] = previous.get("seeks_foregrounds", not previous)
+        manifest["corrects_contexts_apart"] = previous.get("corrects_contexts_apart", not previous)
         self._stray_classes = set[int]()
         self._cues: list[Finding] = []
-        self._object_search = ObjectSearch(runner, options)
+        self._concepts: list[Concept] = []
+        self._marking_error: UsageError | None = None
+        self._object_search = ObjectSearch(self.runner, self.options)
         self._located = self._object_search.located
-        provenance = runner.run.index_provenance()
-        self._reader = RunImageReader(
-            self.manifest["evidence"], provenance, runner.settings.get("plugins", ())
-        )
+        self._located.update(deepcopy(located or {}))
 
-    def keep_independent_images(self) -> None:
-        """Group the copies, and keep the first image of each unit and class for the tests."""
-        read = partial(read_grey_picture, self._reader)
-        copies = find_copies(self.evidence, read) if self.options.duplicates else ()
-        self._units = Units.load(self.runner.run, copies)
-        self.shuffled = select_independent(self.shuffled, self._units)
+    def classify_images(self) -> None:
+        """Look at every image once, and draw the sample that the tests use."""
+        self.evidence = _survey_images(self.runner)
+        self.is_repeated = self._previous.get("evidence") == self.manifest["evidence"]
+        self._is_sampled_n = mark_sampled(self.evidence)
+        self.images = _build_image_records(self.evidence, self._is_sampled_n)
+        dataset = self.evidence["dataset"][0].as_py() if self.images else None
+        self._all_shuffled = shuffle_images(self.images, dataset)
+        run, plugins = self.runner.run, self.runner.settings.get("plugins", ())
+        self.reader = RunImageReader(self.manifest["evidence"], run.index_provenance(), plugins)
+        if "stray_classes" in self._previous or not self._previous:
+            self._stray_classes = find_stray_classes(self.images)
+            self.manifest["stray_classes"] = len(self._stray_classes)
+        self._copies = []
+        if self.options.duplicates:
+            fingerprint = get_description_fingerprint(self.manifest)
+            read = partial(read_grey_picture, self.reader)
+            self._copies = find_stored_copies(run, fingerprint, self.evidence, read)
+        self.select_independent_images()
 
-    def set_stray_classes_aside(self) -> None:
-        """Leave rare predictions outside the dataset's classes out of the later searches."""
-        self._stray_classes = find_stray_classes(self.images)
-        self.manifest["stray_classes"] = len(self._stray_classes)
+    def select_independent_images(self) -> None:
+        """Read the units again, and keep the first image of each unit and class for the tests."""
+        self.units = Units.load(self.runner.run, self._copies)
+        self.shuffled = select_independent(self._all_shuffled, self.units)
 
     def _drop_stray_groups(self, groups: Sequence[Group]) -> list[Group]:
         """Return the groups whose class has not been set aside."""
@@ -176,19 +172,25 @@ class _Search:
             self.manifest["object_problems"] = problems
             self.shuffled = drop_objects(self.shuffled, problems)
             return
-        self._object_search.locate_sample(self.shuffled, self._reader.class_names, self._image_side)
-        if self.manifest.get("seeks_foregrounds"):
-            self._object_search.locate_foregrounds(self.shuffled, self._mistakes)
+        if not self._located["classes"]:  # Otherwise another search has handed its objects on.
+            self._object_search.locate_sample(
+                self.shuffled, self.reader.class_names, self._image_side
+            )
+            if self.manifest.get("seeks_foregrounds"):
+                self._object_search.locate_foregrounds(self.shuffled, self._mistakes)
         self.manifest["located"] = self._located
         self.shuffled = attach_objects(self.shuffled, self._located["objects"])
 
-    def test_classes(self) -> None:
-        """Run the context step and the concept step."""
+    def test_contexts(self) -> None:
+        """Hide the objects of each class."""
         boxes = build_step_input(self._located["objects"])
         groups = self.manifest["context_groups"] = plan_context_classes(self.shuffled)
         pool = build_donor_pool(self.shuffled, groups)
         self.runner.run_on_groups("context", groups, pool, **boxes)
 
+    def test_concepts(self) -> None:
+        """Find and test the concepts of each class, and apply the user's marks."""
+        boxes = build_step_input(self._located["objects"])
         groups = self._drop_stray_groups(plan_concept_classes(self.shuffled))
         has_feature_map = self.evidence["grid"].null_count < len(self.evidence)
         encoder = self.options.encoder or (None if has_feature_map else DEFAULT_ENCODER)
@@ -208,17 +210,27 @@ class _Search:
         self.runner.run_on_groups(
             "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder, **boxes
         )
+        self._concepts = load_concepts(self.runner.run, self.manifest, self.options.confidence)
+        ids, marks = {concept.id for concept in self._concepts}, self._previous.get("marks", {})
+        kept = self.manifest["marks"] = {name: role for name, role in marks.items() if name in ids}
+        if n_lost := len(marks) - len(kept):
+            print(f"The concepts have changed, so {n_lost} of your marks no longer apply.")
+        try:
+            self.manifest["marks"] = update_marks(kept, self.options, ids)
+        except UsageError as error:  # It must not hide the results, which list the valid IDs.
+            self._marking_error = error
 
     def test_cues(self) -> None:
         """Run the trials, and then the census and the cures of those cues that are findings."""
         runner, independent = self.runner, {image[:2] for image in self.shuffled}
-        is_distinct = [image[:2] in independent for image in self.images]
-        distinct = list(compress(self.images, is_distinct))
+        is_distinct_n = self._is_sampled_n.copy()
+        is_distinct_n[self._is_sampled_n] = [image[:2] in independent for image in self.images]
+        distinct = [image for image in self.images if image[:2] in independent]
         # The trials do not use located objects, so their rows stay valid when a phrase changes.
         records = {image[:2]: image for image in distinct}
         shuffled = [records[image[:2]] for image in self.shuffled]
         all_groups = self._drop_stray_groups(
-            build_groups(self.evidence, is_distinct, distinct, shuffled, self.options.images)
+            build_groups(self.evidence, is_distinct_n, distinct, shuffled, self.options.images)
         )
         groups = all_groups[: self.options.groups]
         n_classes = len(pc.unique(self.evidence["prediction"]))
@@ -235,14 +247,15 @@ class _Search:
             return
         classes = {finding.target for finding in findings}
         cue_groups = [{**finding.group, "cue": finding.kind} for finding in findings]
-        candidates = [image for image in self.images if image.prediction in classes]
+        names = self.evidence.select(["shard", "key", "prediction"])
+        candidates = iter_image_names(names.filter(pc.field("prediction").isin(classes)))
         step_file = runner.write_group_file(cue_groups, pool)
         runner.run_on_images("census", candidates, step_file)
-        runner.run_on_images("presence", self.images, step_file)
+        runner.run_on_images("presence", iter_image_names(names), step_file)
 
         census = runner.read_rows("census")
         confirmed = attach_images(findings, census, census.schema.empty_table())
-        self._cues = attach_presence(confirmed, runner.read_rows("presence"))
+        self._cues = attach_presence(confirmed, runner.read_rows("presence", PRESENCE_COLUMNS))
         mistakes = [
             (row["shard"], row["key"])
             for finding in self._cues
@@ -251,8 +264,9 @@ class _Search:
         if mistakes:
             runner.run_on_images("cures", mistakes, None)
 
-    def test_swaps(self, kinds: Mapping[str, ShortcutKind]) -> None:
+    def test_swaps(self) -> None:
         """Test the edge and the plugins' kinds. A mark at the edge is not to be reported twice."""
+        kinds = self._kinds
         marks = [cue for cue in self._cues if cue.row["share"] < MAX_MARK_SHARE]
         marked = {image for cue in marks for image in cue.present_in}
         unmarked = [image for image in self.shuffled if image[:2] not in marked]
@@ -269,46 +283,40 @@ class _Search:
             **build_step_input(self._located["objects"] if needs_objects else {}),
         )
 
-    def _stress_findings(self) -> None:
-        """Run the stress test of all findings, including the concepts that the user has marked."""
+    def weigh_findings(self) -> None:
+        """Run the stress tests, examine the mistakes, and save what the verdict needs."""
+        if self.manifest.get("marks"):  # A mark can make a finding of what seemed to be the object.
+            self._test_postponed()
         run, confidence = self.runner.run, self.options.confidence
         concepts = load_concepts(run, self.manifest, confidence)
         swaps = load_swaps(run, self.manifest, concepts, confidence)
         findings = sorted(select_findings(self._cues, concepts, swaps), key=lambda entry: entry.id)
+        self._false_positives = self._sample_mistakes({entry.target for entry in self._examined})
         objects = self._located["objects"] | self._located["mistakes"]
         groups, pool = plan_stress(findings, self.shuffled, attach_objects(self._mistakes, objects))
         self.runner.run_on_groups("stress", groups, pool, **build_step_input(objects))
+        self._profile_concepts({finding.id for finding in findings})
+        self._save()
+        self.evidence = self.evidence.select(["pixels"])  # The verdict reads the rows anew.
 
-    def describe_concepts(
-        self, concepts: Sequence[Concept], on_verdict: Callable[[], object] | None
-    ) -> None:
-        """Run the remaining steps, beginning with those that the verdict needs, and save."""
-        # A concept of unknown role is examined too, because the user may mark it as context later.
-        examined = [entry for entry in concepts if entry.is_relied_on and entry.role != "object"]
-        mistakes = self._sample_mistakes({concept.target for concept in examined})
-        self._stress_findings()
-        contexts, parts = separate_contexts(concepts)
-        profile = partial(self._profile, examined=examined, mistakes=mistakes)
-        steps = {
-            "context": partial(profile, "context", "context", 0, contexts),
-            "object": partial(self._test_postponed, concepts),
-            "concept": partial(profile, "concept", "concepts", self.options.concepts, parts),
-        }
-        if on_verdict:
-            needed = {finding.kind for finding in select_concept_findings(concepts)}
-            for name in list(steps):
-                if name in needed or self.manifest.get("marks"):  # Marks can make anything count.
-                    steps.pop(name)()
-            self.save()
-            on_verdict()
-        for run_step in steps.values():
-            run_step()
-        self.save()
+    def describe_concepts(self) -> None:
+        """Test and name the concepts that are no findings, and delete the replaced rows."""
+        if "object_concepts" not in self.manifest:
+            self._test_postponed()
+        self._profile_concepts({concept.id for concept in self._concepts})
+        self._save()
         _discard_replaced_rows(self.runner)
+        if self._marking_error:
+            raise self._marking_error
 
-    def _test_postponed(self, concepts: Sequence[Concept]) -> None:
+    @property
+    def _examined(self) -> list[Concept]:
+        """The concepts that are removed from mistakes. The user may mark any as context later."""
+        return [entry for entry in self._concepts if entry.is_relied_on and entry.role != "object"]
+
+    def _test_postponed(self) -> None:
         """Test the concepts that are the object."""
-        postponed = [concept for concept in concepts if concept.is_postponed]
+        postponed = [concept for concept in self._concepts if concept.is_postponed]
         objectives = _list_objectives(postponed)
         all_groups = self.manifest.get("concept_groups", [])
         groups = [{**group, "postponed": objectives[group["predicted"]]} for group in all_groups]
@@ -322,19 +330,19 @@ class _Search:
             **build_step_input(self._located["objects"]),
         )
 
+    def _profile_concepts(self, needed: Collection[str]) -> None:
+        """Run the profiles of the contexts and those of the concepts, if any of them is needed."""
+        sources = (("context", "context", 0), ("concept", "concepts", self.options.concepts))
+        for source, concepts in zip(sources, separate_contexts(self._concepts), strict=True):
+            is_needed = any(concept.id in needed for concept in concepts)
+            if is_needed and f"{source[0]}_profiles" not in self.manifest:
+                self._profile(*source, concepts)
+
     def _profile(
-        self,
-        kind: str,
-        source_step: str,
-        n_concepts: int,
-        concepts: Sequence[Concept],
-        examined: Sequence[Concept],
-        mistakes: Mapping[int, Sequence[ImageRecord]],
+        self, kind: str, source_step: str, n_concepts: int, concepts: Sequence[Concept]
     ) -> None:
-        """Name the contexts or the concepts, and remove those in `examined` from real mistakes."""
-        if not concepts:
-            return
-        ids = {concept.id for concept in examined}
+        """Name the contexts or the concepts, and remove the examined ones from real mistakes."""
+        ids = {concept.id for concept in self._examined}
         objectives = _list_objectives([concept for concept in concepts if concept.id in ids])
         targets = {concept.target for concept in concepts}
         all_groups = self.manifest[f"{kind}_groups"]
@@ -342,7 +350,7 @@ class _Search:
             {
                 **group,
                 "examined": objectives[target],
-                "mistakes": mistakes[target] if objectives[target] else [],
+                "mistakes": self._false_positives[target] if objectives[target] else [],
                 "phrase": self._get_phrase(target),
             }
             for group in all_groups
@@ -360,12 +368,12 @@ class _Search:
             **build_step_input(self._located["objects"] | self._located["mistakes"]),
         )
 
-    def save(self) -> None:
+    def _save(self) -> None:
         """Write the near-duplicates, the table of located boxes and, last, the manifest."""
         run = self.runner.run
-        save_groups(run, COPIES_PATH, self._units.copies)
+        save_groups(run, COPIES_PATH, self.units.copies)
         if "located" in self.manifest:
-            save_box_table(run, self._located, self._reader.class_names)
+            save_box_table(run, self._located, self.reader.class_names)
         run.write(run.path(MANIFEST_PATH), json.dumps(self.manifest).encode())
 
     @property
@@ -379,7 +387,7 @@ class _Search:
         wrong = (
             image for image in self._all_shuffled if image.label not in (None, image.prediction)
         )
-        independent = select_independent(wrong, self._units)
+        independent = select_independent(wrong, self.units)
         return drop_objects(independent, self.manifest.get("object_problems", {}))
 
     def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
@@ -399,7 +407,7 @@ class _Search:
     def _namer(self) -> str | None:
         """The model that names the concepts. If it is None, the manifest says why."""
         namer = self.options.image_text_model
-        if min(self._image_side, *self._reader.preprocessing["input_size"][1:]) < MIN_IMAGE_SIDE:
+        if min(self._image_side, *self.reader.preprocessing["input_size"][1:]) < MIN_IMAGE_SIDE:
             self.manifest["no_names"] = f"The images have less than {MIN_IMAGE_SIDE} pixels a side."
         elif namer is None:
             self.manifest["no_names"] = "They are switched off by image_text_model=null."
@@ -412,10 +420,23 @@ class _Search:
 
     def _get_phrase(self, target: int) -> str:
         """Return the words for the object of a class, or "" if its name has none."""
-        names = self._reader.class_names
+        names = self.reader.class_names
         phrase = convert_to_phrase(names[target]) if target < len(names) else ""
         phrase = self._located["classes"].get(str(target), {}).get("phrase", phrase)
         return phrase if names_an_object(phrase) else ""
+
+
+FIRST_STEPS = (Step("the accuracy", Search.classify_images),)
+TEST_STEPS = (
+    Step("the places of the objects", Search.locate_objects),
+    Step("backgrounds", Search.test_contexts),
+    Step("marks, colours and positions", Search.test_cues),
+    Step("the edge of the image", Search.test_swaps),
+    Step("other things that the model uses", Search.test_concepts),
+    Step("what each shortcut can cost", Search.weigh_findings),
+)
+"""The verdict is complete after these. The edge needs the marks, so that none is found twice."""
+LAST_STEPS = (Step("the concepts that are no findings", Search.describe_concepts),)
 
 
 def _list_objectives(concepts: Sequence[Concept]) -> defaultdict[int, list[str]]:
@@ -430,10 +451,13 @@ def _survey_images(runner: StepRunner) -> pa.Table:
     """Look at every image once, and return the rows of the dataset's images in a fixed order."""
     runner.run_on_dataset("evidence")
     runner.settings = {**runner.settings, "first_pass": runner.manifest["evidence"]}
-    refs = build_dataset(runner.settings).index()
-    current = {format_image_id(ref.shard, ref.key) for ref in refs}
-    stored = set(format_image_ids(runner.run.read(["shard", "key"])).to_pylist())
-    runner.manifest["gone"] = sorted(stored - current)
+    current = [pa.array([], pa.string())] + [
+        pc.binary_join_element_wise(index.shard, index.keys.take(positions).cast(pa.string()), "\t")
+        for index, positions in build_dataset(runner.settings).select_samples()
+    ]
+    stored = format_image_ids(runner.run.read(["shard", "key"]))
+    gone = stored.filter(pc.invert(pc.is_in(stored, pa.concat_arrays(current))))
+    runner.manifest["gone"] = sorted(set(gone.to_pylist()))
     evidence = read_images(runner.run, runner.manifest)
     if evidence["header"].null_count:
         runner.run_on_dataset("survey")
@@ -457,69 +481,9 @@ def _discard_replaced_rows(runner: StepRunner) -> None:
         )
 
 
-def _select_changed_options(options: FindingsOptions) -> dict[str, Any]:
-    """Return those `SEARCH_OPTIONS` that differ from their defaults."""
-    values, defaults = asdict(options), asdict(FindingsOptions())
-    return {name: values[name] for name in SEARCH_OPTIONS if values[name] != defaults[name]}
-
-
-def _inherit_options(options: FindingsOptions, previous: Mapping[str, Any]) -> FindingsOptions:
-    """Complete options that mark concepts, because the IDs are those of the previous search."""
-    if options.objects is None and options.context is None:
-        return options
-    values = {**asdict(options), **previous, **_select_changed_options(options)}
-    return read_options(FindingsOptions, values)
-
-
-def build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
-    """Return the settings that all steps share, or raise UsageError if they cannot work."""
-    if settings.get("answer") or settings["model"].get("output") == "scalar":
-        raise UsageError(
-            f"out={settings['out']}: The model of this run predicts no classes. Findings need the "
-            "run of a classifier."
-        )
-    if options.masks.member and options.masks.folder:
-        raise UsageError(
-            "masks: Masks come either from the samples or from a directory. Set only one of "
-            "masks.member and masks.folder."
-        )
-    if both := sorted(set(options.objects or ()) & set(options.context or ())):
-        raise UsageError(
-            f"context={both[0]}: This concept is listed in objects too. Remove it from one list."
-        )
-    return {name: settings[name] for name in RUN_SETTINGS if name in settings} | {
-        # No step searches among candidates, so none needs a fast copy of the model.
-        "engine": {name: value for name, value in settings["engine"].items() if name != "ranking"},
-        "methods": {METHOD: {}},
-        "target": "prediction",  # Findings explain predictions, even if the run explained labels.
-        "boxes": asdict(options.boxes),
-        "masks": asdict(options.masks),
-    }
-
-
-def _update_marks(
-    marks: Mapping[str, str], options: FindingsOptions, ids: set[str]
-) -> dict[str, str]:
-    """Replace the marks of each role that the options list. An unknown ID raises UsageError."""
-    updated = dict(marks)
-    for name, role, listed in (
-        ("objects", "object", options.objects),
-        ("context", "context", options.context),
-    ):
-        if listed is None:
-            continue
-        if unknown := [concept_id for concept_id in listed if concept_id not in ids]:
-            raise UsageError(
-                f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report, which "
-                "`pixel-quorum aggregate` writes."
-            )
-        updated = {concept_id: mark for concept_id, mark in updated.items() if mark != role}
-        updated |= dict.fromkeys(listed, role)
-    return updated
-
-
-def _build_image_records(evidence: pa.Table) -> list[ImageRecord]:
-    """Return what the later steps need to know about each image of the evidence rows."""
+def _build_image_records(evidence: pa.Table, is_sampled_n: np.ndarray) -> list[ImageRecord]:
+    """Return what the later steps need to know about each sampled image."""
+    evidence = evidence.select(list(ImageRecord._fields)).filter(is_sampled_n)
     columns = {name: evidence[name].to_pylist() for name in ImageRecord._fields if name != "cells"}
     columns["cells"] = list(map(encode_cells, evidence["cells"].to_numpy()))
     return list(map(ImageRecord, *(columns[name] for name in ImageRecord._fields)))

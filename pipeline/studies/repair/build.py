@@ -48,7 +48,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     @cache
     def load_stored() -> StoredFindings:
         """Read the findings when a worker first needs them."""
-        return load_findings(source, AggregationOptions(plugins=options.plugins))
+        return load_findings(source, AggregationOptions(plugins=options.plugins), with_images=False)
 
     def open_replay(finding_id: str) -> FindingReplay:
         """Return the replay of a finding for the loaded model."""

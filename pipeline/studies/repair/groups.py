@@ -59,7 +59,7 @@ def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str])
     groupings: dict[str, Grouping] = {}
     for split in split_by_concepts(images, stored):
         if (name := split.attribute) in wanted:
-            is_present_n = split.is_member_n != (images.label_n == split.own_class)
+            is_present_n = split.mark(len(images.names)) != (images.label_n == split.own_class)
             numbers = dict(zip(images.names, is_present_n.astype(int).tolist(), strict=True))
             groupings[name] = Grouping(name, [f"without {name}", f"with {name}"], numbers)
     for group in verdict.failure_groups:

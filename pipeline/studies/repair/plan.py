@@ -1,15 +1,16 @@
 """Choose the images of a repair, and decide which pairs are built from each."""
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import cycle
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-from ...analysis.statistics.units import Units
+from ...analysis.statistics.units import Units, iter_image_names
 from ...errors import UsageError
+from ..findings.image_rows import MAX_SAMPLED_IMAGES, mark_sampled
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import ImageRecord
-from ..findings.sampling import has_context, select_independent, shuffle_images
+from ..findings.sampling import draw_sort_keys, has_context, select_independent
 from ..verdict.results import Verdict
 from .folds import N_FOLDS, NO_FOLD, divide_into_folds
 from .groups import Grouping
@@ -116,14 +117,16 @@ def plan_images(
     units = units or stored.units
     chosen_ids = {finding.id for finding in chosen}
     others = [finding for finding in stored.findings if finding.id not in chosen_ids]
-    shuffled = _list_images(stored)
+    shuffled = _list_images(stored, groupings)
+    if len(stored.evidence) > MAX_SAMPLED_IMAGES:  # Only half of that sample is of all classes.
+        n_images = min(n_images, MAX_SAMPLED_IMAGES // 2)
     sampled = set(shuffled[:n_images])
     selected = set(sampled)
     for finding in [*chosen, *(other for other in others if other.needs_partners)]:
         members = [image for image in shuffled if get_class(image) == finding.target]
         selected.update(members[:MAX_CLASS_IMAGES])
     for grouping in groupings:
-        selected.update(_sample_groups(shuffled, grouping))
+        selected.update(shuffled[index] for index in _sample_groups(shuffled, grouping))
     images = [image for image in shuffled if image in selected]
 
     # A cue is estimated from these images, so the counter-examples contain their pixels.
@@ -160,21 +163,24 @@ def plan_images(
     return plan + [PlannedImage(image, folds[image], True, []) for image in field]
 
 
-def _sample_groups(images: Sequence[ImageRecord], grouping: Grouping) -> Iterator[ImageRecord]:
-    """Yield the first `MIN_IMAGES_OF_GROUP` images of each group."""
+def _sample_groups(images: Iterable[Sequence[Any]], grouping: Grouping) -> Iterator[int]:
+    """Yield the indices of the first `MIN_IMAGES_OF_GROUP` images of each group."""
     counts = Counter[int]()
-    for image in images:
-        counts[number := grouping.numbers.get(image[:2], 0)] += 1
+    for index, (shard, key, *_) in enumerate(images):
+        counts[number := grouping.numbers.get((shard, key), 0)] += 1
         if counts[number] <= MIN_IMAGES_OF_GROUP:
-            yield image
+            yield index
 
 
-def _list_images(stored: StoredFindings) -> list[ImageRecord]:
-    """Return the run's images in random order."""
+def _list_images(stored: StoredFindings, groupings: Sequence[Grouping]) -> list[ImageRecord]:
+    """Return the run's sample of images in random order, with enough images of each group."""
+    order_n = draw_sort_keys(stored.evidence).argsort(kind="stable")
     columns = [name for name in ImageRecord._fields if name != "cells"]
-    rows = stored.evidence.select(columns).to_pylist()
-    dataset = stored.evidence["dataset"][0].as_py()
-    return shuffle_images((ImageRecord(**row, cells="") for row in rows), dataset)
+    rows = stored.evidence.select(columns).take(order_n)
+    is_listed_n = mark_sampled(stored.evidence)[order_n]
+    for grouping in groupings:
+        is_listed_n[list(_sample_groups(iter_image_names(rows), grouping))] = True
+    return [ImageRecord(**row, cells="") for row in rows.filter(is_listed_n).to_pylist()]
 
 
 def _iter_edits(

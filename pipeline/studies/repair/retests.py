@@ -12,19 +12,21 @@ from typing import Any, Self
 
 import pyarrow as pa
 
+from ...analysis.statistics.units import iter_image_names
 from ...core.components import check_targets
 from ...core.storage import RunDir, Storage, open_rows
 from ...core.system.credentials import redact_secrets
 from ...data.moving import relocate_dataset
 from ...errors import UsageError
 from ..audit.rows import AUDIT, ROW_NAME
+from ..findings.image_rows import attach_scores, draw_sample
 from ..findings.manifest import is_trusted, read_manifest
 from ..findings.options import FindingsOptions
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import EVIDENCE
 from ..findings.shortcut import Outcomes
 from ..findings.step_runner import Session
-from ..findings.steps import build_step_settings
+from ..findings.step_settings import build_step_settings
 from .rows import REPAIR
 from .source import FindingsSource, compute_step
 
@@ -181,11 +183,10 @@ def retest_checkpoint(
         outcomes[key] = json.loads(rows["outcomes"][0].as_py())
     if with_predictions:
         print("Classifying the baseline's images ...", flush=True)
-        known = reference.read_predictions()
-        images = zip(known["shard"].to_pylist(), known["key"].to_pylist(), strict=True)
-        rows = compute_step(
-            session, build_settings(reference.sources[-1]), "predictions", images, {}
-        )
+        images = iter_image_names(reference.read_predictions())
+        settings = build_settings(reference.sources[-1])
+        columns = ["model", "weights", "fingerprint"]
+        rows = compute_step(session, settings, "predictions", images, {}, columns)
     if rows is None:
         return None
     checkpoint = Checkpoint(
@@ -212,8 +213,11 @@ def read_checkpoints(run: str) -> list[Checkpoint]:
 
 
 def read_predictions(run: str, checkpoint: Checkpoint) -> pa.Table:
-    """Read the `shard`, `key`, `content` and `prediction` of a retested checkpoint's images."""
-    return open_retests(run).read(fingerprint=checkpoint.predictions, status="ok")
+    """Read the predictions of a retested checkpoint, with scores as far as `attach_scores` goes."""
+    directory, fingerprint = open_retests(run), checkpoint.predictions
+    columns = ["dataset", "shard", "key", "content", "fingerprint", "label", "prediction", "truth"]
+    rows = directory.read(columns, fingerprint=fingerprint, status="ok")
+    return attach_scores(directory, fingerprint, rows, draw_sample(rows)[0])
 
 
 def open_retests(run: str) -> RunDir:

@@ -73,6 +73,7 @@ def compute_step(
     step: str,
     images: Iterable[tuple[str, str]],
     content: Mapping[str, Any],
+    columns: list[str] | None = None,
 ) -> pa.Table:
     """Compute the missing rows of one step on the workers, and read all its successful rows.
 
@@ -82,6 +83,7 @@ def compute_step(
         step: The name of the step, as `build` takes it.
         images: The shard and key of each image.
         content: The input of the step, which becomes a JSON file and part of the fingerprint.
+        columns: The columns to read, or None for all.
 
     Returns:
         The rows.
@@ -98,4 +100,4 @@ def compute_step(
         "findings" if step == "retest" else "images",
         stage=step.replace("_", " ").capitalize(),
     )
-    return run.read(fingerprint=outcome.fingerprints[METHOD], status="ok")
+    return run.read(columns, fingerprint=outcome.fingerprints[METHOD], status="ok")

@@ -11,11 +11,13 @@ import pyarrow as pa
 import torch
 
 from ...analysis.statistics.units import Units, list_image_names
-from ...core.components import build_from_settings, compute_fingerprint
+from ...core.components import compute_fingerprint
 from ...core.storage import Storage
+from ...core.system.credentials import redact_secrets
 from ...errors import UsageError
 from ...models import Model
 from ..base import AggregationOptions
+from ..base.work.loading import build_model_loader
 from ..findings.editor import UNUSED_EDITS
 from ..findings.effects import MIN_PAIRS
 from ..findings.results import AnyFinding
@@ -45,7 +47,7 @@ from .plan import (
 from .result import REPAIRS_DIRECTORY, RepairResult
 from .rows import ROWS_VERSION
 from .source import FindingsSource, compute_step
-from .weights import RefittableNetwork, UnfittableModelError
+from .weights import RefittableNetwork, SavedWeights, UnfittableModelError
 from .work import N_VIEWS
 
 WORK_DIRECTORY = "work"
@@ -102,7 +104,7 @@ def repair_model(
     network, export_reason = None, "export=true is set"
     if not options.export:
         try:
-            loader = build_from_settings(settings, "model")
+            loader = build_model_loader(settings)
             network = RefittableNetwork.load(loader, model, command["plugins"])
         except UnfittableModelError as error:
             export_reason = str(error)
@@ -202,10 +204,19 @@ class _Repair:
             *result.summary,
             "The original weights are unchanged. Use the repaired model with "
             + shlex.quote(f"model.{saved.setting}={saved.weights}"),
+            f"To check it as a nightly job would, run: {self._format_night_command(saved)}",
             "In Python, load it with this line:",
             saved.loading_code,
         ]
         return replace(result, weights=saved.weights, summary=summary)
+
+    def _format_night_command(self, saved: SavedWeights) -> str:
+        """Return the command that compares the saved weights with the audited ones."""
+        run, plugins = self.source.run, self.settings["plugins"]
+        settings = [f"baseline={run.location().rstrip('/')}", f"out={run.location('nights')}"]
+        settings.append(f"model.weights={saved.weights}")
+        settings += [f"plugins=[{','.join(plugins)}]"] if plugins else []
+        return f"pixel-quorum reevaluate {shlex.join(redact_secrets(settings))}"
 
     def export(self, reason: str) -> RepairResult:
         """Write training images. `reason` says why the layer is not refitted."""

@@ -1,10 +1,11 @@
 """Build the work of one step, and let the workers compute it."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import pyarrow as pa
 
+from ...analysis.statistics.units import ImageName
 from ...core.components import compute_fingerprint
 from ...core.storage import RunDir
 from ...data import build_dataset
@@ -12,8 +13,8 @@ from ...data.dataset_settings import get_dataset_fingerprint_settings
 from ...models import Model
 from ..base.work import Work, load_configured_model
 from ..base.work.class_level import fit_class_level
-from ..findings.step_runner import Session
-from ..findings.steps import RUN_SETTINGS
+from ..findings.step_runner import Session, StepInputs
+from ..findings.step_settings import RUN_SETTINGS
 from .copy_work import AuditedPictures, KeypointWork, MatchWork
 from .embedding_work import EmbeddingWork
 from .rows import ROWS_VERSION, SIMILARITY
@@ -39,6 +40,12 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
         model.transform.channels,
     )
     return MatchWork(**arguments, audited=pictures)
+
+
+def select_images(settings: Mapping[str, Any], images: Iterable[ImageName]) -> dict[str, Any]:
+    """Return the settings with a dataset of only some of its images."""
+    inputs = StepInputs(RunDir(settings["out"], SIMILARITY), "findings")
+    return {**settings, "dataset": inputs.select_images(settings["dataset"], images)}
 
 
 def run_step(

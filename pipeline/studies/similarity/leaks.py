@@ -1,5 +1,6 @@
 """Search the training images for copies of the audited images, and for their subjects."""
 
+import heapq
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
@@ -17,12 +18,14 @@ from ...data import build_dataset
 from ...data.identities import Identities, read_identities
 from ...data.shards import Shards
 from ...errors import UsageError
+from ..findings.sampling import draw_sort_key
 from ..findings.step_runner import Session
 from ..findings.tiles import TILE_SIDE_PIXELS
-from .build import run_step
+from .build import run_step, select_images
 
 MIN_CONFLICT_SIMILARITY = 0.95
 """Images with different labels are copies only if they agree this well, and in every spot."""
+MAX_INDEXED_IMAGES = 50_000
 N_DRAWN_PAIRS = 12
 """This many pairs are drawn of those whose labels agree, and as many of the others."""
 
@@ -60,6 +63,7 @@ class LeakSearch:
         shared_subjects: The audited images of each subject of the training, or None if subjects
             were not compared.
         warnings: Sentences on what could not be searched.
+        sample: The audited images that were searched, or nothing if all were.
     """
 
     n_training: int
@@ -67,6 +71,7 @@ class LeakSearch:
     siblings: Sequence[Sequence[ImageName]] = ()
     shared_subjects: Sequence[Sequence[ImageName]] | None = None
     warnings: Sequence[str] = ()
+    sample: Sequence[ImageName] = ()
 
 
 def search_leaks(
@@ -79,6 +84,13 @@ def search_leaks(
     """Compare the dataset of `settings` with the dataset whose settings are `training`."""
     print("\nLeaks: searching the training images for copies. train=none skips this.", flush=True)
     is_ok = pc.field("status") == "ok"
+    sample, warnings = _sample_large_dataset(build_dataset(settings)), []
+    if sample:
+        settings = select_images(settings, sample)
+        warnings.append(
+            f"Copies of training images were sought only for {len(sample):,} random images. The "
+            "figures on leaks describe these, and the other images have about the same share."
+        )
     audited = run_step(session, settings, "keypoints", ["content", "labels", "fingerprint"])
     audited = audited.filter(is_ok)
     if not len(audited):
@@ -90,7 +102,7 @@ def search_leaks(
     }
     training_settings = {**settings, "dataset": training}
     rows = run_step(session, training_settings, "matches", ["labels", "matches"], audited=reference)
-    searched, warnings = rows.filter(is_ok), []
+    searched = rows.filter(is_ok)
     if n_failed := len(rows) - len(searched):
         warnings.append(
             f"{n_failed} of {len(rows)} training images could not be searched for copies."
@@ -113,7 +125,15 @@ def search_leaks(
         siblings=_group_siblings(pairs),
         shared_subjects=shared_subjects,
         warnings=warnings,
+        sample=sample,
     )
+
+
+def _sample_large_dataset(data: Shards) -> list[ImageName]:
+    """Draw the images for the index that each worker holds, or none if all images fit into it."""
+    names = ((ref.shard, ref.key) for ref in data.index())
+    first = heapq.nsmallest(MAX_INDEXED_IMAGES + 1, names, lambda x: draw_sort_key(data.name, *x))
+    return first[:-1] if len(first) > MAX_INDEXED_IMAGES else []
 
 
 def _iter_pairs(audited: pa.Table, searched: pa.Table) -> Iterator[Copy]:

@@ -15,8 +15,8 @@ from ...analysis.statistics.classifications import NO_CLASS, read_matrix
 from ...analysis.statistics.units import ImageName, list_image_names
 from ...errors import UsageError
 from ..findings.features import DEFAULT_ENCODER, load_encoder
+from ..findings.image_rows import format_image_ids
 from ..findings.locating.plan import MIN_IMAGE_SIDE
-from ..findings.results import format_image_ids
 from ..findings.step_runner import Session
 from .build import run_step
 from .embedding_work import EMBEDDING_SIDE_PIXELS
@@ -48,7 +48,10 @@ class Embeddings(NamedTuple):
 
 
 def find_looks(
-    session: Session, settings: Mapping[str, Any], evidence: pa.Table, input_side: int
+    session: Session,
+    settings: Mapping[str, Any],
+    evidence: pa.Table,
+    input_side: int,
 ) -> tuple[Looks, Embeddings | None]:
     """Embed and cluster the images of the first pass, which the model sees at `input_side`."""
     if min(input_side**2, np.median(evidence["pixels"])) < MIN_IMAGE_SIDE**2:

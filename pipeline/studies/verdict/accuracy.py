@@ -18,7 +18,8 @@ from ...analysis.statistics.units import (
     estimate_rate,
     list_image_names,
 )
-from ..findings.sampling import draw_sort_key
+from ..findings.image_rows import mark_sampled
+from ..findings.sampling import draw_sort_keys
 
 
 class RateEstimate(NamedTuple):
@@ -82,6 +83,16 @@ class LabelledImages:
         """Whether each image is misclassified."""
         return ~self.outcomes.is_right_n
 
+    @cached_property
+    def numbered_classes(self) -> tuple[np.ndarray, np.ndarray]:
+        """The distinct labels, and the index of each image's label among them."""
+        return np.unique(self.label_n, return_inverse=True)
+
+    @cached_property
+    def sampled(self) -> "LabelledImages":
+        """The images that have features, which are all unless the dataset is large."""
+        return self.keep(mark_sampled(self.rows))
+
     def keep(self, is_kept_n: np.ndarray) -> "LabelledImages":
         """Return some of the images."""
         if is_kept_n.all():
@@ -96,7 +107,8 @@ class LabelledImages:
 
     def mark(self, images: Iterable[Sequence[str]]) -> np.ndarray:
         """Return the mask of some images."""
-        return np.isin(np.arange(len(self.names)), self.locate(images))
+        wanted = {(shard, key) for shard, key in images}
+        return np.fromiter((name in wanted for name in self.names), bool, len(self.names))
 
     @cached_property
     def _indices(self) -> dict[ImageName, int]:
@@ -104,9 +116,7 @@ class LabelledImages:
 
     def draw_folds(self, n_folds: int, *strata_n: np.ndarray) -> np.ndarray:
         """Give each unit a random fold, stratified by the class and by any further values."""
-        dataset = self.rows["dataset"][0].as_py()
-        rank_n = np.array([draw_sort_key(dataset, *name) for name in self.names], np.uint64)
-        order_n = np.lexsort((rank_n, self.label_n, *strata_n))
+        order_n = np.lexsort((draw_sort_keys(self.rows), self.label_n, *strata_n))
         return assign_folds(self.unit_n[order_n], n_folds)[order_n.argsort()]
 
     def estimate_rate(

@@ -137,7 +137,7 @@ def _find_obstacle(verdict: Verdict) -> str:
     if verdict.n_units < MIN_REPAIR_UNITS:
         units = format_count(verdict.n_units, "independent images or subjects")
         return f"{units} cannot decide it. Audit at least {MIN_REPAIR_UNITS}"
-    if verdict.leaks and len(verdict.leaks.images) > MAX_LEAKED_SHARE * verdict.n_images:
+    if verdict.leaks and len(verdict.leaks.images) > MAX_LEAKED_SHARE * verdict.leaks.n_searched:
         return "leaked images cannot decide it. Audit clean images first"
     return ""
 

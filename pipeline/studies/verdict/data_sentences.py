@@ -49,7 +49,7 @@ def list_data_warnings(verdict: Verdict) -> list[str]:
     """Return short sentences on leaks, on unnamed subjects and on give-aways."""
     warnings = []
     if (leaks := verdict.leaks) and leaks.images:
-        count = f"{len(leaks.images)} of {verdict.n_images} images"
+        count = f"{len(leaks.images)} of {leaks.n_searched} images"
         warnings.append(f"The training data leaks into {count}.")
         if rate := leaks.accuracy_without:
             warnings[0] += f" Without them, the accuracy is {format_accuracy(rate)}."
@@ -120,6 +120,8 @@ def advise_on_data(verdict: Verdict) -> list[Statement]:
 
 def _state_leaks(verdict: Verdict) -> list[Statement]:
     leaks = verdict.leaks
+    if leaks is None and verdict.pending:
+        return []
     if leaks is None:
         return [Statement("Leaks were not checked. Give the training images as train=<path>.")]
     searched = format_count(leaks.n_training, "training images")

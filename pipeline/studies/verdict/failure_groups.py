@@ -12,6 +12,7 @@ the root of the design effect, so a few difficult patients do not make their sca
 import heapq
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from typing import NamedTuple
 
 import numpy as np
@@ -27,6 +28,9 @@ from .split import Split
 
 MAX_CHOICE_P = 0.05
 """A group is chosen if it has this p-value without the images of the groups chosen before it."""
+
+MAX_EXACT_VARIANCE = 400
+"""If the number of a split's mistakes varies more, the normal approximation is used."""
 
 MAX_SHORTLISTED = 300
 MAX_CHOSEN = 12
@@ -88,67 +92,87 @@ class _StratifiedTest:
     def __init__(self, images: LabelledImages, is_included_n: np.ndarray):
         self._images = images
         self._is_included_n = is_included_n
-        self.labels, self._class_m = np.unique(images.label_n[is_included_n], return_inverse=True)
-        self._is_wrong_m = images.is_wrong_n[is_included_n]
-        self._unit_m = images.unit_n[is_included_n]
-        self._is_independent = len(np.unique(self._unit_m)) == len(self._unit_m)
-        self._size_K, self._wrong_K = self._count(np.ones(len(self._class_m), bool))
+        self.labels, self._class_n = images.numbered_classes
+        self._is_independent = np.bincount(images.unit_n[is_included_n]).max(initial=0) <= 1
+        self._size_K, self._wrong_K = self._count(np.flatnonzero(is_included_n))
+        self._error_rate_K = self._wrong_K / self._size_K.clip(1)
 
     def exclude(self, candidate: _Candidate) -> "_StratifiedTest":
         """Return the same test without the images of a candidate."""
-        return _StratifiedTest(
-            self._images, self._is_included_n & ~_compute_member_mask(self._images, candidate)
-        )
+        is_included_n = self._is_included_n.copy()
+        is_included_n[_list_members(self._images, candidate)] = False
+        return _StratifiedTest(self._images, is_included_n)
 
     def compute_p_value(self, split: Split, label: int | None) -> float:
         """Return the chance of as many mistakes in the split, if they fall at random in a class."""
-        is_member_m = split.is_member_n[self._is_included_n]
-        members_K, wrong_members_K = self._count(is_member_m)
+        members = _list_members(self._images, _Candidate(split, label, 1.0))
+        members_K, wrong_members_K = self._count(members)
         is_informative_K = (members_K > 0) & (self._wrong_K > 0)
-        if label is not None:
-            is_informative_K &= self.labels == label
-        distribution = np.ones(1)
-        for k in np.flatnonzero(is_informative_K):
-            counts = np.arange(min(members_K[k], self._wrong_K[k]) + 1)
-            log_pmf = hypergeom.logpmf(counts, self._size_K[k], self._wrong_K[k], members_K[k])
-            distribution = np.convolve(distribution, np.exp(log_pmf))
-        p_value = min(1.0, float(distribution[wrong_members_K[is_informative_K].sum() :].sum()))
+        counts = (self._size_K, self._wrong_K, members_K, wrong_members_K)
+        p_value = _compute_tail(*(count_K[is_informative_K] for count_K in counts))
         if self._is_independent or p_value >= 0.5:
             return p_value
-        score_m = (
-            (is_member_m - (members_K / self._size_K)[self._class_m])
-            * (self._is_wrong_m - (self._wrong_K / self._size_K)[self._class_m])
-            * is_informative_K[self._class_m]
+        index_m = np.flatnonzero(self._is_included_n & is_informative_K[self._class_n])
+        class_m = self._class_n[index_m]
+        score_m = (np.isin(index_m, members) - (members_K / self._size_K.clip(1))[class_m]) * (
+            self._images.is_wrong_n[index_m] - self._error_rate_K[class_m]
         )
-        design_effect = (np.bincount(self._unit_m, score_m) ** 2).sum() / (score_m**2).sum()
+        unit_m = np.unique(self._images.unit_n[index_m], return_inverse=True)[1]
+        design_effect = (np.bincount(unit_m, score_m) ** 2).sum() / (score_m**2).sum()
         z = ndtri(max(p_value, np.finfo(float).tiny))
         return float(ndtr(z / np.sqrt(max(1.0, design_effect))))
 
     def screen(self, split: Split) -> Iterator[_Candidate]:
         """Yield the parts of a split whose p-value is at most `MAX_CHOICE_P`."""
-        members_K, wrong_members_K = self._count(split.is_member_n[self._is_included_n])
-        excess_K = wrong_members_K - members_K * self._wrong_K / self._size_K
-        labels: list[int | None] = self.labels[(excess_K > 0) & (wrong_members_K > 1)].tolist()
+        members_K, wrong_members_K = self._count(split.members)
+        excess_K = wrong_members_K - members_K * self._error_rate_K
+        classes = np.flatnonzero((excess_K > 0) & (wrong_members_K > 1))
+        labels: list[int | None] = []
+        if len(classes):  # The design effect can only raise these p values.
+            counts = (wrong_members_K - 1, self._size_K, self._wrong_K, members_K)
+            tail_c = hypergeom.sf(*(count_K[classes] for count_K in counts))
+            labels += self.labels[classes[tail_c <= 1.001 * MAX_CHOICE_P]].tolist()
         if excess_K.sum() > 0 and np.count_nonzero(wrong_members_K) > 1:
             labels.append(None)
         for label in labels:
             if (p_value := self.compute_p_value(split, label)) <= MAX_CHOICE_P:
                 yield _Candidate(split, label, p_value)
 
-    def _count(self, is_member_m: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-        """Return the number of members in each class, and the number of misclassified members."""
+    def _count(self, members: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
+        """Count the included members in each class, and the misclassified ones among them."""
+        members = members[self._is_included_n[members]]
+        class_m, is_wrong_m = self._class_n[members], self._images.is_wrong_n[members]
         return (
-            np.bincount(self._class_m[is_member_m], minlength=len(self.labels)),
-            np.bincount(self._class_m[is_member_m & self._is_wrong_m], minlength=len(self.labels)),
+            np.bincount(class_m, minlength=len(self.labels)),
+            np.bincount(class_m[is_wrong_m], minlength=len(self.labels)),
         )
 
 
+def _compute_tail(
+    size_K: np.ndarray, wrong_K: np.ndarray, members_K: np.ndarray, wrong_members_K: np.ndarray
+) -> float:
+    """Return the chance that a sum of hypergeometric counts reaches that of `wrong_members_K`."""
+    mean_K = members_K * wrong_K / size_K
+    variance = (mean_K * (1 - wrong_K / size_K) * (size_K - members_K) / (size_K - 1).clip(1)).sum()
+    if variance > MAX_EXACT_VARIANCE:
+        return float(ndtr((mean_K.sum() + 0.5 - wrong_members_K.sum()) / np.sqrt(variance)))
+    distribution = np.ones(1)
+    for size, n_wrong, n_members in zip(size_K, wrong_K, members_K, strict=True):
+        log_pmf = hypergeom.logpmf(np.arange(min(n_members, n_wrong) + 1), size, n_wrong, n_members)
+        distribution = np.trim_zeros(np.convolve(distribution, np.exp(log_pmf)), "b")
+    return min(1.0, float(distribution[wrong_members_K.sum() :].sum()))
+
+
 def find_failure_groups(
-    images: LabelledImages, splits: Iterable[Split], name_class: Callable[[int], str]
+    images: LabelledImages,
+    splits: Iterable[Split],
+    name_class: Callable[[int], str],
+    n_searches: int = 1,
 ) -> list[FailureGroup]:
     """Return the confirmed groups, the one with the most mistakes first.
 
     A group that only repeats the mistakes of a more significant group is merged with it.
+    `n_searches` counts the calls that share `FAMILYWISE_ALPHA`.
     """
     if not images.is_wrong_n.any():
         return []
@@ -161,13 +185,14 @@ def find_failure_groups(
         if split.needs_example:
             clusters.append(split)
         for half, shortlist in zip(halves, shortlists, strict=True):
-            shortlist[:] = _keep_most_significant([*shortlist, *half.screen(split)])
+            if screened := list(half.screen(split)):
+                shortlist[:] = _keep_most_significant([*shortlist, *screened])
 
     confirmed: list[_Candidate] = []
     for choosing, testing, shortlist in zip(halves, halves[::-1], shortlists, strict=True):
-        chosen = _drop_redundant(shortlist, choosing)[:MAX_CHOSEN]
+        chosen = list(islice(_drop_redundant(shortlist, choosing), MAX_CHOSEN))
         p_values = [testing.compute_p_value(split, label) for split, label, _ in chosen]
-        corrected = len(halves) * apply_holm_correction(p_values) if chosen else []
+        corrected = n_searches * len(halves) * apply_holm_correction(p_values) if chosen else []
         for candidate, p_value in zip(chosen, corrected, strict=True):
             if p_value <= FAMILYWISE_ALPHA:
                 confirmed += _narrow_to_affected_classes(
@@ -216,14 +241,14 @@ def _keep_most_significant(candidates: Sequence[_Candidate]) -> list[_Candidate]
     return heapq.nsmallest(MAX_SHORTLISTED, candidates, key=lambda candidate: candidate.p_value)
 
 
-def _drop_redundant(candidates: Sequence[_Candidate], test: _StratifiedTest) -> list[_Candidate]:
+def _drop_redundant(
+    candidates: Sequence[_Candidate], test: _StratifiedTest
+) -> Iterator[_Candidate]:
     """Keep each candidate that still has too many mistakes outside the candidates kept before."""
-    kept = []
     for candidate in candidates:
         if test.compute_p_value(candidate.split, candidate.label) <= MAX_CHOICE_P:
-            kept.append(candidate)
+            yield candidate
             test = test.exclude(candidate)
-    return kept
 
 
 def _narrow_to_affected_classes(
@@ -255,29 +280,26 @@ def _narrow_to_core(
     """
     if not candidate.split.needs_example:
         return candidate
-    is_member_n = _compute_member_mask(images, candidate)
-    best, size = candidate, is_member_n.sum()
-    is_mistake_n = is_member_n & images.is_wrong_n
+    members = _list_members(images, candidate)
+    is_member_n = np.isin(np.arange(len(images.names)), members)
+    best, size, n_mistakes = candidate, len(members), images.is_wrong_n[members].sum()
     for split in clusters:
         core = candidate._replace(split=split)
-        is_core_n = _compute_member_mask(images, core)
-        n_core, n_shared = is_core_n.sum(), (is_core_n & is_mistake_n).sum()
-        is_inside = (is_core_n & is_member_n).sum() >= MIN_INSIDE_SHARE * n_core
-        is_denser = n_shared * is_member_n.sum() > is_mistake_n.sum() * n_core
-        has_most = n_shared >= MIN_SHARED_MISTAKES * is_mistake_n.sum()
+        core_members = _list_members(images, core)
+        inside = core_members[is_member_n[core_members]]
+        n_core, n_shared = len(core_members), images.is_wrong_n[inside].sum()
+        is_inside = len(inside) >= MIN_INSIDE_SHARE * n_core
+        is_denser = n_shared * len(members) > n_mistakes * n_core
+        has_most = n_shared >= MIN_SHARED_MISTAKES * n_mistakes
         if is_inside and is_denser and has_most and n_core < size:
             best, size = core, n_core
     return best
 
 
-def _compute_member_mask(images: LabelledImages, candidate: _Candidate) -> np.ndarray:
-    """Return whether each image belongs to a candidate."""
-    is_member_n = candidate.split.is_member_n
-    return (
-        is_member_n
-        if candidate.label is None
-        else is_member_n & (images.label_n == candidate.label)
-    )
+def _list_members(images: LabelledImages, candidate: _Candidate) -> np.ndarray:
+    """Return the indices of a candidate's images, the most typical first."""
+    members, label = candidate.split.members, candidate.label
+    return members if label is None else members[images.label_n[members] == label]
 
 
 def _build_group(
@@ -285,15 +307,13 @@ def _build_group(
 ) -> FailureGroup | None:
     """Measure a confirmed candidate on all images. Return None unless its rate is clearly high."""
     split, label, p_value = candidate
-    is_member_n, is_wrong_n = _compute_member_mask(images, candidate), images.is_wrong_n
+    members, is_wrong_n = _list_members(images, candidate), images.is_wrong_n
+    is_member_n = np.isin(np.arange(len(is_wrong_n)), members)
     is_rest_n = ~is_member_n & np.isin(images.label_n, images.label_n[is_member_n])
     rate, rest = (images.estimate_rate(is_wrong_n, side_n) for side_n in (is_member_n, is_rest_n))
     if rate.value < max(MIN_RATE_RATIO * rest.value, rest.value + MIN_RATE_DIFFERENCE):
         return None
 
-    members = np.flatnonzero(is_member_n)
-    if split.score_n is not None:
-        members = members[np.argsort(-split.score_n[members], kind="stable")]
     if label is not None:
         condition = split.own_condition if label == split.own_class else split.condition
         description = f"Images of {name_class(label)} {condition}"

@@ -20,7 +20,7 @@ from ...models.recorded_options import log_once
 from ..findings.results import StoredFindings
 from .accuracy import LabelledImages
 from .shortcut_splits import split_by_concepts, split_by_detection
-from .split import MIN_SPLIT_IMAGES, Split
+from .split import MIN_SPLIT_IMAGES, Split, rank_members
 
 MAX_DISCRETE_NUMBERS = 8
 """A numeric column with more values is cut at quantiles, besides being split by value."""
@@ -40,33 +40,37 @@ QUALITIES = {
 
 
 def iter_splits(
-    images: LabelledImages, stored: StoredFindings, looks: Sequence[Sequence[ImageName]] = ()
+    images: LabelledImages,
+    stored: StoredFindings,
+    looks: Sequence[Sequence[ImageName]] = (),
+    *,
+    with_features: bool = True,
 ) -> Iterator[Split]:
     """Yield the splits by columns, by shortcuts, by image quality and by look, in that order."""
     for name, values in read_metadata_columns(images).items():
         yield from split_by_column(name, values)
-    yield from split_by_concepts(images, stored)
+    if with_features:
+        yield from split_by_concepts(images, stored)
     yield from split_by_detection(images, stored)
     for column, (name, low_words, high_words) in QUALITIES.items():
         value_n = np.array(images.rows[column].to_pylist(), float)
-        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n):
+        for bound, members in _iter_quantile_tails(name, value_n):
             words = low_words if "at most" in bound else high_words
-            yield Split(
-                kind=name,
-                attribute=name,
-                condition=f"{words} ({bound}{' pixels' if name == 'size' else ''})",
-                is_member_n=is_member_n,
-                score_n=score_n,
-            )
+            condition = f"{words} ({bound}{' pixels' if name == 'size' else ''})"
+            yield Split(kind=name, attribute=name, condition=condition, members=members)
+    if with_features:
+        yield from split_by_look(images, looks)
+
+
+def split_by_look(images: LabelledImages, looks: Sequence[Sequence[ImageName]]) -> Iterator[Split]:
+    """Yield each cluster of similar images."""
     for cluster in looks:
-        members, score_n = images.locate(cluster), np.zeros(len(images.names))
-        score_n[members] = np.arange(len(members), 0, -1)
+        members = np.array(images.locate(cluster), int)
         yield Split(
             kind="look",
             attribute="look",
             condition="that look like",
-            is_member_n=score_n > 0,
-            score_n=score_n,
+            members=members,
             needs_example=True,
         )
 
@@ -75,7 +79,7 @@ def read_metadata_columns(images: LabelledImages) -> dict[str, list[Any]]:
     """Return the dataset's metadata, such as `camera`, as one list per column. None is missing."""
     columns = defaultdict[str, list[Any]](lambda: [None] * len(images.names))
     for index, text in enumerate(images.rows["attributes"].to_pylist()):
-        for name, value in json.loads(text or "{}").items():
+        for name, value in (json.loads(text) if text and text != "{}" else {}).items():
             columns[name][index] = value
     return dict(sorted(columns.items()))
 
@@ -98,26 +102,27 @@ def split_by_column(name: str, values: Sequence[Any]) -> Iterator[Split]:
                 kind="column",
                 attribute=name,
                 condition=condition,
-                is_member_n=code_n == codes[text],
+                members=np.flatnonzero(code_n == codes[text]),
             )
     placeholders = [codes[text] for text in counts if is_missing_value(text) and text != "-1"]
     is_missing_n = np.isin(code_n, [-1, *placeholders])
     if is_missing_n.sum() >= MIN_SPLIT_IMAGES:
         condition = f"without a value of {name}"
-        yield Split(kind="column", attribute=name, condition=condition, is_member_n=is_missing_n)
+        yield Split(
+            kind="column", attribute=name, condition=condition, members=np.flatnonzero(is_missing_n)
+        )
     if len(counts) > MAX_DISCRETE_NUMBERS:
         column = parse_ordered_column(counts, name)
         if column.doubt:
             log_once(logging.WARNING, f"The column {name}: {column.doubt}")
         value_n = np.array([column.numbers.get(text, math.nan) for text in texts], float)
         format_bound = format_date if column.has_dates else _format_bound
-        for bound, is_member_n, score_n in _iter_quantile_tails(name, value_n, format_bound):
+        for bound, members in _iter_quantile_tails(name, value_n, format_bound):
             yield Split(
                 kind="column",
                 attribute=name,
                 condition=f"with {bound}",
-                is_member_n=is_member_n,
-                score_n=score_n,
+                members=members,
             )
         if column.has_dates:
             yield from _split_by_period(name, value_n)
@@ -132,7 +137,10 @@ def _split_by_period(name: str, date_n: np.ndarray) -> Iterator[Split]:
             if is_member_n.sum() >= MIN_SPLIT_IMAGES:
                 condition = f"with {name} from {format_date(start)} to {format_date(end)}"
                 yield Split(
-                    kind="column", attribute=name, condition=condition, is_member_n=is_member_n
+                    kind="column",
+                    attribute=name,
+                    condition=condition,
+                    members=np.flatnonzero(is_member_n),
                 )
 
 
@@ -143,12 +151,13 @@ def _format_bound(value: float) -> str:
 
 def _iter_quantile_tails(
     name: str, value_n: np.ndarray, format_bound: Callable[[float], str] = _format_bound
-) -> Iterator[tuple[str, np.ndarray, np.ndarray]]:
-    """Yield the condition, the member mask and the scores of each tail. NaN is in no tail."""
+) -> Iterator[tuple[str, np.ndarray]]:
+    """Yield the condition and the members of each tail. NaN is in no tail."""
     known_n = value_n[np.isfinite(value_n)]
     for sign, words in ((-1, "at most"), (1, "at least")) if len(known_n) else ():
         shares = 1 - np.array(TAIL_SHARES)
         for cut in np.unique(np.quantile(sign * known_n, shares, method="higher")):
             is_member_n = sign * value_n >= cut
             if MIN_SPLIT_IMAGES <= is_member_n.sum() < len(known_n):
-                yield f"{name} {words} {format_bound(sign * cut)}", is_member_n, sign * value_n
+                members = rank_members(is_member_n, sign * value_n)
+                yield f"{name} {words} {format_bound(sign * cut)}", members

@@ -34,6 +34,11 @@ class Leaks:
     class_accuracies_without: Mapping[int, RateEstimate]
 
     @property
+    def n_searched(self) -> int:
+        """The number of audited images that were compared with the training images."""
+        return len(self.images) + len(self.clean_images)
+
+    @property
     def n_copied(self) -> int:
         """The number of audited images that are copies of a training image."""
         return len({copy[:2] for copy in self.copies})
@@ -41,11 +46,11 @@ class Leaks:
 
 def assess_leaks(search: LeakSearch, names: Sequence[ImageName], images: LabelledImages) -> Leaks:
     """Apply a search to the classified images `names`, of which `images` have a label."""
-    audited = set(names)
+    audited = set(map(tuple, search.sample)).intersection(names) if search.sample else set(names)
     copies = [copy for copy in search.copies if copy[:2] in audited]
     subjects = [audited.intersection(map(tuple, group)) for group in search.shared_subjects or ()]
     leaked = {copy[:2] for copy in copies}.union(*subjects)
-    clean = images.keep(~images.mark(leaked))
+    clean = images.keep(images.mark(audited - leaked))
     return Leaks(
         n_training=search.n_training,
         images=sorted(leaked),

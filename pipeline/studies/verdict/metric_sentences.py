@@ -116,6 +116,8 @@ def _describe_overall(verdict: Verdict) -> str:
             f"The AUROC is {record['auroc']:.3f}, and the calibration error "
             f"{record['calibration_error']:.3f}."
         )
+        if verdict.scored is not verdict.labelled:
+            sentences.append(f"Both are from {len(verdict.scored.names):,} random images.")
     if verdict.threshold is not None:
         subject = "A label" if verdict.is_multi_label else quote_class(verdict, 1)
         sentences.append(

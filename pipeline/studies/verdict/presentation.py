@@ -15,7 +15,7 @@ from markupsafe import Markup
 from ...analysis.report import Section
 from ...analysis.report.templates import render_template
 from ...analysis.statistics.class_metrics import METRIC_TITLES
-from ...analysis.statistics.units import ImageName, list_image_names
+from ...analysis.statistics.units import ImageName
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..audit.statistics import AuditAggregate
@@ -23,7 +23,7 @@ from ..base import AggregationOptions, StudySummary
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
 from .records import build_group_record, build_tables
-from .results import Verdict, build_verdict
+from .results import Verdict, build_verdict, count_failed_images
 from .sentences import format_verdict, list_answers, list_warnings, state_headline
 from .statements import Statement
 
@@ -43,10 +43,7 @@ def load_verdict(summaries: Sequence[StudySummary], options: AggregationOptions)
         search = None
     if search and len(search.results.evidence):
         stored = search.results
-        fingerprint = stored.evidence["fingerprint"][0].as_py()
-        failed = search.run.read(["shard", "key"], fingerprint=fingerprint, status="failed")
-        unclassified = set(list_image_names(failed)) - set(list_image_names(stored.evidence))
-        n_failed = sum(stored.image_reader.find_sample(*name) is not None for name in unclassified)
+        n_failed = count_failed_images(search.run, stored)
         return build_verdict(search.run.out, stored.evidence, stored, options, n_failed)
     if audit is None or len(audit.results.summaries) != 1 or options.subset != "all":
         return None
@@ -78,7 +75,7 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
             "verdict/text": format_verdict(verdict),
             "verdict/warnings": "\n".join(list_warnings(verdict)),
         },
-        build_section=partial(_build_section, verdict, has_gallery),
+        build_section=partial(build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),
         linked_images=[
             (verdict.dataset, *image)
@@ -137,7 +134,7 @@ def render_verdict_html(
     )
 
 
-def _build_section(
+def build_section(
     verdict: Verdict, has_gallery: bool, gallery_size: int, linked_images: object = ()
 ) -> Section:
     """Return the first section of the report. With `gallery=0`, it has no pictures."""

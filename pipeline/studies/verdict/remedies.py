@@ -63,26 +63,31 @@ def has_all_classes(images: LabelledImages) -> bool:
 
 def forecast_biases(images: LabelledImages) -> Forecast | None:
     """Move only the biases, which for two classes is the threshold."""
-    if images.outcomes.log_odds_nK is None:
+    if (log_odds_nK := images.outcomes.log_odds_nK) is None:
         return None
-    log_p_nK = log_expit(images.outcomes.log_odds_nK.astype(float))
 
     def predict(fitted_m: np.ndarray, judged_p: np.ndarray) -> np.ndarray:
         label_m = images.label_n[fitted_m]
-        shift_K = fit_bias_shifts(log_p_nK[fitted_m], label_m, 1 / np.bincount(label_m)[label_m])
-        return (log_p_nK[judged_p] + shift_K).argmax(1)
+        fitted_mK, judged_pK = (
+            log_expit(log_odds_nK[x].astype(float)) for x in (fitted_m, judged_p)
+        )
+        shift_K = fit_bias_shifts(fitted_mK, label_m, 1 / np.bincount(label_m)[label_m])
+        return (judged_pK + shift_K).argmax(1)
 
     return _cross_validate(images, predict)
 
 
-def forecast_probe(images: LabelledImages, features_nD: np.ndarray | None) -> Forecast | None:
-    """Fit a class-balanced logistic regression to some features of the images."""
-    if features_nD is None:
+def forecast_probe(
+    images: LabelledImages, features_fD: np.ndarray | None, has_features_n: np.ndarray | None = None
+) -> Forecast | None:
+    """Fit a balanced logistic regression to the features of all or of the f marked images."""
+    if features_fD is None:
         return None
+    row_n = np.arange(len(images.names)) if has_features_n is None else has_features_n.cumsum() - 1
 
     def predict(fitted_m: np.ndarray, judged_p: np.ndarray) -> np.ndarray:
         fitted_mD, judged_pD = (
-            np.nan_to_num(features_nD[x]).astype(float) for x in (fitted_m, judged_p)
+            np.nan_to_num(features_fD[row_n[x]]).astype(float) for x in (fitted_m, judged_p)
         )
         centre_D, scale = fitted_mD.mean(0), float(np.sqrt(fitted_mD.var(0).sum())) or 1.0
         probe = LogisticRegression(
@@ -91,11 +96,13 @@ def forecast_probe(images: LabelledImages, features_nD: np.ndarray | None) -> Fo
         probe.fit((fitted_mD - centre_D) / scale, images.label_n[fitted_m])
         return np.asarray(probe.predict((judged_pD - centre_D) / scale))
 
-    return _cross_validate(images, predict)
+    return _cross_validate(images, predict, has_features_n)
 
 
 def _cross_validate(
-    images: LabelledImages, predict: Callable[[np.ndarray, np.ndarray], np.ndarray]
+    images: LabelledImages,
+    predict: Callable[[np.ndarray, np.ndarray], np.ndarray],
+    is_usable_n: np.ndarray | None = None,
 ) -> Forecast | None:
     """Judge a remedy on a sample of each class, or return None if the images cannot do that.
 
@@ -104,7 +111,10 @@ def _cross_validate(
     if not images.is_wrong_n.any() or not has_all_classes(images):
         return None
     size_K, rng = np.bincount(images.label_n), np.random.default_rng(0)
-    members = (np.flatnonzero(images.label_n == label) for label in range(len(size_K)))
+    usable_label_n = (
+        images.label_n if is_usable_n is None else np.where(is_usable_n, images.label_n, -1)
+    )
+    members = (np.flatnonzero(usable_label_n == label) for label in range(len(size_K)))
     sample_s = np.concatenate([rng.permutation(x)[: MAX_IMAGES // len(size_K)] for x in members])
     label_s, unit_s = images.label_n[sample_s], images.unit_n[sample_s]
     if len(np.unique(unit_s)) < MIN_REPAIR_UNITS:

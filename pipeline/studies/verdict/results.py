@@ -3,16 +3,19 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial
+from itertools import chain
 
+import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.class_metrics import SCORE_METRICS, MetricRecord, tabulate_metrics
 from ...analysis.statistics.classifications import read_matrix
-from ...analysis.statistics.units import Units, list_image_names
+from ...analysis.statistics.units import ImageName, Units, iter_image_names, list_image_names
 from ...core.compat.old_members import serve_old_members
-from ...core.storage import Storage
+from ...core.storage import RunDir, Storage
 from ...core.system.counts import format_count
 from ..base import AggregationOptions
+from ..findings.image_rows import FEATURE_COLUMNS, mark_sampled
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.wording import quote_class_name
 from .accuracy import (
@@ -26,9 +29,10 @@ from .audit_setup import AuditSetup
 from .audited_data import drop_training_rows
 from .failure_groups import FailureGroup, find_failure_groups
 from .giveaways import Giveaway, find_giveaways
-from .group_kinds import iter_splits, read_metadata_columns
+from .group_kinds import iter_splits, read_metadata_columns, split_by_look
 from .leaks import Leaks, assess_leaks
-from .remedies import Forecast, forecast_biases, forecast_probe
+from .remedies import Forecast, forecast_biases, forecast_probe, has_all_classes
+from .shortcut_splits import split_by_concepts
 from .subjects import SuspectedSubjects, suspect_subjects
 from .thresholds import ThresholdGain, find_better_thresholds
 
@@ -57,6 +61,7 @@ class Verdict:
         leaks: What the images share with the training images, or None if that was not checked.
         setup: The split, the threshold and the doubts about the set-up.
         labelled: The labelled images with their predictions.
+        pending: What the audit has yet to examine, if this is only its first answer.
     """
 
     out: str
@@ -77,6 +82,7 @@ class Verdict:
     leaks: Leaks | None = field(repr=False)
     setup: AuditSetup = field(repr=False)
     labelled: LabelledImages = field(repr=False, compare=False)
+    pending: Sequence[str] = field(default=(), repr=False)
 
     @property
     def accuracy(self) -> float | None:
@@ -86,8 +92,31 @@ class Verdict:
     @cached_property
     def metrics(self) -> list[MetricRecord]:
         """The rows of tables/metrics.csv: all images, then each class, then each failure group."""
-        groups = {group.id: self.labelled.mark(group.images) for group in self.failure_groups}
-        return tabulate_metrics(self.labelled.outcomes, groups, self.name_class, self.confidence)
+        records = self._tabulate_metrics(self.labelled)
+        if self.scored is not self.labelled:
+            sampled = {
+                (x["kind"], x["label"], x["group"]): x for x in self._tabulate_metrics(self.scored)
+            }
+            for record in records:
+                values = sampled.get((record["kind"], record["label"], record["group"]), {})
+                record |= {key: values[key] for key in values if key.startswith(SCORE_METRICS)}
+        return records
+
+    @cached_property
+    def scored(self) -> LabelledImages:
+        """The labelled images whose scores were read: all, or a random sample of very many."""
+        rows = self.labelled.rows
+        if "class_log_odds" not in rows.column_names:
+            return self.labelled
+        if rows["class_log_odds"].null_count in (0, len(rows)):
+            return self.labelled
+        rows = rows.drop_columns([name for name in FEATURE_COLUMNS if name in rows.column_names])
+        scored = rows.filter(rows["class_log_odds"].is_valid())
+        return LabelledImages.select(scored, self.units, self.confidence)
+
+    def _tabulate_metrics(self, images: LabelledImages) -> list[MetricRecord]:
+        groups = {group.id: images.mark(group.images) for group in self.failure_groups}
+        return tabulate_metrics(images.outcomes, groups, self.name_class, self.confidence)
 
     @property
     def balanced_accuracy(self) -> float | None:
@@ -124,7 +153,10 @@ class Verdict:
     @cached_property
     def refit_forecast(self) -> Forecast | None:
         """What a new layer on the model's features would achieve, or None if that is unknown."""
-        return forecast_probe(self.labelled, read_matrix(self.labelled.rows, "embedding"))
+        if not has_all_classes(self.labelled):
+            return None
+        features_mD = read_matrix(self.labelled.sampled.rows, "embedding")
+        return forecast_probe(self.labelled, features_mD, mark_sampled(self.labelled.rows))
 
     @cached_property
     def suspected_subjects(self) -> SuspectedSubjects | None:
@@ -136,7 +168,7 @@ class Verdict:
         """The properties of the files, and the columns, that predict the label."""
         if self.columns is None:
             return []
-        return find_giveaways(self.labelled, partial(_quote_class, self.stored))
+        return find_giveaways(self.labelled.sampled, partial(_quote_class, self.stored))
 
     @property
     def findings(self) -> Sequence[AnyFinding]:
@@ -152,29 +184,42 @@ class Verdict:
         return self.stored.format_class(index).removesuffix(f" ({index})")
 
 
+def count_failed_images(run: RunDir, stored: StoredFindings) -> int:
+    """Count the images of the dataset that the first pass could not classify."""
+    fingerprint, reader = stored.evidence["fingerprint"][0].as_py(), stored.image_reader
+    assert reader is not None
+    failed = set(
+        list_image_names(run.read(["shard", "key"], fingerprint=fingerprint, status="failed"))
+    )
+    failed.difference_update(iter_image_names(stored.evidence) if failed else ())
+    return sum(reader.find_sample(*name) is not None for name in failed)
+
+
 def build_verdict(
-    out: str, rows: pa.Table, stored: StoredFindings, options: AggregationOptions, n_failed: int = 0
+    out: str,
+    rows: pa.Table,
+    stored: StoredFindings,
+    options: AggregationOptions,
+    n_failed: int = 0,
+    setup: AuditSetup | None = None,
 ) -> Verdict:
     """Judge a model by one successful row for each image.
 
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
-    setup = AuditSetup.load(Storage(out), rows)
+    setup = setup or AuditSetup.load(Storage(out), rows)
     rows, warnings = drop_training_rows(rows, setup.split)
     if n_failed:
         warnings.append(f"The figures leave out {format_count(n_failed, 'images')} that failed.")
-    names = list_image_names(rows)
-    classified = set(names)
     images = LabelledImages.select(rows, stored.units, options.confidence, setup.threshold)
     if setup.threshold is not None and not images.outcomes.list_thresholded_classes():
         warnings.append(
             "The threshold was not applied, because no image has several labels or none."
         )
-    is_described = "thumbnail" in rows.column_names and len(rows["thumbnail"].drop_null()) > 0
-    groups = []
-    if is_described:
-        splits = iter_splits(images, stored, setup.looks.clusters)
-        groups = find_failure_groups(images, splits, partial(_quote_class, stored))
+    is_described = "thumbnail" in rows.column_names and rows["thumbnail"].null_count < len(rows)
+    groups = _find_groups(images, stored, setup.looks.clusters) if is_described else []
+    names = images.names if len(images.names) == len(rows) else list_image_names(rows)
+    classified = set(names) if stored.units.subjects else set()
     return Verdict(
         out=out,
         model=rows["model"][0].as_py(),
@@ -189,12 +234,28 @@ def build_verdict(
         stored=stored,
         units=stored.units,
         plugins=options.plugins,
-        n_units=len(set(stored.units.number_images(names))),
+        n_units=len(np.unique(stored.units.number_images(names))),
         n_subjects=sum(not classified.isdisjoint(group) for group in stored.units.subjects),
         leaks=assess_leaks(setup.leaks, names, images) if setup.leaks else None,
         setup=replace(setup, warnings=list(dict.fromkeys([*warnings, *setup.warnings]))),
         labelled=images,
     )
+
+
+def _find_groups(
+    images: LabelledImages, stored: StoredFindings, looks: Sequence[Sequence[ImageName]]
+) -> list[FailureGroup]:
+    """Search all images, but for groups by features only those images that have them."""
+    name_class, sample = partial(_quote_class, stored), images.sampled
+    if sample is images:
+        return find_failure_groups(images, iter_splits(images, stored, looks), name_class)
+    splits = iter_splits(images, stored, with_features=False)
+    groups = find_failure_groups(images, splits, name_class, n_searches=2)
+    splits = chain(split_by_concepts(sample, stored), split_by_look(sample, looks))
+    for group in find_failure_groups(sample, splits, name_class, n_searches=2):
+        description = f"{group.description} (in a sample of {len(sample.names):,})"
+        groups.append(replace(group, description=description))
+    return groups
 
 
 def _quote_class(stored: StoredFindings, index: int) -> str:

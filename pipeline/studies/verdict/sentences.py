@@ -50,7 +50,9 @@ def state_headline(verdict: Verdict) -> str:
 
 def list_warnings(verdict: Verdict) -> list[str]:
     """Return what changes the meaning of the headline. These stand directly below it."""
+    pending = [f"This is a first answer. Still to come: {'; '.join(verdict.pending)}."]
     return [
+        *(pending if verdict.pending else ()),
         *verdict.setup.warnings,
         *list_data_warnings(verdict),
         *list_shortcut_warnings(verdict),
@@ -60,9 +62,13 @@ def list_warnings(verdict: Verdict) -> list[str]:
 
 def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
     """Return the statements on how good a model is, where it fails, why, and what to do."""
-    return {
+    answers = {
         "How good is it?": [*state_metrics(verdict), *state_data(verdict)],
         "Where does it fail?": _state_failure_groups(verdict),
+    }
+    if verdict.pending:
+        return answers
+    return answers | {
         "Why?": [*state_thresholds(verdict), *state_findings(verdict)],
         "What to do next": list_advice(verdict),
     }
@@ -70,7 +76,8 @@ def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
 
 def format_verdict(verdict: Verdict) -> str:
     """Return the whole verdict as plain text."""
-    lines = [f"Verdict on {verdict.model}: {state_headline(verdict)}"]
+    title = "First answer" if verdict.pending else "Verdict"
+    lines = [f"{title} on {verdict.model}: {state_headline(verdict)}"]
     if warnings := list_warnings(verdict):
         lines.append(" ".join(warnings))
     for question, statements in list_answers(verdict).items():

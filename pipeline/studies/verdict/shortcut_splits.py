@@ -6,7 +6,7 @@ import numpy as np
 
 from ..findings.results import AnyFinding, StoredFindings
 from .accuracy import LabelledImages
-from .split import Split
+from .split import Split, rank_members
 
 
 def list_directed_findings(stored: StoredFindings) -> list[AnyFinding]:
@@ -26,8 +26,7 @@ def split_by_concepts(images: LabelledImages, stored: StoredFindings) -> Iterato
             kind=finding.kind,
             attribute=finding.id,
             condition=condition,
-            is_member_n=unusual_n > 0,
-            score_n=unusual_n,
+            members=rank_members(unusual_n > 0, unusual_n),
             own_class=finding.target,
             own_condition=own_condition,
         )
@@ -42,5 +41,8 @@ def split_by_detection(images: LabelledImages, stored: StoredFindings) -> Iterat
         conditions = finding.describe_presence(stored.quote_class(finding.target))
         for condition, side_n in zip(conditions, (has_it_n, ~has_it_n), strict=True):
             yield Split(
-                kind=finding.kind, attribute=finding.id, condition=condition, is_member_n=side_n
+                kind=finding.kind,
+                attribute=finding.id,
+                condition=condition,
+                members=np.flatnonzero(side_n),
             )

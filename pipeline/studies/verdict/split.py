@@ -15,8 +15,7 @@ class Split:
         kind: `column`, `look`, `brightness`, `sharpness`, `size`, or the kind of a shortcut.
         attribute: The name of the column or of the quality, or the ID of the context or concept.
         condition: The words that follow "Images" to describe the picked images.
-        is_member_n: Whether each image is picked.
-        score_n: How typical of the split each image is, or None if all members are alike.
+        members: The indices of the picked images, the most typical first.
         own_class: For a context or a concept, its class. The picked images of that class lack it,
             while the picked images of other classes have it.
         own_condition: The words for the picked images of `own_class`.
@@ -26,8 +25,17 @@ class Split:
     kind: str
     attribute: str
     condition: str
-    is_member_n: np.ndarray
-    score_n: np.ndarray | None = None
+    members: np.ndarray
     own_class: int | None = None
     own_condition: str = ""
     needs_example: bool = False
+
+    def mark(self, n_images: int) -> np.ndarray:
+        """Return whether each image is picked."""
+        return np.isin(np.arange(n_images), self.members)
+
+
+def rank_members(is_member_n: np.ndarray, score_n: np.ndarray) -> np.ndarray:
+    """Return the indices of a mask, the highest score first."""
+    members = np.flatnonzero(is_member_n)
+    return members[np.argsort(-score_n[members], kind="stable")]

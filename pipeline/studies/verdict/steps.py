@@ -1,27 +1,30 @@
 """Run the steps of a verdict that lie before and after the search for shortcuts."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
-from ...core.storage import RunDir, Storage
+from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
 from ...data.identities import Identities, read_identities
 from ...errors import UsageError
 from ...models import Model
 from ..base import AggregationOptions
-from ..findings.results import load_findings
-from ..findings.rows import EVIDENCE
+from ..findings.image_rows import mark_sampled
+from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.step_runner import Session
+from ..findings.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
+from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
 from ..similarity.looks import find_looks
 from .accuracy import LabelledImages
 from .audit_setup import AuditSetup
 from .audited_data import AuditedData
 from .remedies import forecast_probe
+from .results import Verdict, build_verdict, count_failed_images
 
 MIN_GROUP_MISTAKES = 6
 """Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
@@ -51,25 +54,15 @@ def record_subjects(settings: Mapping[str, Any]) -> Identities:
     return identities
 
 
-def record_setup(
-    session: SwitchingSession,
-    settings: Mapping[str, Any],
-    data: AuditedData,
-    model: Model,
-    warnings: Sequence[str],
-) -> None:
-    """Find the subjects and the leaks of an audit, and store them with the doubts so far."""
-    run, held_out = Storage(settings["out"]), {**settings, "dataset": data.held_out}
-    identities, leaks = record_subjects(settings), None
-    if data.training:
-        with session.switch_to_helper_study("similarity"):
-            channels = model.transform.channels
-            leaks = search_leaks(session, held_out, data.training, identities, channels)
-    save_groups(run, SIBLINGS_PATH, leaks.siblings if leaks else ())
-    warnings = [*data.warnings, *warnings, identities.warning, *(leaks.warnings if leaks else ())]
+def describe_setup(
+    settings: Mapping[str, Any], data: AuditedData, model: Model, warnings: Sequence[str]
+) -> tuple[AuditSetup, Identities]:
+    """Find the subjects of an audit, and return them with its circumstances and doubts so far."""
+    identities = record_subjects(settings)
+    warnings = [*data.warnings, *warnings, identities.warning]
     if model.output == "sigmoid" and not settings["findings"]["enabled"]:
         warnings.append("With findings.enabled=false, only the top label of each image is judged.")
-    AuditSetup(
+    setup = AuditSetup(
         dataset=settings["dataset"]["name"],
         weights=model.weights_hash[:8],
         split=data.held_out.get("split"),
@@ -77,27 +70,106 @@ def record_setup(
         identity_source=identities.source,
         threshold=settings["threshold"],
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
-        leaks=leaks if leaks and leaks.n_training else None,
         has_last_layer=model.last_layer is not None,
-    ).save(run)
-
-
-def record_looks(session: SwitchingSession, settings: Mapping[str, Any]) -> None:
-    """Add the looks and their probe to the set-up, once the search has stored its verdict."""
-    run = RunDir(settings["out"], EVIDENCE)
-    options = AggregationOptions(plugins=settings.get("plugins", ()))
-    stored = load_findings(run, options)
-    if stored.image_reader is None or not len(stored.evidence):
-        return
-    setup = AuditSetup.load(run, stored.evidence)
-    images = LabelledImages.select(
-        stored.evidence, stored.units, options.confidence, setup.threshold
     )
-    if images.is_wrong_n.sum() >= MIN_GROUP_MISTAKES:
-        side = min(stored.image_reader.preprocessing["input_size"][1:])
-        with session.switch_to_helper_study("similarity"):
-            looks, embeddings = find_looks(session, settings, images.rows, side)
-        forecast = embeddings and forecast_probe(
-            images.keep(embeddings.is_embedded_n), embeddings.embedding_mD
+    return setup, identities
+
+
+@dataclass
+class AuditSteps:
+    """The steps that an audit adds to the search for shortcuts.
+
+    Attributes:
+        channels: The number of channels of the model's input.
+        on_first_answer: Receives what the first pass shows, unless the search is a repetition.
+        on_verdict: Called as soon as the stored rows give the whole verdict.
+    """
+
+    session: SwitchingSession
+    settings: Mapping[str, Any]
+    data: AuditedData
+    setup: AuditSetup
+    identities: Identities
+    channels: int
+    on_first_answer: Callable[[Verdict], object]
+    on_verdict: Callable[[], object]
+    has_searched_leaks: bool = False
+
+    def list_steps(self) -> list[Step]:
+        """Return all steps in their order. A step without a title only reports."""
+        return [
+            *FIRST_STEPS,
+            Step("", self._give_first_answer),
+            Step("copies of training images" if self.data.training else "", self._search_leaks),
+            Step("groups of similar images", self._group_by_look),
+            *TEST_STEPS,
+            Step("", lambda _: self.on_verdict()),
+            *LAST_STEPS,
+        ]
+
+    def record_leaks(self) -> None:
+        """Search any training images, unless that is done, and store the set-up."""
+        if self.has_searched_leaks:
+            return
+        run, leaks = Storage(self.settings["out"]), None
+        if training := self.data.training:
+            held_out = {**self.settings, "dataset": self.data.held_out}
+            with self.session.switch_to_helper_study("similarity"):
+                leaks = search_leaks(
+                    self.session, held_out, training, self.identities, self.channels
+                )
+            warnings = [*self.setup.warnings, *redact_secrets(list(leaks.warnings))]
+            self.setup = replace(
+                self.setup, warnings=warnings, leaks=leaks if leaks.n_training else None
+            )
+        save_groups(run, SIBLINGS_PATH, leaks.siblings if leaks else ())
+        self.setup.save(run)
+        self.has_searched_leaks = True
+
+    def _give_first_answer(self, search: Search) -> None:
+        if search.is_repeated or not len(search.evidence):
+            return
+        stored = StoredFindings(
+            verdict=NOT_SEARCHED,
+            evidence=search.evidence,
+            image_reader=search.reader,
+            units=search.units,
         )
-        replace(setup, looks=looks, backbone_forecast=forecast).save(run)
+        plugins = self.settings["plugins"]
+        options = AggregationOptions(confidence=search.options.confidence, plugins=plugins)
+        run = search.runner.run
+        verdict = build_verdict(
+            run.out, search.evidence, stored, options, count_failed_images(run, stored), self.setup
+        )
+        steps = self.list_steps()[len(FIRST_STEPS) : -len(LAST_STEPS)]
+        self.on_first_answer(replace(verdict, pending=[step.title for step in steps if step.title]))
+
+    def _search_leaks(self, search: Search) -> None:
+        self.record_leaks()
+        search.select_independent_images()  # The copies of one training image are one unit.
+
+    def _group_by_look(self, search: Search) -> None:
+        record_looks(self.session, self.settings, search)
+
+
+def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search: Search) -> None:
+    """Add the clusters of similar images, and the forecast of a probe on them, to the set-up."""
+    if not len(search.evidence):
+        return
+    run = Storage(settings["out"])
+    setup = AuditSetup.load(run, search.evidence)
+    confidence = search.options.confidence
+    images = LabelledImages.select(search.evidence, search.units, confidence, setup.threshold)
+    if images.is_wrong_n.sum() < MIN_GROUP_MISTAKES:
+        return
+    if images.sampled is not images:
+        settings = select_images(settings, images.sampled.names)
+    side = min(search.reader.preprocessing["input_size"][1:])
+    with session.switch_to_helper_study("similarity"):
+        looks, embeddings = find_looks(session, settings, images.sampled.rows, side)
+    forecast = None
+    if embeddings:
+        is_embedded_n = mark_sampled(images.rows).copy()
+        is_embedded_n[is_embedded_n] = embeddings.is_embedded_n
+        forecast = forecast_probe(images, embeddings.embedding_mD, is_embedded_n)
+    replace(setup, looks=looks, backbone_forecast=forecast).save(run)

@@ -101,10 +101,7 @@ def browser():
     api = pytest.importorskip("playwright.sync_api")
     with api.sync_playwright() as playwright:
         chromium = shutil.which("chromium") or shutil.which("chromium-browser")
-        try:
-            instance = playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
-        except api.Error as error:
-            pytest.skip(f"no Chromium: {error}")
+        instance = playwright.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
         yield instance
         instance.close()
 

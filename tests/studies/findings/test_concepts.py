@@ -272,6 +272,7 @@ def test_the_work_for_a_class_is_bounded(tmp_path):
         dataset = write_dataset(tmp_path, per_class)
         search_for_findings(tmp_path / str(per_class), dataset, session, concepts=2)
         passes.append(session.passes)
+    assert max(counts.pop("stress") for counts in passes) <= 192  # Equal controls share a pass.
     assert passes[1] == passes[0] | {"evidence": 280}
 
 

@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pipeline.errors import UsageError
 from pipeline.studies.findings.features import DEFAULT_ENCODER, load_encoder
 from pipeline.studies.findings.locating.foreground import GRID, build_mask, convert_to_boxes
 from pipeline.studies.findings.options import DEFAULT_IMAGE_TEXT_MODEL
 from tests.studies.findings.test_concepts import build_model
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings
+from tests.support.hub import skip_without_hub
 
 
 def draw_boxes(boxes, side: int) -> np.ndarray:
@@ -36,12 +36,8 @@ def test_a_mask_has_a_margin_and_no_holes_and_needs_a_sure_probe():
 
 @pytest.mark.thorough
 def test_central_objects_are_hidden_and_a_texture_is_not_tested(tmp_path, photographs):
-    try:
+    with skip_without_hub():
         load_encoder(DEFAULT_ENCODER)
-    except UsageError as error:
-        if "cannot be reached" not in str(error):
-            raise
-        pytest.skip(str(error))
     rng, members, boxes = np.random.default_rng(0), {}, {}
     cat = Image.open(io.BytesIO(photographs["chelsea.png"])).convert("L").resize((56, 56))
     for index in range(24):

@@ -15,7 +15,6 @@ from timm.data.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
 from pipeline.api import load_findings
 from pipeline.core.storage import Storage
 from pipeline.core.system.csv_text import parse_csv
-from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.game import drive_coroutine
 from pipeline.studies.findings.image_text import detect_objects, load_network, match_texts
@@ -33,6 +32,7 @@ from pipeline.studies.findings.options import (
     FindingsOptions,
 )
 from tests.support import pets
+from tests.support.hub import skip_without_hub
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 N_PER_CLASS = 12
@@ -122,13 +122,9 @@ def scenes(tmp_path, monkeypatch, photographs) -> dict[str, list[int]]:
 
 @pytest.fixture(scope="module")
 def released_networks() -> None:
-    try:
+    with skip_without_hub():
         load_network("detector", DEFAULT_DETECTOR)
         load_network("image_text_model", DEFAULT_IMAGE_TEXT_MODEL)
-    except UsageError as error:
-        if "cannot be reached" not in str(error):
-            raise
-        pytest.skip(str(error))
 
 
 @pytest.mark.thorough

@@ -166,4 +166,4 @@ def test_a_numeric_column_is_read_with_its_decimal_mark_and_thousands_separator(
     cells = [pattern.format(thousands) for thousands in range(1, 101)]
     split = next(split_by_column("price", [*cells, "-1", "n/a"]))
     assert split.condition == "with price at most 50,200"
-    assert np.flatnonzero(split.is_member_n).tolist() == [*range(50), 100]
+    assert sorted(split.members) == [*range(50), 100]

@@ -17,6 +17,7 @@ from ....inference.fast_copies import FAST_PRECISIONS, attach_fast_copy
 from ....inference.players.model_input import read_model_input
 from ....models import PRECISION_DTYPES, Model
 from ....models.recorded_options import log_once
+from ....models.weight_files.remote_files import localise_model_files
 from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
 from .class_matching import ClassMatch, match_classes, resolve_target
@@ -37,6 +38,13 @@ class MatchedDataset(NamedTuple):
     identity: dict[str, Any]
 
 
+def build_model_loader(settings: Mapping[str, Any]) -> Any:
+    """Build the loader of the setting `model`, after fetching any files that are given as URLs."""
+    return build_from_settings(
+        {**settings, "model": localise_model_files(settings["model"])}, "model"
+    )
+
+
 def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
     """Load the model that the settings describe, for a command or a worker.
 
@@ -50,7 +58,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
         )
     set_float32_precision(device.partition(":")[0], allow_tf32=precision == "tf32")
     plugins = settings.get("plugins", ())
-    model = build_from_settings(settings, "model").load(device, precision, plugins)
+    model = build_model_loader(settings).load(device, precision, plugins)
     # Build the transform now, so that invalid preprocessing fails once and not for every image.
     _ = model.transform
     return model
@@ -111,7 +119,7 @@ def _prefer_given_class_names(data: Shards, model: Model, weights: str | None) -
 
     Names that the checkpoint also has are matched, because they may be in the dataset's order.
     """
-    is_checkpoint = os.path.isfile(split_source(weights or "")[0])
+    is_checkpoint = "://" in (weights or "") or os.path.isfile(split_source(weights or "")[0])
     if not (is_checkpoint and data.class_names and model.class_names):
         return model
     has_all_outputs = len(data.names() or ()) == len(model.class_names)

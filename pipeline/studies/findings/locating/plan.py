@@ -146,11 +146,12 @@ class ObjectSearch:
 
     def locate_mistakes(self, mistakes: Sequence[ImageRecord]) -> None:
         """Locate the objects of misclassified images, for which the detector has not run yet."""
+        known = self.located["objects"].keys() | self.located["mistakes"]
         missing = [
             image
             for image in mistakes
             if image.label in self._phrases
-            if format_image_id(image.shard, image.key) not in self.located["objects"]
+            if format_image_id(image.shard, image.key) not in known
         ]
         self.located["mistakes"] |= self._detect("mistaken_objects", missing, self._phrases)
 

@@ -1,0 +1,144 @@
+"""Read the rows of the first pass, and keep their wide columns only for a sample of the images.
+
+A row has about 10 kB, most of it in features and scores. Beyond `MAX_SAMPLED_IMAGES`, these columns
+are streamed, and are null outside the sample.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...analysis.statistics.units import list_image_names
+from ...core.storage import RunDir
+from .manifest import Manifest, get_located
+from .rows import DESCRIPTION_COLUMNS
+from .sampling import draw_sort_keys
+
+MAX_SAMPLED_IMAGES = 50_000
+"""Half of a sample is drawn from all images. The other half fills up the smallest classes."""
+MAX_SCORES = 50_000_000
+"""If the scores of all classes in all images are more, only the first half of the sample has them.
+A multi-label model keeps them all, because they decide whether an image is right."""
+FEATURE_COLUMNS = ("cells", "heat", "features", "embedding", "thumbnail")
+NARROW_COLUMNS = (
+    *("dataset", "shard", "key", "model", "weights", "fingerprint", "content", "status"),
+    *("label", "prediction", "log_odds", "grid", "share", "outside", "evaluations", "seconds"),
+    *("object_share", "object_error", "box_bounds"),
+    *("truth", "header", "brightness", "sharpness", "pixels", "attributes"),
+)
+
+
+def read_images(run: RunDir, manifest: Manifest) -> pa.Table:
+    """Read the rows of the evidence step in a fixed order, with what later steps add to them.
+
+    That is the share of each located object, and the `DESCRIPTION_COLUMNS` of rows that an earlier
+    release has written.
+    """
+    rows = read_step_rows(run, manifest, "evidence", NARROW_COLUMNS)
+    rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
+    first_pass, description = manifest["evidence"], get_description_fingerprint(manifest)
+    if description != first_pass:
+        columns = [name for name in DESCRIPTION_COLUMNS if name in NARROW_COLUMNS]
+        rows = attach_columns(run, description, rows, columns)
+    if objects := get_located(manifest)["objects"]:
+        entries = map(objects.get, format_image_ids(rows).to_pylist())
+        shares = pa.array([entry and entry["share"] for entry in entries])
+        rows = rows.drop_columns("object_share").append_column("object_share", shares)
+    is_random_n, is_sampled_n = draw_sample(rows)
+    own = [name for name in FEATURE_COLUMNS if name not in DESCRIPTION_COLUMNS]
+    rows = attach_columns(run, first_pass, rows, own, is_sampled_n)
+    rows = attach_columns(run, description, rows, ["embedding", "thumbnail"], is_sampled_n)
+    return attach_scores(run, description, rows, is_random_n)
+
+
+def get_description_fingerprint(manifest: Manifest) -> str:
+    """Return the fingerprint of the rows that have the `DESCRIPTION_COLUMNS`."""
+    return manifest.get("survey", manifest["evidence"])
+
+
+def read_step_rows(
+    run: RunDir, manifest: Manifest, step: str, columns: Sequence[str] | None = None
+) -> pa.Table:
+    """Read the successful rows of one step, without the images that have left the dataset.
+
+    The table is empty if the step did not run. Any `columns` must include `shard` and `key`.
+    """
+    if step not in manifest:
+        return run.kind.schema.empty_table().select(list(columns or run.kind.schema.names))
+    rows = run.read(list(columns) if columns else None, fingerprint=manifest[step], status="ok")
+    removed_images = manifest.get("gone")
+    if not removed_images:
+        return rows
+    return rows.filter(pc.invert(pc.is_in(format_image_ids(rows), pa.array(removed_images))))
+
+
+def draw_sample(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:
+    """Mark the simple random half of the sample, and the whole sample.
+
+    The sample has the first images of each class in the random order of `draw_sort_key`.
+    """
+    if len(rows) <= MAX_SAMPLED_IMAGES:
+        return np.ones(len(rows), bool), np.ones(len(rows), bool)
+    rank_n = draw_sort_keys(rows).argsort().argsort()
+    is_random_n = rank_n < MAX_SAMPLED_IMAGES // 2
+    class_n = pc.coalesce(rows["label"], rows["prediction"]).to_numpy()
+    order_n = np.lexsort((rank_n, class_n))
+    rank_in_class_n = np.empty_like(rank_n)
+    rank_in_class_n[order_n] = np.arange(len(rows)) - class_n[order_n].searchsorted(
+        class_n[order_n]
+    )
+    is_sampled_n = np.zeros(len(rows), bool)
+    is_sampled_n[np.lexsort((rank_n, rank_in_class_n, ~is_random_n))[:MAX_SAMPLED_IMAGES]] = True
+    return is_random_n, is_sampled_n
+
+
+def mark_sampled(rows: pa.Table) -> np.ndarray:
+    """Return which rows of `read_images` have features. Any other table counts as whole."""
+    if "features" not in rows.column_names or rows["features"].null_count == len(rows):
+        return np.ones(len(rows), bool)
+    return np.asarray(rows["features"].is_valid())
+
+
+def attach_scores(
+    run: RunDir, fingerprint: str, rows: pa.Table, is_random_n: np.ndarray
+) -> pa.Table:
+    """Add the column `class_log_odds` to all rows, or beyond `MAX_SCORES` to the marked rows."""
+    has_room = is_random_n.all() or rows["truth"].null_count < len(rows)
+    if not has_room:
+        n_classes = run.read_provenance(fingerprint).get("n_classes") or MAX_SCORES
+        has_room = len(rows) * n_classes <= MAX_SCORES
+    return attach_columns(run, fingerprint, rows, ["class_log_odds"], is_random_n | has_room)
+
+
+def attach_columns(
+    run: RunDir,
+    fingerprint: str,
+    rows: pa.Table,
+    columns: Sequence[str],
+    is_wanted_n: np.ndarray | None = None,
+) -> pa.Table:
+    """Stream stored columns into the wanted rows of a table. The other rows get nulls."""
+    names = rows.select(["shard", "key"])
+    is_partial = is_wanted_n is not None and not is_wanted_n.all()
+    wanted = set(list_image_names(names.filter(is_wanted_n))) if is_partial else None
+
+    def select(batch: pa.Table) -> pa.Table:
+        if wanted is None:
+            return batch
+        return batch.filter(pa.array(map(wanted.__contains__, list_image_names(batch)), pa.bool_()))
+
+    read = ["shard", "key", *columns]
+    empty = run.kind.schema.empty_table().select(read)
+    stored = pa.concat_tables([empty, *run.map_batches(read, select, fingerprint)])
+    positions = pc.index_in(format_image_ids(names), format_image_ids(stored).combine_chunks())
+    for name in columns:
+        rows = rows.drop_columns([name] if name in rows.column_names else [])
+        rows = rows.append_column(name, stored[name].take(positions))
+    return rows
+
+
+def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
+    """Join the shard and key of each row with a tab, as the manifest's key `gone` does."""
+    return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

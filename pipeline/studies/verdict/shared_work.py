@@ -1,0 +1,34 @@
+"""Let the audit of a checkpoint reuse what the audits of others have computed about the images."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...core.storage import RunDir
+from ..base.work import Work
+from ..base.work.provenance import build_provenance
+from ..findings.manifest import Located, read_manifest
+from ..findings.rows import EVIDENCE
+from ..similarity.rows import SIMILARITY
+
+SHARED_PROPERTIES = ("preprocessing", "class_names", "n_classes")
+
+
+def take_over_work(earlier: str | None, settings: Mapping[str, Any], work: Work) -> Located | None:
+    """Copy the embeddings and the matches of an earlier audit, and return its objects.
+
+    The objects are returned only if both models have the same input and the same classes, because
+    they are stored with the model's index of their class and their share of its input.
+    """
+    if not earlier:
+        return None
+    source, target = RunDir(earlier, SIMILARITY), RunDir(settings["out"], SIMILARITY)
+    if not target.list_parts():
+        for part in source.list_parts():
+            target.write(target.get_part_path(part), source.fs.cat_file(source.get_part_path(part)))
+    search = RunDir(earlier, EVIDENCE)
+    manifest = read_manifest(search)
+    if "located" not in manifest:
+        return None
+    stored, own = search.read_provenance(manifest["evidence"]), build_provenance(settings, work)
+    is_alike = all(stored.get(key) == own[key] for key in SHARED_PROPERTIES)
+    return manifest["located"] if is_alike else None
