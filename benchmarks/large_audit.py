@@ -177,10 +177,9 @@ def main() -> None:
         write_run(folder, n_images)
         command = ["benchmarks.large_audit", str(folder), "--drive"]
         result = measure_command(ROOT, command, log := folder / "output.log")
+        wall_s, cpu_s = result["wall_s"]["end"], result["cpu_s"]["end"]
         verdict = json.loads((folder / "run" / "report" / "verdict.json").read_bytes())
-        print(
-            f"{n_images} images: {result['wall_s']['end']:.0f} s, {result['cpu_s']['end']:.0f} CPU s"
-        )
+        print(f"{n_images} images: {wall_s:.0f} s, {cpu_s:.0f} CPU s")
         print(*(line for line in log.read_text().splitlines() if line.startswith("[")), sep="\n")
         print(*(group["statement"] for group in verdict["failure_groups"]), sep="\n", flush=True)
 

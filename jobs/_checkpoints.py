@@ -42,7 +42,8 @@ def compare_audits(
     shared = {"out": out, "tracking": {**first["tracking"], "group": group}}
     candidates, earlier = [], None
     for cell in cells:
-        own_out, name = cell.settings["out"], redact_secrets(cell.name)
+        own_out = cell.settings["out"]
+        name = redact_secrets(re.sub(r"\\(\W)", r"\1", cell.name))  # Hydra escapes a URL's colon.
         if cells_by_out[own_out] > 1:
             own_out = _build_directory(own_out, _name_directory(cell))
         print(f"\n{name}:", flush=True)
@@ -69,7 +70,7 @@ def _build_directory(out: str, name: str) -> str:
 def _name_directory(cell: Combination) -> str:
     """Name a cell by its values, so that it keeps its rows when the sweep gains further cells."""
     values = (
-        redact_secrets(value).rstrip("/").rpartition("/")[2] for value in cell.options.values()
+        posixpath.basename(value.partition("?")[0].rstrip("/")) for value in cell.options.values()
     )
     name = re.sub(r"[^\w.-]+", "_", "-".join(values), flags=re.ASCII).strip("._")
     return f"{name[:MAX_NAME_LENGTH]}-{compute_fingerprint(redact_secrets(cell.name))[:6]}"

@@ -2,6 +2,7 @@
 
 import logging
 import posixpath
+import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -24,7 +25,9 @@ Result = TypeVar("Result")
 
 READ_THREADS = 16
 """The number of parts that are read in parallel. An object store is slow but very concurrent."""
-ROWS_PER_BATCH = 256
+STREAMED_PARTS = 4
+"""Streaming is bound by decoding, and each reader needs memory for its wide columns."""
+ROWS_PER_BATCH = 512
 MAX_LISTING_ATTEMPTS = 5
 """How often the parts are listed and read if a concurrent rewrite keeps removing some of them."""
 
@@ -181,13 +184,15 @@ class RunDir(Storage):
         Only the results are kept. Several threads call `function`, which may see a row twice.
         """
         needed = list(dict.fromkeys([*columns, "fingerprint", "status"]))
-        is_wanted = (pc.field("fingerprint") == fingerprint) & (pc.field("status") == "ok")
+
+        readers = threading.Semaphore(STREAMED_PARTS)
 
         def apply(path: str) -> list[Result]:
-            if not len(self.read_part(path, ["status"], {"fingerprint": fingerprint})):
-                return []
-            batches = self.iter_part_batches(posixpath.basename(path), needed, ROWS_PER_BATCH)
-            return [function(batch.filter(is_wanted).select(list(columns))) for batch in batches]
+            with readers:
+                if not len(self.read_part(path, ["status"], {"fingerprint": fingerprint})):
+                    return []
+                batches = self.iter_part_batches(posixpath.basename(path), needed, ROWS_PER_BATCH)
+                return [function(_keep_wanted(batch, fingerprint, columns)) for batch in batches]
 
         return [result for results in self.map_part_paths(apply) for result in results]
 
@@ -225,3 +230,12 @@ class RunDir(Storage):
         is_migrated = MIGRATED_KEY in (table.schema.metadata or {})
         table = parts.merge_tables([(path, table)], schema, exact_schema=True)
         return table.replace_schema_metadata({MIGRATED_KEY: b"1"} if is_migrated else None)
+
+
+def _keep_wanted(batch: pa.Table, fingerprint: str, columns: Sequence[str]) -> pa.Table:
+    """Return some columns of the successful rows with a fingerprint, without a needless copy."""
+    is_wanted = pc.and_(
+        pc.equal(batch["fingerprint"], fingerprint), pc.equal(batch["status"], "ok")
+    )
+    batch = batch.select(list(columns))
+    return batch if pc.all(is_wanted, skip_nulls=False).as_py() else batch.filter(is_wanted)

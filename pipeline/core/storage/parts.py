@@ -26,6 +26,7 @@ from ..system.error_messages import format_one_line
 
 ROWS_PER_GROUP = 128
 """The size of a Parquet row group. It is small, so that reading one image reads little else."""
+GROUPS_PER_READ = 8
 IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
 """The order of the rows in a part."""
 
@@ -138,11 +139,13 @@ def read_table(
 def _read_matching_rows(
     parquet: pq.ParquetFile, columns: list[str], where: Mapping[str, Any]
 ) -> pa.Table:
-    """Read one row group after another, which suits the read-ahead of a remote file."""
+    """Read a few row groups at a time, in order, which suits the read-ahead of a remote file."""
     needed_columns = list(dict.fromkeys([*columns, *where]))
     batches = []
-    for group in _find_candidate_groups(parquet.metadata, where):
-        table = parquet.read_row_group(group, needed_columns, use_threads=False)
+    groups = _find_candidate_groups(parquet.metadata, where)
+    for start in range(0, len(groups), GROUPS_PER_READ):
+        portion = groups[start : start + GROUPS_PER_READ]
+        table = parquet.read_row_groups(portion, needed_columns, use_threads=False)
         for column, value in where.items():
             table = table.filter(pc.equal(table[column], value))
         batches += table.select(columns).to_batches()

@@ -158,7 +158,7 @@ class RunView(RunDir):
         elif self.outdated:
             rows = _iter_values(table, ["dataset", "shard", "key", "fingerprint"])
             is_visible = [not self.outdated.includes(*row) for row in rows]
-            table = table.filter(pa.array(is_visible, pa.bool_()))
+            table = table if all(is_visible) else table.filter(pa.array(is_visible, pa.bool_()))
         for column, names in self._names_by_column.items():
             if names and {column, "fingerprint"} <= set(table.column_names):
                 indices = pc.index_in(table["fingerprint"], value_set=pa.array(list(names)))

@@ -7,7 +7,7 @@ verified in its fine detail, which tells apart the parts before a fixed camera.
 
 import tempfile
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, lru_cache
 
 import numpy as np
@@ -152,11 +152,11 @@ def group_duplicates(
             searched_nF, k, eps=NEIGHBOUR_SLACK, distance_upper_bound=MAX_MEAN_DIFFERENCE
         )
         is_other_nk = np.asarray(neighbours_nk) != np.arange(len(remaining))[:, None]
-        for position, rank in np.argwhere(np.isfinite(distances_nk) & is_other_nk):
-            first, second = (
-                remaining[position],
-                remaining[np.asarray(neighbours_nk)[position, rank]],
-            )
+        position_p, rank_p = np.nonzero(np.isfinite(distances_nk) & is_other_nk)
+        pairs_p2 = np.array(remaining)[
+            np.column_stack([position_p, np.asarray(neighbours_nk)[position_p, rank_p]])
+        ]
+        for first, second in _iter_close_pairs(thumbnails, pairs_p2):
             if (
                 not groups.connected(first, second)
                 and _look_alike(*_decode(thumbnails[first], thumbnails[second]))
@@ -167,6 +167,25 @@ def group_duplicates(
             break
         remaining = sorted(min(group) for group in groups.subsets())
     return sorted(sorted(group) for group in groups.subsets() if len(group) > 1)
+
+
+def _iter_close_pairs(thumbnails: Sequence[bytes], pairs_p2: np.ndarray) -> Iterator[list[int]]:
+    """Leave out many pairs at once whose brightness alone differs too much for `_look_alike`."""
+    for start in range(0, len(pairs_p2), THUMBNAILS_PER_BATCH):
+        batch_b2 = pairs_p2[start : start + THUMBNAILS_PER_BATCH]
+        index_m, position_b2 = np.unique(batch_b2, return_inverse=True)
+        grey_mHW = _standardise_brightness(_decode(*(thumbnails[index] for index in index_m)))
+        first_bHW, second_bHW = grey_mHW[position_b2.reshape(-1, 2).T]
+        sides = (second_bHW, second_bHW[..., ::-1])
+        squared_b = np.min([np.square(first_bHW - side).mean((1, 2)) for side in sides], axis=0)
+        yield from batch_b2[squared_b <= 1.001 * MAX_MEAN_DIFFERENCE**2].tolist()
+
+
+def _standardise_brightness(thumbnails_nHWC: np.ndarray) -> np.ndarray:
+    """Return the mean of the channels of `_standardise` for many thumbnails."""
+    values_nCHW = np.ascontiguousarray(thumbnails_nHWC.transpose(0, 3, 1, 2), np.float32)
+    values_nCHW -= values_nCHW.mean((2, 3), keepdims=True)
+    return values_nCHW.mean(1) / values_nCHW.std((1, 2, 3)).clip(1)[:, None, None]
 
 
 def _standardise(thumbnail_HWC: np.ndarray) -> tuple[np.ndarray, np.ndarray, float]:
@@ -185,9 +204,7 @@ def _decode(*thumbnails: bytes) -> np.ndarray:
 
 def _compute_signatures(thumbnails_nHWC: np.ndarray) -> np.ndarray:
     """Return low frequencies, whose distance is at most the mean difference of two thumbnails."""
-    centred_nHWC = (thumbnails_nHWC - thumbnails_nHWC.mean((1, 2), keepdims=True)) / 255
-    contrast_n11 = centred_nHWC.std((1, 2, 3)).clip(1 / 255)[:, None, None]
-    spectrum_nHW = fft.dctn(centred_nHWC.mean(3) / contrast_n11, axes=(1, 2), norm="ortho")
+    spectrum_nHW = fft.dctn(_standardise_brightness(thumbnails_nHWC), axes=(1, 2), norm="ortho")
     lowest_nFF = np.asarray(spectrum_nHW)[:, :N_FREQUENCIES, :N_FREQUENCIES] / THUMBNAIL_SIDE
     lowest_nFF[..., 1::2] = np.abs(lowest_nFF[..., 1::2])  # Mirroring changes the sign of these.
     return lowest_nFF.reshape(len(lowest_nFF), -1)

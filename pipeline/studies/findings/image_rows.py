@@ -21,6 +21,8 @@ MAX_SAMPLED_IMAGES = 50_000
 MAX_SCORES = 50_000_000
 """If the scores of all classes in all images are more, only the first half of the sample has them.
 A multi-label model keeps them all, because they decide whether an image is right."""
+ROWS_PER_CHUNK = 2048
+"""Taking or filtering a chunk of lists needs several times its memory."""
 FEATURE_COLUMNS = ("cells", "heat", "features", "embedding", "thumbnail")
 NARROW_COLUMNS = (
     *("dataset", "shard", "key", "model", "weights", "fingerprint", "content", "status"),
@@ -133,9 +135,14 @@ def attach_columns(
     empty = run.kind.schema.empty_table().select(read)
     stored = pa.concat_tables([empty, *run.map_batches(read, select, fingerprint)])
     positions = pc.index_in(format_image_ids(names), format_image_ids(stored).combine_chunks())
+    positions = positions.combine_chunks()
     for name in columns:
         rows = rows.drop_columns([name] if name in rows.column_names else [])
-        rows = rows.append_column(name, stored[name].take(positions))
+        values, stored = stored[name].combine_chunks(), stored.drop_columns(name)
+        starts = range(0, len(positions), ROWS_PER_CHUNK)
+        chunks = [values.take(positions[start : start + ROWS_PER_CHUNK]) for start in starts]
+        rows = rows.append_column(name, pa.chunked_array(chunks, values.type))
+        pa.default_memory_pool().release_unused()
     return rows
 
 

@@ -91,7 +91,11 @@ class LabelledImages:
     @cached_property
     def sampled(self) -> "LabelledImages":
         """The images that have features, which are all unless the dataset is large."""
-        return self.keep(mark_sampled(self.rows))
+        is_sampled_n = mark_sampled(self.rows)
+        if is_sampled_n.all():
+            return self
+        rows = self.rows.drop_columns(["cells", "heat"])  # No verdict reads them.
+        return replace(self, rows=rows).keep(is_sampled_n)
 
     def keep(self, is_kept_n: np.ndarray) -> "LabelledImages":
         """Return some of the images."""

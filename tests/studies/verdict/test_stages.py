@@ -14,10 +14,13 @@ from scipy.stats import hypergeom
 
 from jobs import audit as audit_job
 from pipeline.api import load_findings
+from pipeline.core.storage import RunDir
+from pipeline.results.export.findings import export_findings
 from pipeline.runtime.config.arguments import split_arguments
 from pipeline.runtime.config.sweeps import parse_sweep
 from pipeline.runtime.run.session import RunSession
 from pipeline.studies.findings import image_rows
+from pipeline.studies.findings.rows import EVIDENCE
 from pipeline.studies.similarity import leaks
 from pipeline.studies.verdict import failure_groups
 from tests.studies.verdict.test_verdict import QUICK, audit, project, save_pets_on_grass  # noqa: F401
@@ -77,7 +80,8 @@ def test_a_sampled_audit_has_the_counts_the_copies_and_the_findings_of_a_whole_o
     expected = dict(zip(stored["key"].to_pylist(), stored["embedding"].to_pylist(), strict=True))
     assert all(row["embedding"] in (None, expected[row["key"]]) for row in rows.to_pylist())
     settings = ("out=run", "plugins=[tests]")
-    assert run_job_inline("findings", *settings, "concepts=0", "groups=1", "to=curated") == 0
+    exported = export_findings(RunDir("run", EVIDENCE), {"to": "curated", "plugins": ["tests"]})
+    assert exported.endswith("curated")
     assert run_job_inline("repair", *settings, "findings=[context-0]") in (0, 3, 4)
     night = ("baseline=run", "out=night", "plugins=[tests]", "+model.kwargs={grass:40}")
     assert run_job_inline("reevaluate", *night, "tracking=disabled") in (0, 3)
