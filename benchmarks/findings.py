@@ -24,7 +24,7 @@ from pixel_quorum.studies.base import AggregationOptions
 from pixel_quorum.studies.findings.image_rows import read_step_rows
 from pixel_quorum.studies.findings.options import BoxOptions, FindingsOptions
 from pixel_quorum.studies.findings.results import StoredFindings, load_findings
-from pixel_quorum.studies.findings.rows import EVIDENCE, STEP_DESCRIPTIONS
+from pixel_quorum.studies.findings.rows import EVIDENCE, ROW_STEPS
 from pixel_quorum.studies.findings.steps import compute_findings
 from pixel_quorum.studies.findings.study import summarise_findings
 
@@ -58,7 +58,7 @@ def _count_passes(run: RunDir, manifest: Mapping[str, Any]) -> dict[str, int]:
     """Return the number of forward passes of each step that ran."""
     return {
         step: pc.sum(read_step_rows(run, manifest, step)["evaluations"]).as_py()
-        for step in STEP_DESCRIPTIONS
+        for step in ROW_STEPS
         if step in manifest
     }
 

@@ -132,7 +132,7 @@ def drive(folder: Path) -> None:
     from pixel_quorum.studies.findings.options import FindingsOptions
     from pixel_quorum.studies.findings.results import StoredFindings
     from pixel_quorum.studies.verdict.results import build_verdict
-    from pixel_quorum.studies.verdict.sentences import format_verdict
+    from pixel_quorum.studies.verdict.terminal import format_screen
 
     from jobs import audit
 
@@ -144,9 +144,7 @@ def drive(folder: Path) -> None:
 
     def answer(search: steps.Search) -> None:
         stored = StoredFindings(verdict="", evidence=search.evidence, units=search.units)
-        format_verdict(
-            build_verdict(settings["out"], search.evidence, stored, AggregationOptions())
-        )
+        format_screen(build_verdict(settings["out"], search.evidence, stored, AggregationOptions()))
 
     table = [*steps.FIRST_STEPS, steps.Step("the first answer", answer), *steps.TEST_STEPS]
     timed = [

@@ -9,19 +9,24 @@ measurements are stored in `<out>/benchmark.json`. Run nothing else on the machi
 
 import argparse
 import shutil
+from collections import Counter
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import torch
+from pixel_quorum.core.storage import RunDir
+from pixel_quorum.studies.findings.rows import EVIDENCE
 
 from benchmarks.commands import Results, measure_command
 from benchmarks.turns import describe_machine
 
 ROOT = Path(__file__).resolve().parents[1]
 VERDICT_ANNOUNCEMENT = "The verdict is in "
-STEP_ANNOUNCEMENTS = ("Regions:", "Phrases:", "Context:", "Concepts:", "Trials:", "Profiles:")
+FIRST_ANSWER = "The first answer is in "
 
 
 def measure_audit(options: argparse.Namespace, checkout: Path, out: Path) -> dict[str, Any]:
@@ -33,7 +38,7 @@ def measure_audit(options: argparse.Namespace, checkout: Path, out: Path) -> dic
         checkout,
         ["jobs.audit", str(options.data.resolve()), *settings],
         out / "output.log",
-        STEP_ANNOUNCEMENTS,
+        [FIRST_ANSWER],
         until=VERDICT_ANNOUNCEMENT if checkout == ROOT else None,
         variables={"PIXEL_QUORUM_CACHE": str(out / "cache")},
     )
@@ -43,6 +48,20 @@ def list_findings(out: Path) -> list[str]:
     """Return the IDs of the findings that an audit has reported."""
     tables = map(pq.read_table, out.glob("run/**/findings.parquet"))
     return sorted({row["id"] for table in tables for row in table.to_pylist()})
+
+
+def profile_steps(out: Path) -> str:
+    """Return the passes of each step, and the seconds from the previous step's last file."""
+    run, ends, passes = RunDir(str(out / "run"), EVIDENCE), {}, Counter[str]()
+    for path in map(run.get_part_path, run.list_parts()):
+        step = run.read_part_metadata(path)["config"]["step"]
+        ends[step] = max(ends.get(step, 0), Path(path).stat().st_mtime)
+        passes[step] += pc.sum(run.read_part(path, ["evaluations"])["evaluations"]).as_py() or 0
+    steps = sorted(ends, key=ends.__getitem__)
+    return ", ".join(
+        f"{step} {ends[step] - ends[previous]:.0f} s and {passes[step]} passes"
+        for previous, step in pairwise(steps)
+    )
 
 
 def main() -> None:
@@ -75,7 +94,10 @@ def main() -> None:
         print(f"{name}: {wall_s:.0f} s, {cpu_s:.0f} CPU s, at most {result['peak_gb']:.2f} GB")
         if name != "plain loop":
             print(f"  findings: {', '.join(list_findings(out / name)) or 'none'}")
-        if name != "verdict":
+        if name == "verdict":
+            print(f"  first answer: {result['wall_s'][FIRST_ANSWER]:.0f} s")
+            print(f"  later steps: {profile_steps(out / name)}")
+        else:
             verdict = results["verdict"]
             print(
                 f"  The verdict takes {verdict['wall_s']['end'] / wall_s:.2f} times the time, and "

@@ -248,9 +248,10 @@ def write_report(
         headline = text.partition("\n")[0]
         print(f"{run.PARTIAL_REPORT_PREFIX}{headline}\nreport: {report_path}", flush=True)
         return verdict
-    if "findings" in scopes:
-        # The verdict came first and has scrolled away, so it is repeated last.
-        summaries = [*summaries[1:], summaries[0]]
+    if "findings" in scopes and verdict:
+        # The verdict came first and has scrolled away, so it is repeated last. It stands for the
+        # tables of the search, which `aggregate` and the report show.
+        summaries = [*(entry for entry in summaries if entry.name == "audit"), summaries[0]]
     text = "\n\n".join(summary.terminal_text for summary in summaries)
     print(f"\n{text}\n\nreport: {report_path}", flush=True)
     return verdict
@@ -363,11 +364,11 @@ def _announce_first_answer(verdict: "Verdict") -> None:
     from pixel_quorum.analysis.report.page import write_report
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.studies.verdict.presentation import build_section
-    from pixel_quorum.studies.verdict.sentences import format_verdict
+    from pixel_quorum.studies.verdict.terminal import format_screen
 
     section = build_section(verdict, has_gallery=False, gallery_size=1)
     report_path = write_report(Storage(verdict.out), [section], confidence=verdict.confidence)
-    print(f"\n{format_verdict(verdict)}\n\nThe first answer is in {report_path}", flush=True)
+    print(f"\n{format_screen(verdict)}\n\nThe first answer is in {report_path}", flush=True)
 
 
 def _announce_verdict(session: "RunSession", settings: dict[str, Any]) -> "StudySummary | None":

@@ -76,7 +76,7 @@ def main(settings: dict[str, Any]) -> None:
     texts = {"status": result.status, "summary": " ".join(result.summary), "details": details}
     texts["decision"] = result.decision or result.status
     tracking.log_repair(settings, result.fingerprint, result.numbers | texts)
-    print(f"\n{result}\nreport: {report_path}")
+    print(f"\n{result.format_screen()}\n\nreport: {report_path}")
     if result.status == "refused":
         sys.exit(REFUSED_EXIT_STATUS)
 

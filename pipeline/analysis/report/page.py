@@ -72,9 +72,9 @@ def write_report(
         style=Markup(read_style_sheets()),
         uplot=Markup(read_uplot_script()),
         script=Markup(bundle_scripts()),
-        data=_to_script_json(_build_page_data(sections, index, n_images, confidence)),
-        inline_images=[_to_script_json(image) for image in inline_chunk["images"]],
-        regions=_to_script_json(inline_chunk["regions"]),
+        data=to_script_json(_build_page_data(sections, index, n_images, confidence)),
+        inline_images=[to_script_json(image) for image in inline_chunk["images"]],
+        regions=to_script_json(inline_chunk["regions"]),
     )
     run.write(run.path("report", f"{name}.html"), html.encode())
     return run.location("report", f"{name}.html")
@@ -112,7 +112,7 @@ def _write_chunk_files(
         if not chunk_entries:
             return
         chunk = _build_chunk(chunk_entries, chunk_number, index)
-        script = f"pixelQuorum.chunk({chunk_number}, {_to_script_json(chunk)});\n"
+        script = f"pixelQuorum.chunk({chunk_number}, {to_script_json(chunk)});\n"
         run.write(run.path("report", "images", f"{chunk_number}.js"), script.encode())
 
 
@@ -199,7 +199,7 @@ def _encode_colormap(name: str) -> str:
     return base64.b64encode((colours * 255).round().astype(np.uint8).tobytes()).decode()
 
 
-def _to_script_json(value: Mapping[str, Any]) -> Markup:
+def to_script_json(value: Mapping[str, Any]) -> Markup:
     """Return JSON that cannot close its `<script>` element or start an HTML comment."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     return Markup(text.replace("<", "\\u003c").replace("\u2028", "\\u2028"))

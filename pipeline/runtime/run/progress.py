@@ -2,6 +2,7 @@
 
 import json
 import logging
+import math
 import sys
 import time
 from collections.abc import Callable
@@ -23,10 +24,8 @@ from .status import Status
 logger = logging.getLogger(__name__)
 
 PROGRESS_FILE = "progress.json"
-LINE_INTERVAL_S = 10.0
-EARLY_LINE_INTERVAL_S = 4.0
-"""The interval in the first minute, when the user does not know yet whether the run works."""
-EARLY_PERIOD_S = 60.0
+LINE_INTERVAL_S = 30.0
+FILE_INTERVAL_S = 10.0
 BAR_FORMAT = "{desc} |{bar}| {n} %{postfix}"
 SLOW_IMAGE_S = 30.0
 """An image is reported as slow after this time, if that is also three times the typical time."""
@@ -36,9 +35,8 @@ SLOW_IMAGE_S = 30.0
 class Progress(AbstractContextManager["Progress"]):
     """Displays progress. Call it with a `Status` at least every few seconds.
 
-    A terminal gets a bar. Any other stream gets a line at each milestone, such as the first
-    finished image, and otherwise every ten seconds, but never the same line twice. Leaving the
-    context records how the run ended.
+    A terminal gets a bar. Any other stream gets a line at the start, at the first failure and at
+    the end, and otherwise twice a minute. Leaving the context records how the run ended.
 
     Attributes:
         out: The run directory that gets progress.json, or None to write no file.
@@ -47,6 +45,8 @@ class Progress(AbstractContextManager["Progress"]):
         clock: Returns the current time in seconds.
         stream: The destination of the bar or the lines.
         stage: The name of the work, with which the bar and each line begin.
+        is_step: Whether it is one of a command's many steps, whose ends are not printed.
+        printed_at: The time of the last line.
     """
 
     out: str | None = None
@@ -55,8 +55,9 @@ class Progress(AbstractContextManager["Progress"]):
     clock: Callable[[], float] = time.monotonic
     stream: TextIO = field(default_factory=lambda: sys.stderr)
     stage: str = ""
-    _printed_at: float = -LINE_INTERVAL_S
-    _written_at: float = -LINE_INTERVAL_S
+    is_step: bool = False
+    printed_at: float = -math.inf
+    _written_at: float = -math.inf
     _last_line: str = ""
     _milestones: tuple[bool, ...] = ()
     _has_printed_completion: bool = False
@@ -69,16 +70,16 @@ class Progress(AbstractContextManager["Progress"]):
         now = self.clock()
         milestones = _list_milestones(status)
         is_milestone = milestones != self._milestones
+        is_first_failure = bool(status.failures) and not self._status.failures
         self._milestones = milestones
         self._status = status
         self._estimator.update(now, status)
-        is_early = now - self.started < EARLY_PERIOD_S
-        interval_s = EARLY_LINE_INTERVAL_S if is_early else LINE_INTERVAL_S
+        is_last = is_milestone and status.is_complete and status.images > 0 and not self.is_step
         if self.stream.isatty():
             self._draw_bar()
-        elif is_milestone or now - self._printed_at >= interval_s:
+        elif is_first_failure or is_last or now - self.printed_at >= LINE_INTERVAL_S:
             self._print_line(now)
-        if is_milestone or now - self._written_at >= LINE_INTERVAL_S:
+        if is_milestone or now - self._written_at >= FILE_INTERVAL_S:
             self._write_file(now, "running")
 
     def __exit__(self, error_type: object, error: BaseException | None, traceback: object) -> None:
@@ -86,7 +87,7 @@ class Progress(AbstractContextManager["Progress"]):
         if self.stream.isatty():
             if self._bar is not None:
                 self._bar.close()
-        elif self._milestones and not self._has_printed_completion:
+        elif self._milestones and not self._has_printed_completion and (error or not self.is_step):
             self._print_line(now)
         self._write_file(now, _classify_end(self._status, error))
         if self._status.done:
@@ -95,7 +96,7 @@ class Progress(AbstractContextManager["Progress"]):
     def _print_line(self, now: float) -> None:
         """Print the latest status as one line, unless it equals the previous line."""
         status = self._status
-        self._printed_at = now
+        self.printed_at = now
         self._has_printed_completion = status.is_complete
         has_started = status.counters.forwards > 0
         if has_started or status.total_is_known:
@@ -190,7 +191,7 @@ def format_duration_range(low_s: float, high_s: float) -> str:
 def _list_milestones(status: Status) -> tuple[bool, ...]:
     """Return a flag for each milestone of a run, such as its first finished image.
 
-    The progress is shown without delay whenever a flag changes.
+    progress.json is written without delay whenever a flag changes.
     """
     return (
         status.total_is_known,
@@ -234,8 +235,10 @@ def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[s
             remarks.append(f"{status.in_flight} in progress")
         if estimator.remaining_s:
             remarks.append(f"{format_duration_range(*estimator.remaining_s)} to go")
-        elif not estimator.rate:
+        elif not status.counters.forwards and not status.done:
             remarks.append("starting")
+        elif not status.done:
+            remarks.append(f"{status.counters.forwards:,} passes of the model")
     if status.cells:
         n_done = sum(cell.done >= cell.rows for cell in status.cells)
         remarks.append(f"{n_done}/{len(status.cells) + status.pending_cells} cells")

@@ -51,8 +51,10 @@ class RateEstimator:
         measured_s = now - first_time
         self.rate = max(0, forwards - first_forwards) / measured_s if measured_s > 0 else 0.0
         self.remaining_s = None
-        # Work that has outlasted its estimate has no known end.
-        if self.rate and measured_s >= MIN_MEASURED_S and forwards < status.forwards:
+        # The cost of an image is a guess until one is finished, and work that has outlasted its
+        # estimate has no known end.
+        is_known = status.done > 0 and forwards < status.forwards
+        if self.rate and measured_s >= MIN_MEASURED_S and is_known:
             seconds = (status.forwards - forwards) / self.rate
             relative_error = self._estimate_relative_error()
             self.remaining_s = (seconds / (1 + relative_error), seconds / (1 - relative_error))

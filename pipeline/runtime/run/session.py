@@ -2,6 +2,7 @@
 
 import gc
 import json
+import math
 import sys
 import threading
 import time
@@ -212,6 +213,7 @@ class RunSession(ExitStack):
         self._progress_stack = ExitStack()
         self._unit = "images"
         self._stage = ""
+        self._printed_at = -math.inf
         self._status_before_run = Status(images=0)
         self._status = Status(images=0)
 
@@ -301,6 +303,8 @@ class RunSession(ExitStack):
                     raise outcome.failure
         finally:
             self._unit, self._stage = "images", ""
+            if self._progress is not None:
+                self._printed_at = self._progress.printed_at
             self._progress = None
             self._status = Status(images=0)
         if outcome.failure_summary:
@@ -538,7 +542,7 @@ class RunSession(ExitStack):
         started_at = time.monotonic()
         if self.on_worklist:
             self.on_worklist(worklist)
-        else:
+        elif not self._stage:
             _announce_work(run.options.out, worklist, self._unit)
         release_freed_memory()  # The checks have run the model, which only the workers do from now.
         pool = self._wait_for_workers(run)
@@ -550,6 +554,8 @@ class RunSession(ExitStack):
         if self._progress is None:
             stage = self._stage or STAGE_NAMES.get(self.study, self.study.capitalize())
             progress = Progress(run.options.out, self._unit, stage=stage)
+            if self._stage:  # The steps of a command share the interval between two lines.
+                progress.is_step, progress.printed_at = True, self._printed_at
             self._progress = self._progress_stack.enter_context(progress)
 
         stop = early_stopping or self.stop
@@ -680,7 +686,8 @@ class RunSession(ExitStack):
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
         """Print that all rows are stored, and count the run as finished in the progress display."""
-        _log(f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute")
+        if not self._stage:
+            _log(f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute")
         self._show_progress(Status(images=0), run.cell_name)
 
     def _show_progress(self, status: Status, cell_name: str) -> None:

@@ -98,3 +98,16 @@ def build_custom_chart(chart: Chart, entity: str | None) -> Any:
         },
         split_table=True,
     )
+
+
+def build_panel(name: str, kind: str, table: wandb.Table) -> Any:
+    """Show a table in the built-in chart of W&B that suits the `kind` of a `Panel`."""
+    title, columns = name.rpartition("/")[2].replace("_", " "), list(map(str, table.columns))
+    if kind == "bars":
+        return wandb.plot.bar(table, columns[0], columns[1], title=title)
+    if kind == "lines":
+        return wandb.plot.line(table, columns[0], columns[1], stroke=columns[2], title=title)
+    if kind == "matrix":
+        fields = {column: column for column in columns}
+        return wandb.plot_table("wandb/confusion_matrix/v1", table, fields, {"title": title})
+    return table

@@ -129,6 +129,14 @@ class WandbRun:
         samples = list(summary.build_samples(n_samples)) if n_samples else []
         if samples:
             self.run.log({f"{summary.name}/images": _build_table(fill_missing_columns(samples))})
+        panels = {
+            name: charts.build_panel(
+                name, panel.kind, _build_table(fill_missing_columns(panel.rows))
+            )
+            for name, panel in summary.build_panels(n_samples).items()
+        }
+        if panels:
+            self.run.log(panels)
         self._log_study_numbers(summary)
         self.numbers(summary.texts)
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -32,6 +32,19 @@ class Chart:
     axis: str
     x_G: np.ndarray
     lines: "Mapping[str, Band]"
+
+
+class Panel(NamedTuple):
+    """One of a tracker's own charts.
+
+    Attributes:
+        kind: `matrix` has the columns `Actual`, `Predicted` and `nPredictions`. `bars` begin with a
+            name and a value, and `lines` have x, y and the name of the line. A `table` has any.
+        rows: Its data.
+    """
+
+    kind: Literal["matrix", "bars", "lines", "table"]
+    rows: Sequence[Mapping[str, Any]]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,6 +85,7 @@ class StudySummary:
         directions: For names in `numbers`, whether the `max` or the `min` is best.
         build_samples: Takes a number of images and returns example rows for a tracker's table.
             Images in these rows are uint8 arrays of shape (H, W, 3).
+        build_panels: Takes a number of images, and returns further charts for a tracker by name.
         cell_scores: The scores by which the cells of a sweep are compared.
         texts: The conclusions as sentences, by the name under which they are tracked.
         optional_columns: Columns that `rows` may lack although the summary of another run has
@@ -92,6 +106,7 @@ class StudySummary:
     extra_files: Mapping[str, pa.Table | None] = field(default_factory=dict)
     directions: Mapping[str, str] = field(default_factory=dict)
     build_samples: Callable[[int], Iterable[Mapping[str, Any]]] = lambda limit: ()
+    build_panels: Callable[[int], Mapping[str, Panel]] = lambda limit: {}
     cell_scores: Sequence[CellScore] = ()
     texts: Mapping[str, str] = field(default_factory=dict)
     optional_columns: Sequence[str] = ()

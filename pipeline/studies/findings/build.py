@@ -46,7 +46,7 @@ class StepOptions:
         dataset: The settings of the dataset.
         boxes: The fields of `BoxOptions`.
         masks: The fields of `MaskOptions`.
-        step: The name of the step. A search has the keys of `STEP_DESCRIPTIONS`.
+        step: The name of the step. A search has those of `ROW_STEPS`.
         step_file: The path of the step's JSON file within the run directory, if it has one.
         first_pass: The fingerprint of the rows of the step `evidence`, once that has run.
         plugins: Other packages whose classes the settings may name.

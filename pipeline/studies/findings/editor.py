@@ -68,6 +68,24 @@ class RepairImages(NamedTuple):
     rng: np.random.Generator
 
 
+class Examination(NamedTuple):
+    """An edited image and its control with their predictions. Both are missing if it is unfit."""
+
+    label: int | None
+    pair: ImagePair | None = None
+    predictions: Sequence[int] = ()
+
+    @property
+    def outcome(self) -> dict[str, bool]:
+        """The entry of `MISTAKE_TYPE`."""
+        is_right, is_control_right = [x == self.label for x in self.predictions] or [False, False]
+        return {
+            "present": self.pair is not None,
+            "corrected": is_right,
+            "corrected_control": is_control_right,
+        }
+
+
 class Editor(ABC):
     """Finds one tested shortcut in images, adds it and removes it, each time with a control.
 
@@ -115,18 +133,13 @@ class Editor(ABC):
 
     def examine(
         self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage], label: int | None
-    ) -> EngineCoroutine[dict[str, bool]]:
-        """Edit an image as a test of `STRESS_TYPE` demands, and return a `MISTAKE_TYPE`."""
+    ) -> EngineCoroutine[Examination]:
+        """Edit an image as a test of `STRESS_TYPE` demands, and classify it and its control."""
         pair = yield from self._edit(probe, test, trio)
-        is_right, is_control_right = False, False
-        if pair is not None:
-            logits_2K = yield from probe.run_model(torch.stack(pair))
-            is_right, is_control_right = (logits_2K.argmax(1) == label).tolist()
-        return {
-            "present": pair is not None,
-            "corrected": is_right,
-            "corrected_control": is_control_right,
-        }
+        if pair is None:
+            return Examination(label)
+        logits_2K = yield from probe.run_model(torch.stack(pair))
+        return Examination(label, pair, logits_2K.argmax(1).tolist())
 
     def _edit(
         self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage]

@@ -57,7 +57,7 @@ class KindRecord(TypedDict):
 class Manifest(TypedDict):
     """The content of the file `MANIFEST_PATH`. Earlier releases lack the optional keys.
 
-    Like `evidence`, each step of `STEP_DESCRIPTIONS` that ran has the fingerprint of its rows.
+    Like `evidence`, each step of `ROW_STEPS` that ran has the fingerprint of its rows.
 
     Attributes:
         version: The `ROWS_VERSION` that wrote it.

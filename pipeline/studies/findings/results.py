@@ -107,6 +107,24 @@ class StoredFindings:
         guessed = [concept for concept in self.concepts if concept.suspicion]
         return sorted(guessed, key=lambda concept: -(concept.suspicion or 0))[:MAX_SUSPECTS]
 
+    @property
+    def checks(self) -> dict[str, bool | None]:
+        """Whether the model passes each family of tests, or None if that was not tested whole."""
+        families: dict[str, tuple[Sequence[Shortcut], bool]] = {
+            "backgrounds": (self.contexts, bool(self.contexts) and not self.untested_contexts),
+            "marks and colours": (self.cues, bool(self.manifest.get("groups"))),
+        }
+        for name, record in self.manifest.get("kinds", {}).items():
+            swaps = [swap for swap in self.swaps if swap.kind == name]
+            families[record["description"]] = (swaps, bool(swaps))
+        ids = {finding.id for finding in self.findings}
+        if any(part.id in ids for part in self.parts):
+            families["other things beside the object"] = (self.parts, True)
+        return {
+            title: False if any(entry.id in ids for entry in entries) else is_tested or None
+            for title, (entries, is_tested) in families.items()
+        }
+
     def find(self, finding_id: str) -> AnyFinding:
         """Look up a finding, or a concept that need not be a finding.
 
@@ -193,11 +211,15 @@ def load_findings(
     units = Units.load(run)
     has_labels = evidence["label"].null_count < len(evidence)
     n_mistakes = _count_mistakes(evidence, units)
-    stress_pairs = {row["finding"]: row["stress"] for row in stress.to_pylist()}
+    stress_rows = {row["finding"]: row for row in stress.to_pylist()}
 
     def complete(shortcut: _Shortcut, **values: Any) -> _Shortcut:
         """Add the outcomes of the stress test, and the given fields."""
-        return replace(shortcut, stress_pairs=stress_pairs.get(shortcut.id, ()), **values)
+        row = stress_rows.get(shortcut.id, {})
+        example = list(zip(row.get("shown") or (), row.get("said_before") or (), strict=True))
+        return replace(
+            shortcut, stress_pairs=row.get("stress", ()), stress_example=example, **values
+        )
 
     concepts = [
         complete(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)

@@ -39,26 +39,26 @@ MANIFEST_PATH = "findings/trials.json"
 BOXES_FILE = "located_boxes.csv"
 """The table of the boxes that the detector has found, in the run directory."""
 
-STEP_DESCRIPTIONS = {
-    "evidence": "Regions: finding the part of each image that supports its prediction most.",
-    "survey": "Survey: describing the images that an earlier release has classified.",
-    "phrases": "Phrases: checking that the name of each class describes its images.",
-    "objects": "Objects: locating the labelled object of a sample of each class's images.",
-    "foregrounds": "Foregrounds: separating the objects from their backgrounds without a name.",
-    "context": "Context: hiding the object of each class's images.",
-    "concepts": "Concepts: grouping the regions of each class's images, and testing each group.",
-    "trials": "Trials: adding what a group of similar images shares to images of other classes.",
-    "census": "Census: finding all images that have the cue of a finding.",
-    "cures": "Cures: finding the regions to hide so that misclassified images become correct.",
-    "presence": "Presence: looking for the cues of the findings in the images of all classes.",
-    "swaps": "Swaps: giving images the edge, or another part, of images of another class.",
-    "stress": "Stress test: letting each finding point to a wrong class.",
-    "mistaken_objects": "Objects: locating the labelled object of misclassified images.",
-    "object_concepts": "Object concepts: testing the concepts that are the object.",
-    "context_profiles": "Profiles: naming each context, and removing it from real mistakes.",
-    "concept_profiles": "Profiles: naming each concept, and removing it from real mistakes.",
-}
-"""The text that is printed when a step starts, by the name of the step."""
+ROW_STEPS = (
+    "evidence",  # Classifies each image, and finds the part that supports its prediction most.
+    "survey",  # Describes the images that an earlier release has classified.
+    "phrases",  # Checks that the name of each class describes its images.
+    "objects",  # Locates the labelled object of a sample of each class's images.
+    "mistaken_objects",  # Does the same for misclassified images.
+    "foregrounds",  # Separates the objects from their backgrounds without a name.
+    "context",  # Hides the object of each class's images.
+    "concepts",  # Groups the regions of each class's images, and tests each group.
+    "object_concepts",  # Tests the concepts that are the object.
+    "trials",  # Adds what a group of similar images shares to images of other classes.
+    "census",  # Finds the images of a finding's class that have its cue.
+    "presence",  # Looks for these cues in the images of all classes.
+    "cures",  # Finds the regions to hide so that misclassified images become correct.
+    "swaps",  # Gives images the edge, or another part, of images of another class.
+    "stress",  # Lets each finding point to a wrong class.
+    "context_profiles",  # Names each context, and removes it from real mistakes.
+    "concept_profiles",  # Does the same for each concept.
+)
+"""The values of the setting `step`, each of which stores rows."""
 STEP_UNITS = {
     "trials": "groups",
     "swaps": "tests",
@@ -152,10 +152,11 @@ SCHEMA = pa.schema(
         # How much the model still sees in the group without the cue, relative to the test images.
         ("beside", pa.float64()),
         # Encoded test images whose prediction the cue changed, with the cue and without it. For
-        # a concept or a context, `shown` holds the tiles of its sheet.
+        # a concept or a context, `shown` holds the tiles of its sheet. For a stress test, it holds
+        # an image, its edit and its control.
         *((name, pa.list_(pa.string())) for name in ("shown", "shown_before")),
         ("alone", pa.string()),  # An encoded image of the cue alone.
-        ("said_before", pa.list_(pa.int32())),  # The predictions for `shown_before`.
+        ("said_before", pa.list_(pa.int32())),  # The predictions for `shown_before` or `shown`.
         # In the census, the predictions after the cue is removed and after the control edit. In the
         # row of a class, `without` is the prediction for a blank image.
         *((name, pa.int32()) for name in ("without", "without_control")),

@@ -27,6 +27,8 @@ class Shortcut(ABC):
         row: The stored row of the tests.
         confidence: The confidence level of the intervals.
         stress_pairs: The stored outcomes of the stress test, which only findings get.
+        stress_example: The data URI and the prediction of one image of that test, of its edit and
+            of its control. Earlier releases stored none.
         present_in: The shard and key of the images of all classes in whose pixels it was detected.
         needs_partners: Whether its edits take their pixels from further images. Otherwise it was
             estimated from the images of `group`, and can be added to any image.
@@ -40,6 +42,7 @@ class Shortcut(ABC):
     row: Row = field(repr=False)
     confidence: float
     stress_pairs: Sequence[Row] = field(default=(), repr=False)
+    stress_example: Sequence[tuple[str, int]] = field(default=(), repr=False)
     present_in: frozenset[tuple[str, str]] = field(default=frozenset(), repr=False)
 
     @property

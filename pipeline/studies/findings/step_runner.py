@@ -18,7 +18,7 @@ from ...core.storage import RunDir
 from ...data.key_lists import format_key_list
 from .image_rows import read_step_rows
 from .manifest import Manifest, create_manifest
-from .rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_DESCRIPTIONS, STEP_UNITS, Group, ImageRecord
+from .rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_UNITS, Group, ImageRecord
 
 
 class Session(Protocol):
@@ -51,11 +51,13 @@ class StepRunner:
         settings: The settings that all steps share.
         session: The session that computes the rows.
         manifest: The content of the file `MANIFEST_PATH` so far.
+        stage: What the progress display calls the present step.
     """
 
     settings: Mapping[str, Any]
     session: Session
     manifest: Manifest = field(default_factory=lambda: create_manifest(version=ROWS_VERSION))
+    stage: str = "Shortcuts"
 
     @property
     def run(self) -> RunDir:
@@ -67,11 +69,9 @@ class StepRunner:
         return read_step_rows(self.run, self.manifest, step, columns)
 
     def run_on_dataset(self, step: str, **overrides: Any) -> None:
-        """Announce a step, compute its missing rows, and note their fingerprint in the manifest."""
-        print(f"\n{STEP_DESCRIPTIONS[step]}", flush=True)
+        """Compute the missing rows of a step, and note their fingerprint in the manifest."""
         settings = {**self.settings, "step": step, **overrides}
-        stage = STEP_DESCRIPTIONS[step].partition(":")[0]
-        outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"), stage)
+        outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"), self.stage)
         self.manifest[step] = outcome.fingerprints[METHOD]
 
     def run_on_images(

@@ -38,7 +38,7 @@ from .rows import (
     EVIDENCE,
     MANIFEST_PATH,
     PRESENCE_COLUMNS,
-    STEP_DESCRIPTIONS,
+    ROW_STEPS,
     Group,
     ImageRecord,
     encode_cells,
@@ -95,8 +95,12 @@ def compute_findings(
         RunError: If a step is stopped, or if too many of its rows fail.
     """
     search = Search(settings, session, options or FindingsOptions(), located)
-    for step in steps or (*FIRST_STEPS, *TEST_STEPS, *LAST_STEPS):
-        step.run(search)
+    steps = steps or (*FIRST_STEPS, *TEST_STEPS, *LAST_STEPS)
+    titles = [step.title for step in steps if step.title]
+    for title, run_step in steps:
+        if title:
+            search.runner.stage = f"Step {titles.index(title) + 1} of {len(titles)}, {title}"
+        run_step(search)
 
 
 class Search:
@@ -474,7 +478,7 @@ def _discard_replaced_rows(runner: StepRunner) -> None:
         is_about_groups = any(map(config.get, ("step_file", "trials", "census")))
         if is_about_groups and config["model"] == runner.settings["model"]:
             stored.update(metadata["fingerprints"].values())
-    replaced = list(stored - {runner.manifest.get(step) for step in STEP_DESCRIPTIONS})
+    replaced = list(stored - {runner.manifest.get(step) for step in ROW_STEPS})
     if replaced:
         rewrite.discard_rows(
             runner.run, lambda rows: np.isin(rows["fingerprint"].to_pylist(), replaced)

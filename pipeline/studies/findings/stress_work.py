@@ -1,5 +1,6 @@
 """The stress step: let each finding point to a wrong class, and undo it in real mistakes."""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
@@ -12,6 +13,8 @@ from .class_probe import ClassProbe
 from .editor import Editor
 from .rows import METHOD, Group, ImageRecord
 from .shortcut import Shortcut
+from .stress import DIRECTIONS
+from .tiles import encode_tile
 from .trios import TrioPlanner, index_trios
 from .work import GroupWork
 
@@ -77,14 +80,36 @@ class StressWork(GroupWork):
         return [(METHOD, "stress")]
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Record for each trio whether the edited image and its control get the image's label."""
+        """Record for each trio whether the edited image and its control get the image's label.
+
+        `shown` and `said_before` get one image, its edit and its control, with their predictions.
+        """
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
         editor = self.open_editor(group["source"])
         probe = ClassProbe(self.model, group["predicted"], shared=self.shared_logits)
         outcomes: list[Row] = []
+        examples: dict[str, Row] = {}
+        n_flips = Counter[str]()
         for test, trios in group["trios"].items():
             for (index, *_), trio in zip(trios, self.read_trios(trios), strict=True):
-                outcome = yield from editor.examine(probe, test, trio, self.pool[index].label)
-                outcomes.append({"test": test, **outcome})
-        return [{"stress": outcomes} | probe.cost]
+                record = self.pool[index]
+                examination = yield from editor.examine(probe, test, trio, record.label)
+                outcomes.append({"test": test, **examination.outcome})
+                _, pair, predictions = examination
+                if pair and test in DIRECTIONS and _shows_reliance(record, predictions):
+                    n_flips[test] += 1
+                    if test not in examples:
+                        sides = (probe.clip(side) for side in (trio.image.pixels_CHW, *pair))
+                        examples[test] = {
+                            "shown": [encode_tile(image.with_image(side)) for side in sides],
+                            "said_before": [record.prediction, *predictions],
+                        }
+        example = examples[n_flips.most_common(1)[0][0]] if examples else {}
+        return [{"stress": outcomes} | example | probe.cost]
+
+
+def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:
+    """Return whether an image and its control get their label, while the edited image does not."""
+    edited, control = predictions
+    return record.prediction == control == record.label != edited

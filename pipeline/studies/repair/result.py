@@ -21,6 +21,7 @@ RESULT_FILE = "repair.json"
 REPAIRS_DIRECTORY = "repairs"
 """The folder of a run directory in which repairs are numbered from 1."""
 TEXT_WIDTH = 100
+MAX_PRINTED_RATES = 6
 Estimate = Sequence[float]
 """A value, followed by the lower and the upper bound of its confidence interval."""
 
@@ -166,6 +167,19 @@ class RepairResult:
         legend = [textwrap.fill(self.legend, TEXT_WIDTH)] if self.topics else []
         metrics = [build_metric_comparison(self.metrics).to_text()] if self.metrics else []
         return "\n\n".join(["\n".join(self.summary), *metrics, *map(str, self.topics), *legend])
+
+    def format_screen(self) -> str:
+        """Return the summary, and the accuracy and the recalls that have changed most."""
+        rates = [
+            entry
+            for topic in self.topics
+            for entry in topic.measurements
+            if entry.name.removeprefix("field/").startswith(("accuracy", "recall"))
+        ]
+        rates.sort(key=lambda entry: ("recall" in entry.name, -abs(entry.change[0])))
+        topic = Topic(heading="", text="", measurements=rates[:MAX_PRINTED_RATES])
+        table = [topic.build_table().to_text()] if rates else []
+        return "\n\n".join(["\n".join(self.summary), *table])
 
     @classmethod
     def load(cls, directory: Storage) -> Self | None:

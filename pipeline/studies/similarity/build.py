@@ -49,13 +49,18 @@ def select_images(settings: Mapping[str, Any], images: Iterable[ImageName]) -> d
 
 
 def run_step(
-    session: Session, settings: Mapping[str, Any], step: str, columns: Sequence[str], **inputs: Any
+    session: Session,
+    settings: Mapping[str, Any],
+    stage: str,
+    step: str,
+    columns: Sequence[str],
+    **inputs: Any,
 ) -> pa.Table:
     """Compute the missing rows of a step, and read its rows, also the failed, in a fixed order."""
     step_settings = {name: settings[name] for name in RUN_SETTINGS if name in settings}
     engine = {name: value for name, value in settings["engine"].items() if name != "ranking"}
     step_settings |= {"engine": engine, "step": step, "max_failed": 1.0, **inputs}
-    outcome = session.complete_step(step_settings, stage=step.capitalize())
+    outcome = session.complete_step(step_settings, stage=stage)
     rows = outcome.scope.open(settings["out"], SIMILARITY).read(
         ["shard", "key", "status", *columns]
     )

@@ -80,9 +80,10 @@ def search_leaks(
     training: Mapping[str, Any],
     identities: Identities,
     channels: int,
+    stage: str,
 ) -> LeakSearch:
     """Compare the dataset of `settings` with the dataset whose settings are `training`."""
-    print("\nLeaks: searching the training images for copies. train=none skips this.", flush=True)
+    print("The training images are searched for copies. train=none skips this.", flush=True)
     is_ok = pc.field("status") == "ok"
     sample, warnings = _sample_large_dataset(build_dataset(settings)), []
     if sample:
@@ -91,7 +92,7 @@ def search_leaks(
             f"Copies of training images were sought only for {len(sample):,} random images. The "
             "figures on leaks describe these, and the other images have about the same share."
         )
-    audited = run_step(session, settings, "keypoints", ["content", "labels", "fingerprint"])
+    audited = run_step(session, settings, stage, "keypoints", ["content", "labels", "fingerprint"])
     audited = audited.filter(is_ok)
     if not len(audited):
         return LeakSearch(n_training=0, copies=())
@@ -101,7 +102,9 @@ def search_leaks(
         "contents": compute_fingerprint(audited.to_pydict()),
     }
     training_settings = {**settings, "dataset": training}
-    rows = run_step(session, training_settings, "matches", ["labels", "matches"], audited=reference)
+    rows = run_step(
+        session, training_settings, stage, "matches", ["labels", "matches"], audited=reference
+    )
     searched = rows.filter(is_ok)
     if n_failed := len(rows) - len(searched):
         warnings.append(

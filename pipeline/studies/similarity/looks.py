@@ -52,6 +52,7 @@ def find_looks(
     settings: Mapping[str, Any],
     evidence: pa.Table,
     input_side: int,
+    stage: str,
 ) -> tuple[Looks, Embeddings | None]:
     """Embed and cluster the images of the first pass, which the model sees at `input_side`."""
     if min(input_side**2, np.median(evidence["pixels"])) < MIN_IMAGE_SIDE**2:
@@ -66,8 +67,7 @@ def find_looks(
         )
         clusters = cluster_images(evidence, _read_own_features(evidence))
         return Looks(clusters=clusters, note=note), None
-    print("\nLooks: grouping the images that look alike.", flush=True)
-    rows = run_step(session, settings, "embeddings", ["embedding"])
+    rows = run_step(session, settings, stage, "embeddings", ["embedding"])
     rows = rows.filter(pc.field("status") == "ok")
     positions = pc.index_in(format_image_ids(evidence), format_image_ids(rows).combine_chunks())
     embedding_nD = read_matrix(rows.take(positions.drop_null()), "embedding")

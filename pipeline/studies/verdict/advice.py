@@ -31,7 +31,7 @@ def list_advice(verdict: Verdict) -> list[Statement]:
     advice = advise_on_data(verdict)
     if verdict.overall is None:
         advice.append(Statement("Put the images into a folder for each class, and audit again."))
-    advice += _advise_on_threshold(verdict)
+    advice += advise_on_threshold(verdict)
     advice += _advise_on_images(verdict)
     advice += _advise_on_repair(verdict)
     advice += _advise_on_backbone(verdict)
@@ -43,7 +43,7 @@ def list_advice(verdict: Verdict) -> list[Statement]:
     ]
 
 
-def _advise_on_threshold(verdict: Verdict) -> list[Statement]:
+def advise_on_threshold(verdict: Verdict) -> list[Statement]:
     """Return how to use a better threshold, or better biases."""
     forecast, advice = verdict.bias_forecast, []
     condition = "If these images are like those in use"

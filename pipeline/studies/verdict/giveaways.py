@@ -7,7 +7,7 @@ import json
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import numpy as np
@@ -17,6 +17,7 @@ from sklearn.tree import DecisionTreeClassifier
 
 from ...analysis.statistics.class_metrics import estimate_balanced_accuracy
 from ...analysis.statistics.intervals import Interval
+from ...analysis.statistics.units import ImageName
 from ...data.parsing.ordered_columns import parse_ordered_column
 from ..findings.duplicates import THUMBNAIL_SIDE
 from ..findings.rows import FAMILYWISE_ALPHA
@@ -28,6 +29,7 @@ MIN_CLASS_UNITS = 10
 MAX_CLASSES = 100
 MAX_IMAGES = 4000
 """The most common classes take part, each with an equal share of this many images at most."""
+N_EXAMPLES = 3
 MAX_VALUES = 50
 MIN_LEAF_IMAGES = 3
 N_TREES = 30
@@ -51,6 +53,7 @@ class Giveaway:
         balanced_accuracy: That of a small classifier which sees nothing else, cross-validated.
         chance: The balanced accuracy of guessing.
         example: A sentence on the value that sets one class apart, if there is such a value.
+        examples: An image of each of the first classes that it gives away, with a caption.
     """
 
     kind: str
@@ -59,6 +62,7 @@ class Giveaway:
     balanced_accuracy: Interval
     chance: float
     example: str
+    examples: Sequence[tuple[ImageName, str]] = field(default=(), repr=False)
 
 
 class _Property(NamedTuple):
@@ -93,6 +97,11 @@ def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) ->
         is_strong = accuracy.value >= chance + MIN_STRENGTH[source] * (1 - chance)
         if corrected.low > chance and (is_strong or _singles_out_a_class(guess_m, label_m)):
             noun = "images" if sample.all() else "sampled images"
+            guessed = np.flatnonzero(guess_m == label_m)
+            firsts = guessed[np.unique(label_m[guessed], return_index=True)[1]][
+                :N_EXAMPLES
+            ].tolist()
+            captions = [[quote_class(int(label_m[i])), *values[i : i + 1]] for i in firsts]
             giveaways.append(
                 Giveaway(
                     kind=kind,
@@ -101,6 +110,10 @@ def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) ->
                     balanced_accuracy=accuracy,
                     chance=chance,
                     example=_describe_value(values, label_m.tolist(), quote_class, noun),
+                    examples=[
+                        (chosen.names[index], ", ".join(words))
+                        for index, words in zip(firsts, captions, strict=True)
+                    ],
                 )
             )
     return sorted(giveaways, key=lambda entry: -round(entry.balanced_accuracy.value, 1))

@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from markupsafe import Markup
 
 from ...analysis.report import Section
+from ...analysis.report.page import to_script_json
 from ...analysis.report.templates import render_template
 from ...analysis.statistics.class_metrics import METRIC_TITLES
 from ...analysis.statistics.units import ImageName
@@ -22,14 +23,28 @@ from ..audit.statistics import AuditAggregate
 from ..base import AggregationOptions, StudySummary
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
+from .charts import build_chart_data, build_panels
+from .problems import (
+    MAX_PROBLEMS,
+    Picture,
+    Problem,
+    choose_next_step,
+    list_checks,
+    list_problems,
+    state_readiness,
+)
 from .records import build_group_record, build_tables
 from .results import Verdict, build_verdict, count_failed_images
-from .sentences import format_verdict, list_answers, list_warnings, state_headline
+from .sentences import format_verdict, list_answers, list_doubts, list_warnings, state_headline
 from .statements import Statement
+from .terminal import format_screen
 
 MAX_PICTURES = 5
 N_UNFOLDED_STATEMENTS = 2
-"""Further statements with pictures are folded, so that all four answers fit on the first screen."""
+"""Further statements with pictures are folded."""
+
+N_CELL_TILES, N_FIRST_CELL_TILES = 160, 24
+"""The pictures behind the cells of the confusion matrix, and those in the first answer."""
 
 MAX_TABLE_ROWS = 200
 MAX_TRACKED_CLASSES = 100
@@ -68,7 +83,7 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
         run=run,
         name="failure_groups",
         rows=[build_group_record(verdict, group) for group in verdict.failure_groups],
-        terminal_text=format_verdict(verdict),
+        terminal_text=format_screen(verdict),
         tables=build_tables(verdict),
         numbers=build_tracker_numbers(verdict),
         texts={
@@ -77,6 +92,7 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
         },
         build_section=partial(build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),
+        build_panels=partial(build_panels, verdict, partial(_draw_image, verdict)),
         linked_images=[
             (verdict.dataset, *image)
             for statement in statements
@@ -105,11 +121,12 @@ def build_tracker_numbers(verdict: Verdict) -> dict[str, float]:
 
 
 def render_verdict_html(
-    verdict: Verdict, *, has_images: bool = True, has_links: bool = False
+    verdict: Verdict, *, has_images: bool = True, has_links: bool = False, has_charts: bool = False
 ) -> Markup:
     """Render the accuracy, failure groups, shortcuts and advice for the report or a notebook.
 
-    With `has_links`, each example image links to its entry in the report's gallery.
+    With `has_links`, each example image links to its entry in the report's gallery. The charts
+    need the report's scripts.
     """
     answers = {
         question: [
@@ -120,9 +137,24 @@ def render_verdict_html(
         for question, statements in list_answers(verdict).items()
     }
     copies = verdict.leaks.copies if verdict.leaks and has_images else ()
+    problems, chart_data = list_problems(verdict), None
+    if has_charts and verdict.overall:
+        n_tiles = (N_FIRST_CELL_TILES if verdict.pending else N_CELL_TILES) if has_images else 0
+        chart_data = to_script_json(
+            build_chart_data(verdict, partial(_draw_image, verdict), n_tiles)
+        )
     return render_template(
         Path(__file__).with_name("section.html"),
         headline=state_headline(verdict),
+        readiness=state_readiness(verdict, problems),
+        doubts=list_doubts(verdict),
+        problems=[
+            problem._replace(pictures=_draw_problem(verdict, problem) if has_images else [])
+            for problem in problems[:MAX_PROBLEMS]
+        ],
+        next_step=None if verdict.pending else choose_next_step(verdict, problems),
+        checks=list_checks(verdict),
+        chart_data=chart_data,
         warnings=list_warnings(verdict),
         pairs=[copy for copy in copies if copy.tiles],
         answers=answers,
@@ -139,7 +171,9 @@ def build_section(
 ) -> Section:
     """Return the first section of the report. With `gallery=0`, it has no pictures."""
     return Section(
-        html=render_verdict_html(verdict, has_images=bool(gallery_size), has_links=has_gallery),
+        html=render_verdict_html(
+            verdict, has_images=bool(gallery_size), has_links=has_gallery, has_charts=True
+        ),
         models=[verdict.model],
         datasets=[verdict.dataset],
         n_images=verdict.n_images,
@@ -165,6 +199,15 @@ def _list_pictures(
             link = "#/image/" + quote("/".join((verdict.dataset, *image))) if has_links else ""
             pictures.append({"source": tile, "title": image[1], "link": link})
     return pictures
+
+
+def _draw_problem(verdict: Verdict, problem: Problem) -> list[Picture]:
+    """Return the pictures of a problem as data URIs, without those that cannot be read."""
+    drawn = (
+        (source if isinstance(source, str) else _draw_image(verdict, source), caption)
+        for source, caption in problem.pictures
+    )
+    return [Picture(tile, caption) for tile, caption in drawn if tile]
 
 
 def _draw_image(verdict: Verdict, image: ImageName) -> str | None:

@@ -48,12 +48,16 @@ def state_headline(verdict: Verdict) -> str:
     return f"{text}, but {', and '.join(objections)}." if objections else f"{text}."
 
 
+def list_doubts(verdict: Verdict) -> list[str]:
+    """Return what is still to come, and the doubts about the set-up."""
+    pending = [f"This is a first answer. Still to come: {'; '.join(verdict.pending)}."]
+    return [*(pending if verdict.pending else ()), *verdict.setup.warnings]
+
+
 def list_warnings(verdict: Verdict) -> list[str]:
     """Return what changes the meaning of the headline. These stand directly below it."""
-    pending = [f"This is a first answer. Still to come: {'; '.join(verdict.pending)}."]
     return [
-        *(pending if verdict.pending else ()),
-        *verdict.setup.warnings,
+        *list_doubts(verdict),
         *list_data_warnings(verdict),
         *list_shortcut_warnings(verdict),
         *list_metric_warnings(verdict),
@@ -76,8 +80,7 @@ def list_answers(verdict: Verdict) -> dict[str, list[Statement]]:
 
 def format_verdict(verdict: Verdict) -> str:
     """Return the whole verdict as plain text."""
-    title = "First answer" if verdict.pending else "Verdict"
-    lines = [f"{title} on {verdict.model}: {state_headline(verdict)}"]
+    lines = [f"Verdict on {verdict.model}: {state_headline(verdict)}"]
     if warnings := list_warnings(verdict):
         lines.append(" ".join(warnings))
     for question, statements in list_answers(verdict).items():

@@ -34,7 +34,7 @@ def describe_finding(verdict: Verdict, finding: AnyFinding) -> str:
 def state_findings(verdict: Verdict) -> list[Statement]:
     """Return a statement for each kind of finding, and each reason for untested contexts."""
     stored = verdict.stored
-    statements = [_state_kind(verdict, findings) for findings in _group_findings(verdict)]
+    statements = [_state_kind(verdict, findings) for findings in group_findings(verdict)]
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     return [
         *(truncate_statements(statements, "findings.csv") or [Statement(stored.verdict)]),
@@ -42,7 +42,7 @@ def state_findings(verdict: Verdict) -> list[Statement]:
     ]
 
 
-def _group_findings(verdict: Verdict) -> list[list[AnyFinding]]:
+def group_findings(verdict: Verdict) -> list[list[AnyFinding]]:
     """Return the findings that differ only in their class together, the most costly first."""
     by_subject: dict[str, list[AnyFinding]] = {}
     for finding in verdict.findings:
@@ -111,7 +111,7 @@ def list_causes(verdict: Verdict) -> list[AnyFinding]:
 
 def list_shortcut_warnings(verdict: Verdict) -> list[str]:
     """Return short sentences on the shortcuts, which stand directly below the headline."""
-    warnings, kinds = [], _group_findings(verdict)
+    warnings, kinds = [], group_findings(verdict)
     for findings in kinds[:MAX_WARNINGS]:
         first, n_classes = findings[0], len({finding.target for finding in findings})
         name = quote_class(verdict, first.target)

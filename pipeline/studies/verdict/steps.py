@@ -107,7 +107,7 @@ class AuditSteps:
             *LAST_STEPS,
         ]
 
-    def record_leaks(self) -> None:
+    def record_leaks(self, stage: str = "Leaks") -> None:
         """Search any training images, unless that is done, and store the set-up."""
         if self.has_searched_leaks:
             return
@@ -116,7 +116,7 @@ class AuditSteps:
             held_out = {**self.settings, "dataset": self.data.held_out}
             with self.session.switch_to_helper_study("similarity"):
                 leaks = search_leaks(
-                    self.session, held_out, training, self.identities, self.channels
+                    self.session, held_out, training, self.identities, self.channels, stage
                 )
             warnings = [*self.setup.warnings, *redact_secrets(list(leaks.warnings))]
             self.setup = replace(
@@ -145,7 +145,7 @@ class AuditSteps:
         self.on_first_answer(replace(verdict, pending=[step.title for step in steps if step.title]))
 
     def _search_leaks(self, search: Search) -> None:
-        self.record_leaks()
+        self.record_leaks(search.runner.stage)
         search.select_independent_images()  # The copies of one training image are one unit.
 
     def _group_by_look(self, search: Search) -> None:
@@ -166,7 +166,9 @@ def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search:
         settings = select_images(settings, images.sampled.names)
     side = min(search.reader.preprocessing["input_size"][1:])
     with session.switch_to_helper_study("similarity"):
-        looks, embeddings = find_looks(session, settings, images.sampled.rows, side)
+        looks, embeddings = find_looks(
+            session, settings, images.sampled.rows, side, search.runner.stage
+        )
     forecast = None
     if embeddings:
         is_embedded_n = mark_sampled(images.rows).copy()

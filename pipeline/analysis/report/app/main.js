@@ -7,6 +7,7 @@ import { registerView, startRouter } from "./route.js";
 import { applyBarColour } from "./styles.js";
 import { makeSortable } from "./table.js";
 import { setUpTheme } from "./theme.js";
+import { showVerdictCharts } from "./verdict.js";
 
 setUpTheme();
 document.querySelectorAll("table.sortable").forEach(makeSortable);
@@ -22,4 +23,5 @@ document.querySelector(".skip").addEventListener("click", (event) => {
 startRouter();
 document.querySelectorAll("[data-method]").forEach(applyBarColour);
 document.querySelectorAll("[data-front]").forEach(showOverviewCards);
+document.querySelectorAll("[data-verdict-charts]").forEach(showVerdictCharts);
 document.querySelectorAll("[data-chart]").forEach(showMeanCurves);

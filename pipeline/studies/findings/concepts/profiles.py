@@ -153,7 +153,8 @@ class ProfileWork(FollowUpWork):
             mistake = self.read_annotated(record if row["cut_object"] else _drop_object(record))
             carrier = carriers[number % len(carriers)]
             trio = Trio(mistake, carrier, carrier)  # The correction needs no other image.
-            outcomes.append((yield from editor.examine(probe, "present", trio, record.label)))
+            examination = yield from editor.examine(probe, "present", trio, record.label)
+            outcomes.append(examination.outcome)
         return outcomes
 
 

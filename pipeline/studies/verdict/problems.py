@@ -1,0 +1,258 @@
+"""Rank what is wrong with a model, and say in one line whether it can be shipped.
+
+A problem that makes the accuracy unbelievable outweighs one that the accuracy hides, and that
+outweighs a weak spot which the accuracy includes. Within each tier, the size decides.
+"""
+
+from collections.abc import Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+import numpy as np
+
+from ...analysis.statistics.units import ImageName
+from ...core.system.counts import format_count
+from ..findings.results import AnyFinding
+from .advice import advise_on_threshold, list_advice
+from .data_sentences import advise_on_data
+from .metric_sentences import describe_weak_classes
+from .results import Verdict
+from .shortcuts import group_findings
+from .statements import Statement, quote_class
+
+MAX_PROBLEMS = 3
+N_PICTURES = 3
+UNBELIEVABLE, HIDDEN, WEAK_SPOT = 2, 1, 0
+MIN_SERIOUS_LEAK = 0.02
+"""A smaller share of leaked images can hardly move the accuracy."""
+MIN_SERIOUS_LOSS = 0.1
+"""A shortcut is only a weak spot if it causes no mistake, and loses less in its stress test."""
+
+
+class Picture(NamedTuple):
+    """A stored data URI or an image of the dataset, with its caption."""
+
+    source: str | ImageName
+    caption: str
+
+
+class Problem(NamedTuple):
+    """One problem, with the pictures that show it and the step that addresses it.
+
+    Attributes:
+        tier: `UNBELIEVABLE`, `HIDDEN` or `WEAK_SPOT`.
+        size: A number from 0 to 1 that orders the problems of a tier.
+        title: A few words.
+        text: A short sentence with its main figure.
+        is_warned: Whether the verdict's headline or warnings state it too.
+    """
+
+    tier: int
+    size: float
+    title: str
+    text: str
+    pictures: Sequence[Picture]
+    step: Statement
+    is_warned: bool = True
+
+
+def list_problems(verdict: Verdict) -> list[Problem]:
+    """Return all problems, the heaviest first."""
+    problems = [
+        *_find_leaks(verdict),
+        *_find_giveaways(verdict),
+        *(_describe_shortcut(verdict, findings) for findings in group_findings(verdict)),
+        *_find_missed_classes(verdict),
+        *_find_failure_groups(verdict),
+    ]
+    return sorted(problems, key=lambda problem: (-problem.tier, -problem.size))
+
+
+def state_readiness(verdict: Verdict, problems: Sequence[Problem]) -> str:
+    """Say whether the model can be shipped. The user alone knows which accuracy is enough."""
+    tier = problems[0].tier if problems else None
+    if tier == UNBELIEVABLE:
+        return "Do not ship it yet: these images cannot show how good the model is."
+    if tier == HIDDEN:
+        return "Do not ship it yet: the model is less reliable than its accuracy suggests."
+    if verdict.pending:
+        return "It is too early to say whether the model can be shipped."
+    if verdict.overall is None:
+        return "Without labels, it is unknown whether the model can be shipped."
+    if verdict.metrics[0]["accuracy_low"] <= verdict.metrics[0]["majority_accuracy"]:
+        return "Do not ship it yet: it is not shown to beat always giving the most common answer."
+    n_untested = list(list_checks(verdict).values()).count(None)
+    limit = f", but {format_count(n_untested, 'checks')} could not be made" if n_untested else ""
+    found = "Only weak spots were found" if problems else "No problem was found"
+    return f"{found}{limit}. Ship it only if this accuracy is enough for your use."
+
+
+def choose_next_step(verdict: Verdict, problems: Sequence[Problem]) -> Statement:
+    """Return the step against the heaviest problem, or else the first advice."""
+    return problems[0].step if problems else list_advice(verdict)[0]
+
+
+def list_checks(verdict: Verdict) -> dict[str, bool | None]:
+    """Say of each check whether the model has passed it. None means that it was not tested."""
+    leaks, has_labels = verdict.leaks, verdict.overall is not None
+    is_searched = has_labels and verdict.columns is not None
+    has_classes = len(verdict.class_accuracies) > 1
+    n_shared = leaks and leaks.n_shared_subjects
+    checks = {
+        "copies of training images": None if leaks is None else not leaks.copies,
+        "subjects shared with the training": None if n_shared is None else not n_shared,
+        "give-aways in the data": not verdict.giveaways if is_searched and has_classes else None,
+        "missed classes": not describe_weak_classes(verdict) if has_labels else None,
+        "failure groups": not verdict.failure_groups if is_searched else None,
+    }
+    if verdict.labelled.outcomes.list_thresholded_classes():
+        checks["decision threshold"] = not verdict.thresholds
+    return checks | verdict.stored.checks
+
+
+def _find_leaks(verdict: Verdict) -> Iterator[Problem]:
+    if not (leaks := verdict.leaks) or not leaks.images:
+        return
+    relation = "show subjects of the training"
+    if leaks.n_copied == len(leaks.images):
+        relation = "are copies of training images"
+    text = f"{len(leaks.images):,} of {leaks.n_searched:,} images {relation}."
+    if leaks.accuracy_without:
+        text += f" On the others, the accuracy is {leaks.accuracy_without.value:.0%}."
+    pair = max(
+        (copy for copy in leaks.copies if copy.tiles), key=lambda x: x.similarity, default=None
+    )
+    captions = ("audited image", "training image")
+    pictures = list(map(Picture, pair.tiles, captions)) if pair else []
+    share = len(leaks.images) / leaks.n_searched
+    yield Problem(
+        UNBELIEVABLE if share >= MIN_SERIOUS_LEAK else WEAK_SPOT,
+        share,
+        "The training data leaks into these images",
+        text,
+        pictures or [Picture(image, "subject of the training") for image in leaks.images[:2]],
+        advise_on_data(verdict)[0],
+    )
+
+
+def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
+    """Yield the strongest give-away. A column weighs less, as it may be a fair sign."""
+    if not verdict.giveaways:
+        return
+    giveaway = min(verdict.giveaways, key=lambda entry: entry.source == "column")
+    accuracy = giveaway.balanced_accuracy.value
+    text = (
+        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with "
+        f"{accuracy:.0%} accuracy, where guessing gives {giveaway.chance:.0%}."
+    )
+    pictures = [Picture(*example) for example in giveaway.examples[:N_PICTURES]]
+    step, tier = Statement(f"Check whether {giveaway.description} restates the label."), WEAK_SPOT
+    if giveaway.source != "column":
+        step, tier = advise_on_data(verdict)[-1], UNBELIEVABLE
+    size = (accuracy - giveaway.chance) / (1 - giveaway.chance)
+    yield Problem(tier, size, "The data gives the label away", text, pictures, step)
+
+
+def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Problem:
+    """Present the findings of one kind by the most costly of them."""
+    first, n_classes = findings[0], len({finding.target for finding in findings})
+    classes = quote_class(verdict, first.target) if n_classes == 1 else f"{n_classes} classes"
+    text = f"It tells {classes} by {first.wording.subject}."
+    for stress in first.stress[:1]:
+        text += (
+            f" When that points to a wrong class, the accuracy falls from "
+            f"{stress.control_accuracy.value:.0%} to {stress.accuracy.value:.0%}."
+        )
+    roles = ("original", "edited to mislead", "edited harmlessly")
+    pictures = [
+        Picture(tile, f"{role}: predicted {quote_class(verdict, prediction)}")
+        for role, (tile, prediction) in zip(roles, first.stress_example, strict=False)
+    ]
+    shown = [Picture(tile, first.wording.caption) for tile in first.row["shown"] or ()]
+    loss, n_caused = first.cost
+    is_mild = first.stress and loss < MIN_SERIOUS_LOSS and not n_caused
+    return Problem(
+        WEAK_SPOT if is_mild else HIDDEN,
+        loss,
+        "The model takes a shortcut",
+        text,
+        pictures or shown[:N_PICTURES],
+        Statement(first.wording.advice),
+    )
+
+
+def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
+    """Yield a threshold that does not suit the images, or else the classes that are missed."""
+    weak = describe_weak_classes(verdict)
+    if not weak and not verdict.thresholds:
+        return
+    worst, rate = next(iter(verdict.class_accuracies.items()))
+    missed = (entry for entry in verdict.confusions if entry.label == worst)
+    pictures = _show_mistakes(
+        verdict, [image for entry in missed for image in entry.images[:N_PICTURES]]
+    )
+    if not verdict.thresholds:
+        step = Statement(
+            f"Check the labels of {quote_class(verdict, worst)}, and add images of it."
+        )
+        step = next(iter(advise_on_threshold(verdict)), step)
+        yield Problem(
+            HIDDEN, 1 - rate.value, "A class is mostly missed", f"It {weak}.", pictures, step
+        )
+        return
+    gain = verdict.thresholds[0]
+    text = (
+        f"Predicting {quote_class(verdict, gain.label)} above a probability of "
+        f"{gain.threshold} would take the accuracy from {gain.accuracy[0]:.0%} to "
+        f"{gain.accuracy[1]:.0%}."
+    )
+    yield Problem(
+        HIDDEN,
+        1 - rate.value,
+        "The decision threshold is wrong for these images",
+        f"It {weak}. {text}" if weak else text,
+        pictures,
+        advise_on_threshold(verdict)[0],
+        is_warned=False,
+    )
+
+
+def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
+    """Yield the group with the most mistakes beyond those that its classes usually have."""
+    if not verdict.failure_groups or verdict.overall is None:
+        return
+    excess_g = [
+        x.error_rate.n * (x.error_rate.value - x.rest_error_rate.value)
+        for x in verdict.failure_groups
+    ]
+    group = verdict.failure_groups[int(np.argmax(excess_g))]
+    description = group.description.replace(f"like {group.images[0][1]}", "alike")
+    text = (
+        f"{description}: {group.error_rate.value:.0%} are wrong, against "
+        f"{group.rest_error_rate.value:.0%} of the others."
+    )
+    yield Problem(
+        WEAK_SPOT,
+        max(excess_g) / verdict.overall.n,
+        "It fails more often on one kind of image",
+        text,
+        _show_mistakes(verdict, group.mistakes),
+        Statement("Label more images like these mistakes, and retrain with them."),
+        is_warned=False,
+    )
+
+
+def _show_mistakes(verdict: Verdict, mistakes: Sequence[ImageName]) -> list[Picture]:
+    """Caption the first mistakes with their labels and their predictions."""
+    images, pictures = verdict.labelled, []
+    for image in islice(mistakes, N_PICTURES):
+        index = images.names.index(image)
+        label, prediction = (
+            quote_class(verdict, int(class_n[index]))
+            for class_n in (images.label_n, images.outcomes.prediction_n)
+        )
+        is_simple = not verdict.is_multi_label
+        pictures.append(
+            Picture(image, f"{label}, predicted {prediction}" if is_simple else "mistake")
+        )
+    return pictures
