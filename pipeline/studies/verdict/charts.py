@@ -108,7 +108,7 @@ def _iter_cells(verdict: Verdict) -> Iterator[tuple[int, int, int, list[ImageNam
 
 def _list_class_intervals(verdict: Verdict) -> list[list[Any]]:
     return [
-        [verdict.name_class(label), *np.round(rate[:3], 4).tolist(), rate.n]
+        [verdict.name_class(label), *np.round(rate[:3], 6).tolist(), rate.n]
         for label, rate in verdict.class_accuracies.items()
     ]
 
@@ -116,7 +116,7 @@ def _list_class_intervals(verdict: Verdict) -> list[list[Any]]:
 def _list_group_intervals(verdict: Verdict) -> list[list[Any]]:
     rates = ((group.description, group.error_rate) for group in verdict.failure_groups)
     return [
-        [name, *np.round([1 - error.value, 1 - error.high, 1 - error.low], 4).tolist(), error.n]
+        [name, *np.round([1 - error.value, 1 - error.high, 1 - error.low], 6).tolist(), error.n]
         for name, error in rates
     ]
 

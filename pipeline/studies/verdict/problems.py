@@ -226,7 +226,7 @@ def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
         for x in verdict.failure_groups
     ]
     group = verdict.failure_groups[int(np.argmax(excess_g))]
-    description = group.description.replace(f"like {group.images[0][1]}", "alike")
+    description = group.description.replace(f"look like {group.images[0][1]}", "share one look")
     text = (
         f"{description}: {group.error_rate.value:.0%} are wrong, against "
         f"{group.rest_error_rate.value:.0%} of the others."

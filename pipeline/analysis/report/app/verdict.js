@@ -18,7 +18,7 @@ function buildIntervals(entries) {
   const rows = entries.map(([name, value, low, high, size]) => createElement(
     "tr",
     {},
-    createElement("th", { scope: "row" }, name),
+    createElement("th", { scope: "row", title: name }, name),
     createElement("td", {}, drawInterval(value, low, high)),
     createElement("td", { title: `${formatPercent(low)} to ${formatPercent(high)}` }, `${formatPercent(value)} of ${size}`),
   ));
