@@ -238,7 +238,7 @@ def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[s
         elif not status.counters.forwards and not status.done:
             remarks.append("starting")
         elif not status.done:
-            remarks.append(f"{status.counters.forwards:,} passes of the model")
+            remarks.append(f"forward passes: {status.counters.forwards:,}")
     if status.cells:
         n_done = sum(cell.done >= cell.rows for cell in status.cells)
         remarks.append(f"{n_done}/{len(status.cells) + status.pending_cells} cells")

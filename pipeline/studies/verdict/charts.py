@@ -19,7 +19,9 @@ MAX_CURVE_CLASSES = 20
 """The classes with the lowest accuracy get curves, and they form the confusion matrix in W&B."""
 N_CURVE_POINTS = 100
 N_THRESHOLDS = 200
-MAX_LISTED_CELLS, MAX_NAMES_PER_CELL, MAX_TILES_PER_CELL = 2000, 24, 8
+MAX_NAMES, MAX_NAMES_PER_CELL, MAX_TILES_PER_CELL = 40_000, 24, 8
+"""The page names this many images at most. The cells share them, the largest confusions first."""
+MAX_TRACKED_CELLS = 10_000
 MAX_TRACKED_MISTAKES = 1000
 
 DrawImage = Callable[[ImageName], str | None]
@@ -30,11 +32,12 @@ def build_chart_data(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[st
     cells = [] if verdict.is_multi_label else list(_iter_cells(verdict))
     labels = {label for cell in cells for label in cell[:2]}
     examples = {}
-    for label, prediction, _, images in cells[:MAX_LISTED_CELLS]:
-        drawn = images[: min(n_tiles, MAX_TILES_PER_CELL)]
+    n_names = int(np.clip(MAX_NAMES // max(1, len(cells)), 3, MAX_NAMES_PER_CELL))
+    for label, prediction, _, images in cells[: MAX_NAMES // n_names]:
+        drawn = images[: min(n_tiles, n_names, MAX_TILES_PER_CELL)]
         n_tiles -= len(drawn)
         examples[f"{label},{prediction}"] = {
-            "keys": [key for _, key in images[:MAX_NAMES_PER_CELL]],
+            "keys": [key for _, key in images[:n_names]],
             "tiles": list(map(draw, drawn)),
         }
     return {
@@ -58,7 +61,7 @@ def build_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, P
     ]
     columns = ("name", "accuracy", "low", "high", "images")
     panels = {
-        "confusion_matrix": Panel("matrix", matrix[: MAX_LISTED_CELLS * 5]),
+        "confusion_matrix": Panel("matrix", matrix[:MAX_TRACKED_CELLS]),
         "classes": Panel(
             "bars", [dict(zip(columns, x, strict=True)) for x in _list_class_intervals(verdict)]
         ),

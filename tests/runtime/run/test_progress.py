@@ -53,39 +53,35 @@ def test_progress_marker_exists_only_after_a_finished_image(tmp_path, monkeypatc
     assert (tmp_path / "marker").exists() == bool(done)
 
 
-def test_milestones_print_immediately_and_other_lines_every_ten_seconds():
+def test_a_log_gets_two_lines_a_minute_and_the_first_failure_at_once():
     run = SimulatedRun()
-    run.now = 60.0  # Lines are more frequent in the first minute.
     run.advance(images=5, total_is_known=False)
-    run.advance(**make_status())
-    run.advance(**make_status(forwards=4))
-    for step in range(60):  # These steps take 30 s.
-        run.advance(**make_status(forwards=8 + 4 * step))
-    run.advance(**make_status(done=1, forwards=250))
-    run.advance(**make_status(done=1, forwards=250, failures={"no image": 1}))
-    assert run.lines[0] == "indexing shards: 5 images found, 60 s so far"
-    assert run.lines[1] == "0/8 images, starting, 61 s so far"
-    assert len(run.lines) == 3 + 3 + 2
-    assert "1/8 images, 12 %, " in run.lines[6]
-    assert run.lines[7].endswith("to go, 1 row failed: no image (1)")
+    for step in range(130):  # These steps take 65 s.
+        run.advance(**make_status(done=step // 100, forwards=2 * step))
+    run.advance(**make_status(done=1, forwards=260, failures={"no image": 1}))
+    start, early, later, failure = run.lines
+    assert start == "indexing shards: 5 images found, 0 s so far"
+    assert early == "0/8 images, 2 in progress, forward passes: 118, 30 s so far"
+    assert later.startswith("1/8 images, 12 %, ") and later.endswith(" to go")
+    assert failure.endswith("to go, 1 row failed: no image (1)")
 
 
 def test_a_step_about_classes_counts_classes_and_names_no_image():
     run = SimulatedRun()
     run.progress.unit, run.progress.stage = "classes", "Context"
     for step in range(1, 30):
-        run.advance(**make_status(done=1, forwards=25 * step), slowest=("s.tar/17", 95.0))
+        run.advance(2, **make_status(done=1, forwards=25 * step), slowest=("s.tar/17", 95.0))
     assert run.lines[-1].startswith("Context: 1/8 classes, ")
     assert ", one of the classes has been running for 95 s, " in run.lines[-1]
 
 
-def test_lines_are_under_five_seconds_apart_during_startup():
+def test_a_short_step_after_a_recent_line_prints_nothing():
     run = SimulatedRun()
-    starting = (ActorStatus(name="a", state="starting"),)
-    for _ in range(40):
-        run.advance(**make_status(in_flight=0), actors=starting)
-    assert len(run.lines) == 5
-    assert run.lines[1] == "0/8 images, starting, 4 s so far"
+    run.progress.is_step, run.progress.printed_at = True, -5.0
+    with run.progress:
+        run.advance(**make_status(forwards=100))
+        run.advance(**make_status(done=8, in_flight=0, forwards=800))
+    assert run.lines == []
 
 
 def test_final_line_is_printed_once():
@@ -102,10 +98,10 @@ def test_final_line_is_printed_once():
 def test_the_percentage_agrees_with_the_count_and_is_a_hundred_only_at_the_end():
     run = SimulatedRun()
     run.advance(seconds=0, **make_status(forwards=1))
-    run.advance(seconds=20, **make_status(forwards=712))
-    assert run.lines[-1] == "0/8 images, 2 in progress, 2 to 5 s to go, 20 s so far"
-    run.advance(seconds=20, **make_status(images=1000, done=999, in_flight=1, forwards=900))
-    assert run.lines[-1] == "999/1000 images, 99 %, 1 in progress, 40 s so far"
+    run.advance(seconds=30, **make_status(forwards=712))
+    assert run.lines[-1] == "0/8 images, 2 in progress, forward passes: 712, 30 s so far"
+    run.advance(seconds=30, **make_status(images=1000, done=999, in_flight=1, forwards=900))
+    assert run.lines[-1] == "999/1000 images, 99 %, 1 in progress, 60 s so far"
 
 
 def test_remaining_time_range_widens_with_rate_variation():
@@ -113,7 +109,8 @@ def test_remaining_time_range_widens_with_rate_variation():
     for step in range(13):
         for estimator, done in ((steady, 100 * step), (unsteady, 100 * step + 80 * (step % 2))):
             estimator.update(
-                5.0 * step, Status(images=8, forwards=2400, counters=Counters(forwards=done))
+                5.0 * step,
+                Status(images=8, done=1, forwards=2400, counters=Counters(forwards=done)),
             )
         assert (steady.remaining_s is None) == (step < 3)
     assert steady.rate == 20 and steady.remaining_s == pytest.approx((60 / 1.05, 60 / 0.95))
