@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 OUT ?= runs/quickstart
 TESTERS ?= 3
 PLAIN := not gpu and not slow and not browser
-# containers set it, and then each tester and each job compiles the project and its tests anew
+# Containers set this variable, and each test process would then compile the project anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help setup quickstart undesirable answers test test-all fuzz faults hosts cluster lint format docs notebooks reference benchmark clean
@@ -37,36 +37,36 @@ $(VENV)/.ready: $(VENV)/.demo
 quickstart: $(VENV)/.demo ## a first picture, and the audit of a model with a shortcut
 	$(BIN)/pixel-quorum quickstart out=$(OUT)
 
-undesirable: $(VENV)/.demo ## which pixels stand in the true class's way
+undesirable: $(VENV)/.demo ## find the pixels that stand in the true class's way
 	$(BIN)/pixel-quorum demo
 	$(BIN)/pixel-quorum undesirable experiment=undesirable_demo
 	$(BIN)/pixel-quorum aggregate out=runs/undesirable
 
-answers: setup ## which pixels carry a box, a region, a word: small networks trained on digits
+answers: setup ## explain a box, a region and a word of small networks that are trained on digits
 	$(BIN)/pixel-quorum answers
 	$(BIN)/pixel-quorum aggregate out=runs/answers
 
 test: setup ## the quick tests, in TESTERS=3 processes, with a run from photographs to its report
 	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m 'not thorough and $(PLAIN)'
 
-# testers import and collect once for both kinds; beside `test`, the quick ones are left to that
+# Together with `test`, this target leaves out the quick tests.
 QUICK := $(filter test,$(MAKECMDGOALS))
 test-all: setup $(QUICK) ## all tests but those that need a GPU, a browser or minutes
 	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m '$(if $(QUICK),thorough and )$(PLAIN)'
 
-fuzz: setup ## tens of thousands of made-up tars, images, settings and result files
+fuzz: setup ## read tens of thousands of generated tars, images, settings and result files
 	FUZZ=1 $(BIN)/python -m pytest tests/data/test_generated_inputs.py tests/core/storage/test_generated_files.py tests/runtime/config/test_generated_overrides.py
 
-faults: setup ## processes of real clusters are killed; takes a while
+faults: setup ## kill processes of real runs, which takes a while
 	$(BIN)/python -m pytest -m slow -s tests/runtime/run/test_faults.py
 
-hosts: setup ## several hosts on this machine lose their power, their cables and their store; needs root
+hosts: setup ## test faults of simulated hosts, their network and their object store; needs root
 	@$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/runtime/run/test_hosts.py
 	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_audit_on_hosts.py
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/runtime/run/test_gpu_utilisation.py
 
-cluster: setup ## the cluster of docs/clusters.md on this machine: a head with a token, jobs sent to it; Slurm where it is installed
+cluster: setup ## submit jobs to a Ray head on this machine, and to Slurm where it is installed
 	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_ray_jobs.py tests/runtime/submission/test_slurm.py
 
 lint: setup ## ruff, pyright, import-linter
@@ -88,11 +88,11 @@ docs: setup ## the manual as a website in build/site; a broken link or anchor is
 notebooks: setup ## renew the outputs that are stored in the notebooks
 	$(BIN)/python -m docs.notebooks
 
-reference: setup ## docs/reference.md, of conf and schemas
+reference: setup ## write docs/reference from conf/ and the schemas
 	$(BIN)/python -m docs.reference
 	$(BIN)/python -m docs.labels
 
-benchmark: setup ## against the naive schedule, and what the host costs
+benchmark: setup ## time the search against a naive implementation, and the work around the model
 	$(BIN)/python -m benchmarks.moxi --every 28
 	$(BIN)/python -m benchmarks.host
 

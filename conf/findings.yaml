@@ -13,7 +13,7 @@ images: 24  # The largest number of a group's images from which its cues are est
 groups: 10000  # The largest number of groups to test. Large groups are tested first.
 confidence: 0.95  # The confidence level of the intervals.
 detector: google/owlvit-base-patch32  # The OWL-ViT model, on the hub or in a folder, that locates objects if there are no boxes or masks. null locates nothing.
-image_text_model: google/siglip-base-patch16-224  # The SigLIP model that checks class names for the detector, and names concepts. null does neither.
+image_text_model: google/siglip-base-patch16-224  # The SigLIP model that checks class names for the detector, and names concepts. null does neither, and thus also switches off the detector.
 phrases: {}  # What the detector looks for instead of a class's name, as in 'phrases.n042=sea bird'.
 kinds: []  # Further kinds of shortcut to test, from packages in plugins, as in 'kinds=[mypkg.tint.Tint]'.
 duplicates: true  # Whether near-duplicates count as one image in intervals and tests.

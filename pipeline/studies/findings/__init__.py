@@ -30,11 +30,12 @@ Terms:
     stress test: The accuracy on images in which a finding points to a wrong class.
     impact: The real mistakes that removing or restoring a finding corrects.
 
-`steps` runs the steps in turn. `first_pass` looks at every image once, and `duplicates` sets copies
-aside. The package `locating` finds the objects of images without boxes. The package `concepts`
-tests the context and the concepts of each class. Cues take three steps: `trials` (of the groups
-that `cue_groups` forms, judged by `cue_findings`), `census` and `cures`. The package `swaps` tests
-the edge and the kinds of plugins, and `stress_work` weighs all findings.
+`steps` runs the steps in turn. `first_pass` looks at every image once, `image_rows` reads its rows,
+and `duplicates` sets copies aside. The package `locating` finds the objects of images without
+boxes. The package `concepts` tests the context and the concepts of each class. Cues take three
+steps: `trials` (of the groups that `cue_groups` forms, judged by `cue_findings`), `census` and
+`cures`. The package `swaps` tests the edge and the kinds of plugins. It shares `paired_tests` with
+the concepts, and `stress_work` weighs all findings.
 
 The code after the tests knows only two interfaces: a `Shortcut` holds a result and its wording, and
 an `Editor` builds its images. `results` reads the outcome, `study` and `section` present it, and

@@ -1,6 +1,6 @@
 """The verdict of an audit: how good the model is, where it fails, why, and what to do next.
 
-Apart from `steps`, everything here is computed from stored rows.
+Apart from `steps` and `shared_work`, everything here is computed from stored rows.
 
 Terms:
     split: A way to pick some images without looking at the model's mistakes, such as `camera = B`.
@@ -9,7 +9,7 @@ Terms:
 
 Modules:
     audited_data: Chooses the held-out images and the training images.
-    steps: Finds the subjects, leaks and looks, which `audit_setup` stores.
+    steps: The order of an audit. `audit_setup` stores its subjects, leaks and looks.
     leaks, subjects, giveaways: Whether the images can show the accuracy.
     thresholds: Whether another decision threshold would remove many mistakes.
     remedies: Whether other biases, a new last layer or another backbone would help.
@@ -19,6 +19,9 @@ Modules:
     results: The `Verdict`.
     sentences: The verdict in words, from `metric_sentences`, `data_sentences` and `shortcuts`.
     advice: What to do next.
+    problems: The ranked problems and the checks, which `terminal` and the first screen show.
+    charts: The numbers behind the charts.
+    checkpoint_choice, shared_work: The comparison of several checkpoints, and what they share.
     records: The verdict as JSON and as tables.
     presentation: The verdict in the report and in trackers.
 """

@@ -103,9 +103,13 @@ def _iter_cells(verdict: Verdict) -> Iterator[tuple[int, int, int, list[ImageNam
         yield label, prediction, len(images), images
     labelled = verdict.labelled
     right_m = np.flatnonzero(~labelled.is_wrong_n)
+    right_m = right_m[labelled.label_n[right_m].argsort(kind="stable")]
+    label_m = labelled.label_n[right_m]
     for label, rate in verdict.class_accuracies.items():
         if rate.n_counted:
-            members = right_m[labelled.label_n[right_m] == label][:MAX_NAMES_PER_CELL]
+            members = right_m[label_m.searchsorted(label) :][
+                : min(rate.n_counted, MAX_NAMES_PER_CELL)
+            ]
             yield label, label, rate.n_counted, [labelled.names[index] for index in members]
 
 
