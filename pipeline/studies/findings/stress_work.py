@@ -99,13 +99,14 @@ class StressWork(GroupWork):
                 _, pair, predictions = examination
                 if pair and test in DIRECTIONS and _shows_reliance(record, predictions):
                     n_flips[test] += 1
-                    if test not in examples:
+                    is_clear = test == "removed" or predictions[0] == probe.target
+                    if is_clear and test not in examples:
                         sides = (probe.clip(side) for side in (trio.image.pixels_CHW, *pair))
                         examples[test] = {
                             "shown": [encode_tile(image.with_image(side)) for side in sides],
                             "said_before": [record.prediction, *predictions],
                         }
-        example = examples[n_flips.most_common(1)[0][0]] if examples else {}
+        example = examples[max(examples, key=n_flips.__getitem__)] if examples else {}
         return [{"stress": outcomes} | example | probe.cost]
 
 

@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-import numpy as np
-
 from ...analysis.statistics.units import ImageName
 from ...core.system.counts import format_count
 from ..findings.results import AnyFinding
@@ -25,6 +23,8 @@ N_PICTURES = 3
 UNBELIEVABLE, HIDDEN, WEAK_SPOT = 2, 1, 0
 MIN_SERIOUS_LEAK = 0.02
 """A smaller share of leaked images can hardly move the accuracy."""
+MIN_DECISIVE_GIVEAWAY = 0.8
+"""A give-away that rises this far from chance to perfection could explain the whole accuracy."""
 MIN_SERIOUS_LOSS = 0.1
 """A shortcut is only a weak spot if it causes no mistake, and loses less in its stress test."""
 
@@ -74,7 +74,7 @@ def state_readiness(verdict: Verdict, problems: Sequence[Problem]) -> str:
     if tier == UNBELIEVABLE:
         return "Do not ship it yet: these images cannot show how good the model is."
     if tier == HIDDEN:
-        return "Do not ship it yet: the model is less reliable than its accuracy suggests."
+        return "Do not ship it yet: its accuracy hides a serious problem."
     if verdict.pending:
         return "It is too early to say whether the model can be shipped."
     if verdict.overall is None:
@@ -147,9 +147,10 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     )
     pictures = [Picture(*example) for example in giveaway.examples[:N_PICTURES]]
     step, tier = Statement(f"Check whether {giveaway.description} restates the label."), WEAK_SPOT
-    if giveaway.source != "column":
-        step, tier = advise_on_data(verdict)[-1], UNBELIEVABLE
     size = (accuracy - giveaway.chance) / (1 - giveaway.chance)
+    if giveaway.source != "column":
+        step = advise_on_data(verdict)[-1]
+        tier = UNBELIEVABLE if size >= MIN_DECISIVE_GIVEAWAY else HIDDEN
     yield Problem(tier, size, "The data gives the label away", text, pictures, step)
 
 
@@ -157,7 +158,7 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     """Present the findings of one kind by the most costly of them."""
     first, n_classes = findings[0], len({finding.target for finding in findings})
     classes = quote_class(verdict, first.target) if n_classes == 1 else f"{n_classes} classes"
-    text = f"It tells {classes} by {first.wording.subject}."
+    text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
             f" When that points to a wrong class, the accuracy falls from "
@@ -218,22 +219,18 @@ def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
 
 
 def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
-    """Yield the group with the most mistakes beyond those that its classes usually have."""
+    """Yield the worst group, which the headline may cite too."""
     if not verdict.failure_groups or verdict.overall is None:
         return
-    excess_g = [
-        x.error_rate.n * (x.error_rate.value - x.rest_error_rate.value)
-        for x in verdict.failure_groups
-    ]
-    group = verdict.failure_groups[int(np.argmax(excess_g))]
+    group = max(verdict.failure_groups, key=lambda entry: entry.error_rate.value)
     description = group.description.replace(f"look like {group.images[0][1]}", "share one look")
     text = (
-        f"{description}: {group.error_rate.value:.0%} are wrong, against "
+        f"{description}: {group.error_rate.n_counted} of {group.error_rate.n} are wrong, against "
         f"{group.rest_error_rate.value:.0%} of the others."
     )
     yield Problem(
         WEAK_SPOT,
-        max(excess_g) / verdict.overall.n,
+        group.error_rate.n_counted / verdict.overall.n,
         "It fails more often on one kind of image",
         text,
         _show_mistakes(verdict, group.mistakes),

@@ -23,6 +23,7 @@ from pipeline.studies.findings import image_rows
 from pipeline.studies.findings.rows import EVIDENCE
 from pipeline.studies.similarity import leaks
 from pipeline.studies.verdict import failure_groups
+from pipeline.studies.verdict.checkpoint_choice import Candidate, choose_checkpoint
 from tests.studies.verdict.test_verdict import QUICK, audit, project, save_pets_on_grass  # noqa: F401
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline
@@ -96,8 +97,9 @@ def test_the_normal_tail_of_a_large_split_is_close_to_the_exact_tail():
 
 
 @pytest.mark.thorough
-def test_a_sweep_of_remote_checkpoints_shares_its_work_and_ships_the_sound_one(monkeypatch, capsys):
-    """Two checkpoints are always right, but one of them would follow the grass elsewhere."""
+def test_a_sweep_of_remote_checkpoints_shares_its_work_and_rejects_the_worse_one(
+    monkeypatch, capsys
+):
     save_pets_on_grass()
     for name, grass in (("wrong", 20), ("risky", 8), ("sound", 0)):
         with fsspec.open(f"memory://sweep/{name}.pth", "wb") as file:
@@ -122,6 +124,26 @@ def test_a_sweep_of_remote_checkpoints_shares_its_work_and_ships_the_sound_one(m
     assert wrong["difference_high"] < 0 == risky["difference"] == sound["difference"]
     assert "Of these, ship model.weights=memory://sweep/" in capsys.readouterr().out
     assert not wrong["ship"] and risky["ship"] != sound["ship"]
-    assert sound["ship"] or risky["stress_loss"] < 0.2
     runs = [read_wandb_run(folder) for folder in Path("run").glob("**/wandb/offline-run-*")]
     assert len(runs) == 4 and {run["run"][0]["run_group"] for run in runs} == {"run"}
+
+
+@pytest.mark.parametrize(("n_more_mistakes", "shipped"), [(2, "robust"), (40, "fragile")])
+def test_a_milder_shortcut_decides_only_between_equally_accurate_checkpoints(
+    n_more_mistakes, shipped
+):
+    def describe(name, n_mistakes, stress_loss):
+        return Candidate(
+            name=name,
+            record={"checkpoint": name, "shortcuts": 1, "stress_loss": stress_loss},
+            doubts=[f"The verdict on {name}."],
+            names=[("shard", str(number)) for number in range(400)],
+            stratum_n=np.arange(400) % 2,
+            unit_n=np.arange(400),
+            is_right_n=np.arange(400) >= n_mistakes,
+        )
+
+    candidates = [describe("fragile", 20, 0.6), describe("robust", 20 + n_more_mistakes, 0.1)]
+    summary = choose_checkpoint(candidates, None, 0.95)
+    assert [row["checkpoint"] for row in summary.rows if row["ship"]] == [shipped]
+    assert f"The verdict on {shipped}." in summary.terminal_text
