@@ -214,6 +214,7 @@ class RunSession(ExitStack):
         self._unit = "images"
         self._stage = ""
         self._printed_at = -math.inf
+        self._has_announced_step = False
         self._status_before_run = Status(images=0)
         self._status = Status(images=0)
 
@@ -542,7 +543,7 @@ class RunSession(ExitStack):
         started_at = time.monotonic()
         if self.on_worklist:
             self.on_worklist(worklist)
-        elif not self._stage:
+        elif self._should_announce_rows():
             _announce_work(run.options.out, worklist, self._unit)
         release_freed_memory()  # The checks have run the model, which only the workers do from now.
         pool = self._wait_for_workers(run)
@@ -686,9 +687,16 @@ class RunSession(ExitStack):
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
         """Print that all rows are stored, and count the run as finished in the progress display."""
-        if not self._stage:
+        if self._should_announce_rows():
             _log(f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute")
         self._show_progress(Status(images=0), run.cell_name)
+
+    def _should_announce_rows(self) -> bool:
+        """Return whether to count the stored rows aloud. Of many steps, only the first does."""
+        if not self._stage:
+            return True
+        is_first, self._has_announced_step = not self._has_announced_step, True
+        return is_first
 
     def _show_progress(self, status: Status, cell_name: str) -> None:
         """Display the progress of the current run together with that of the earlier runs."""

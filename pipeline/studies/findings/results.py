@@ -111,15 +111,18 @@ class StoredFindings:
     def checks(self) -> dict[str, bool | None]:
         """Whether the model passes each family of tests, or None if that was not tested whole."""
         families: dict[str, tuple[Sequence[Shortcut], bool]] = {
-            "backgrounds": (self.contexts, bool(self.contexts) and not self.untested_contexts),
-            "marks and colours": (self.cues, bool(self.manifest.get("groups"))),
+            "reliance on backgrounds": (
+                self.contexts,
+                bool(self.contexts) and not self.untested_contexts,
+            ),
+            "reliance on stamps and tints": (self.cues, bool(self.manifest.get("groups"))),
         }
         for name, record in self.manifest.get("kinds", {}).items():
             swaps = [swap for swap in self.swaps if swap.kind == name]
-            families[record["description"]] = (swaps, bool(swaps))
+            families[f"reliance on {record['description']}"] = (swaps, bool(swaps))
         ids = {finding.id for finding in self.findings}
         if any(part.id in ids for part in self.parts):
-            families["other things beside the object"] = (self.parts, True)
+            families["reliance on other things beside the object"] = (self.parts, True)
         return {
             title: False if any(entry.id in ids for entry in entries) else is_tested or None
             for title, (entries, is_tested) in families.items()

@@ -97,11 +97,11 @@ def advise_on_data(verdict: Verdict) -> list[Statement]:
     """Return how to get images whose accuracy can be believed."""
     advice = []
     if (leaks := verdict.leaks) and leaks.images:
-        unit = "subject" if leaks.n_shared_subjects else "picture"
-        text = f"Split the data again, with all images of one {unit} on one side, and retrain."
+        unit = "images of one subject" if leaks.n_shared_subjects else "copies of a picture"
+        text = f"Split the data again, with all {unit} in the same split, and retrain."
         settings = []
         if leaks.clean_images:
-            text += " To audit only the clean images, use a new out and add:"
+            text += " To judge only the clean images, audit into a new run directory with:"
             settings = [f"dataset.keys={redact_secrets(verdict.out).rstrip('/')}/{CLEAN_LIST_PATH}"]
             settings += [f"dataset.split={verdict.setup.split}"] if verdict.setup.split else []
         advice.append(Statement(text, shlex.join(settings)))

@@ -8,6 +8,8 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from scipy.special import logit
+
 from ...analysis.statistics.units import ImageName
 from ...core.system.counts import format_count
 from ..findings.results import AnyFinding
@@ -17,6 +19,7 @@ from .metric_sentences import describe_weak_classes
 from .results import Verdict
 from .shortcuts import group_findings
 from .statements import Statement, quote_class
+from .thresholds import ThresholdGain
 
 MAX_PROBLEMS = 3
 N_PICTURES = 3
@@ -101,8 +104,12 @@ def list_checks(verdict: Verdict) -> dict[str, bool | None]:
     checks = {
         "copies of training images": None if leaks is None else not leaks.copies,
         "subjects shared with the training": None if n_shared is None else not n_shared,
-        "give-aways in the data": not verdict.giveaways if is_searched and has_classes else None,
-        "missed classes": not describe_weak_classes(verdict) if has_labels else None,
+        "labels given away by the data": not verdict.giveaways
+        if is_searched and has_classes
+        else None,
+        "classes that are mostly missed": not describe_weak_classes(verdict)
+        if has_labels
+        else None,
         "failure groups": not verdict.failure_groups if is_searched else None,
     }
     if verdict.labelled.outcomes.list_thresholded_classes():
@@ -142,8 +149,8 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     giveaway = min(verdict.giveaways, key=lambda entry: entry.source == "column")
     accuracy = giveaway.balanced_accuracy.value
     text = (
-        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with "
-        f"{accuracy:.0%} accuracy, where guessing gives {giveaway.chance:.0%}."
+        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
+        f"balanced accuracy of {accuracy:.0%}, where guessing gives {giveaway.chance:.0%}."
     )
     pictures = [Picture(*example) for example in giveaway.examples[:N_PICTURES]]
     step, tier = Statement(f"Check whether {giveaway.description} restates the label."), WEAK_SPOT
@@ -161,8 +168,8 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
-            f" When that points to a wrong class, the accuracy falls from "
-            f"{stress.control_accuracy.value:.0%} to {stress.accuracy.value:.0%}."
+            f" In a test that edits it to mislead, {stress.accuracy.value:.0%} of the images are "
+            f"right, against {stress.control_accuracy.value:.0%} after a harmless edit."
         )
     roles = ("original", "edited to mislead", "edited harmlessly")
     pictures = [
@@ -205,8 +212,8 @@ def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
     text = (
         f"Predicting {quote_class(verdict, gain.label)} above a probability of "
         f"{gain.threshold} would take the accuracy from {gain.accuracy[0]:.0%} to "
-        f"{gain.accuracy[1]:.0%}."
-    )
+        f"{gain.accuracy[1]:.0%}. {_describe_price(verdict, gain)}"
+    ).strip()
     yield Problem(
         HIDDEN,
         1 - rate.value,
@@ -218,12 +225,25 @@ def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
     )
 
 
+def _describe_price(verdict: Verdict, gain: ThresholdGain) -> str:
+    """Say how many more images of the thresholded class would be missed, if any."""
+    _, is_true_m, is_predicted_m, log_odds_m, _ = verdict.labelled.outcomes.build_task(gain.label)
+    assert log_odds_m is not None
+    n_before = int((is_true_m & ~is_predicted_m).sum())
+    n_after = int((is_true_m & (log_odds_m <= logit(gain.threshold))).sum())
+    if n_after <= n_before:
+        return ""
+    return f"It would then miss {n_after} images of that class instead of {n_before}."
+
+
 def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
     """Yield the worst group, which the headline may cite too."""
     if not verdict.failure_groups or verdict.overall is None:
         return
     group = max(verdict.failure_groups, key=lambda entry: entry.error_rate.value)
-    description = group.description.replace(f"look like {group.images[0][1]}", "share one look")
+    description = group.description.replace(
+        f"look like {group.images[0][1]}", "form one cluster by their look"
+    )
     text = (
         f"{description}: {group.error_rate.n_counted} of {group.error_rate.n} are wrong, against "
         f"{group.rest_error_rate.value:.0%} of the others."
@@ -250,6 +270,6 @@ def _show_mistakes(verdict: Verdict, mistakes: Sequence[ImageName]) -> list[Pict
         )
         is_simple = not verdict.is_multi_label
         pictures.append(
-            Picture(image, f"{label}, predicted {prediction}" if is_simple else "mistake")
+            Picture(image, f"labelled {label}, predicted {prediction}" if is_simple else "mistake")
         )
     return pictures

@@ -43,8 +43,8 @@ def state_headline(verdict: Verdict) -> str:
     if weak := describe_weak_classes(verdict):
         objections.append(f"it {weak}")
     if verdict.failure_groups and not objections:
-        worst = max(group.error_rate.value for group in verdict.failure_groups)
-        objections.append(f"on {1 - worst:.0%} in its worst group")
+        worst = max(group.error_rate for group in verdict.failure_groups)
+        objections.append(f"on {1 - worst.value:.0%} of the {worst.n} images in its worst group")
     return f"{text}, but {', and '.join(objections)}." if objections else f"{text}."
 
 

@@ -57,7 +57,8 @@ def test_the_verdict_precedes_the_evidence(finished_audit):
     )
     # The three grey images are copies and hold all misses, which widens [74, 97].
     assert "For 27 of 30 images (90% [65, 98])" in output
-    assert "28 independent units" in output and "Hiding a median of 3 of 16" in output
+    assert "28 independent units" in (out / "report" / "index.html").read_text()
+    assert "Hiding a median of 3 of 16" in output
     assert "The total includes 3 images whose class even a blank image gets" in output
     assert "For 3 images, the model predicts the same class for a blank image" in output
     assert output.rstrip().endswith(f"report: {out}/report/index.html")

@@ -2,6 +2,8 @@ import numpy as np
 import pytest
 from PIL import JpegImagePlugin
 
+from pipeline.core.storage import Storage
+from pipeline.studies.findings.manifest import read_manifest
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 
@@ -9,7 +11,7 @@ SIZE = (1200, 900)
 
 
 @pytest.mark.thorough
-def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monkeypatch, capsys):
+def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monkeypatch):
     use_inline_workers(monkeypatch)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     rng, names = np.random.default_rng(0), ["cat", "dog"] * 14
@@ -22,6 +24,5 @@ def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monk
     )
     settings = [f"out={tmp_path}/run", "findings.image_text_model=null", "plugins=[tests]"]
     run_job_inline("audit", str(tmp_path / "pets"), *pets.SETTINGS, *settings)
-    output = capsys.readouterr().out
-    assert "Concepts:" in output and "Trials:" in output
+    assert {"concepts", "trials"} <= read_manifest(Storage(f"{tmp_path}/run")).keys()
     assert decoded_sizes.count(SIZE) == len(names)

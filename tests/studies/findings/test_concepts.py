@@ -416,11 +416,14 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
         "pipeline.studies.findings.steps.plan_concept_classes": kill_process
     }
     JobProcess("findings", *arguments, patched=patched).wait()
-    assert len(RunDir(str(tmp_path), EVIDENCE).read()) == 2 * PER_CLASS + 2
+    run = RunDir(str(tmp_path), EVIDENCE)
+    parts_before, n_rows_before = set(run.list_parts()), len(run.read())
     finished = run_job("findings", *arguments)
-    before_concepts, after = finished.stdout.split("\nConcepts:")
-    assert "computing" not in before_concepts and "computing 4 rows of 2 classes" in after
-    assert "2/2 classes, 100 %" in finished.stderr and "1/1 groups, 100 %" in finished.stderr
+    assert "nothing to compute" in finished.stdout and "Step 7 of 9, " in finished.stderr
+    new_parts = map(run.get_part_path, set(run.list_parts()) - parts_before)
+    new_steps = {run.read_part_metadata(path)["config"]["step"] for path in new_parts}
+    assert n_rows_before > 2 * PER_CLASS and "concepts" in new_steps
+    assert new_steps.isdisjoint(["evidence", "context", "trials", "swaps"])
     resumed = pixel_quorum.load_findings(tmp_path, plugins=["tests"])
     assert [concept.summary for concept in resumed.concepts] == [
         pytest.approx(concept.summary) for concept in stored.concepts

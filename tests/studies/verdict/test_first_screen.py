@@ -65,7 +65,7 @@ def test_a_leak_outweighs_a_wrong_threshold_and_either_stops_the_shipping(tmp_pa
 def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     verdict, _ = judge(tmp_path)
     passed = [title for title, state in list_checks(verdict).items() if state]
-    assert passed == ["missed classes", "decision threshold"]
+    assert passed == ["classes that are mostly missed", "decision threshold"]
     assert "but 6 checks could not be made" in state_readiness(verdict, list_problems(verdict))
 
 
