@@ -117,5 +117,5 @@ def test_ranges_of_ages_and_dates_are_candidate_failure_groups():
     ages = [*map(str, range(71, 90)), "90+"]
     dates = [f"{day}/03/2024" for day in range(1, 21)]
     for cells, bound in ((ages, "81"), (dates, "2024-03-11")):
-        members = {split.condition: split.is_member_n for split in split_by_column("x", cells)}
+        members = {split.condition: split.mark(20) for split in split_by_column("x", cells)}
         assert members[f"with x at least {bound}"].tolist() == [False] * 10 + [True] * 10

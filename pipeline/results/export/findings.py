@@ -79,7 +79,7 @@ def export_findings(run: RunDir, settings: Mapping[str, Any]) -> str:
     aggregation = AggregationOptions(confidence=options.confidence, plugins=options.plugins)
     stored = load_findings(run, aggregation)
     findings, evidence, reader = stored.findings, stored.evidence, stored.image_reader
-    if findings:  # In a large dataset, an image outside the sample lacks these two columns.
+    if evidence["heat"].null_count:  # In a large dataset, only a sample has heatmaps.
         ids = {format_image_id(row["shard"], row["key"]) for x in findings for row in x.images}
         evidence = evidence.filter(pc.is_in(format_image_ids(evidence), pa.array(ids, pa.string())))
         evidence = attach_columns(run, stored.manifest["evidence"], evidence, ["heat", "cells"])

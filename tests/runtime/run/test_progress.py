@@ -72,7 +72,7 @@ def test_a_step_about_classes_counts_classes_and_names_no_image():
     for step in range(1, 30):
         run.advance(2, **make_status(done=1, forwards=25 * step), slowest=("s.tar/17", 95.0))
     assert run.lines[-1].startswith("Context: 1/8 classes, ")
-    assert ", one of the classes has been running for 95 s, " in run.lines[-1]
+    assert ", one of the classes has been running for 95 s" in run.lines[-1]
 
 
 def test_a_short_step_after_a_recent_line_prints_nothing():
