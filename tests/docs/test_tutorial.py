@@ -1,6 +1,7 @@
 """Follow the tutorial on the quickstart's example, from the shell and from Python."""
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
@@ -15,9 +16,15 @@ pytestmark = pytest.mark.thorough
 TUTORIAL = DOCS / "tutorial.md"
 
 
+@pytest.fixture(scope="module")
+def trained_example(tmp_path_factory, resnet18):
+    build_example(folder := tmp_path_factory.mktemp("example") / "digits")
+    return folder
+
+
 @pytest.fixture(autouse=True)
-def enter_example(tmp_path, monkeypatch, resnet18):
-    build_example(tmp_path / "digits")
+def enter_example(tmp_path, monkeypatch, trained_example):
+    shutil.copytree(trained_example, tmp_path / "digits")
     monkeypatch.chdir(tmp_path)
     use_inline_commands(monkeypatch)
 

@@ -163,6 +163,12 @@ def test_every_spelling_of_a_command_can_be_submitted(command):
     [
         ("ray", ["evalate"], "'evalate' is not a job that can be submitted. Use one of evaluate"),
         ("ray", ["evaluate", "dataset=demo"], r"out=runs/demo: A relative directory would be lost"),
+        ("ray", ["repair", "out=s3://bucket/run", "to=new"], "to=new: A relative directory"),
+        (
+            "ray",
+            ["reevaluate", "out=s3://bucket/run", "baseline=main", "promote=true"],
+            "baselines=baselines: A relative directory",
+        ),
         ("ray", ["evaluate", *DEMO, "players=no"], "players/no does not exist"),
         (
             "ray",
