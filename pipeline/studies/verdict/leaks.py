@@ -46,7 +46,9 @@ class Leaks:
 
 def assess_leaks(search: LeakSearch, names: Sequence[ImageName], images: LabelledImages) -> Leaks:
     """Apply a search to the classified images `names`, of which `images` have a label."""
-    audited = set(map(tuple, search.sample)).intersection(names) if search.sample else set(names)
+    audited = set(names)
+    if search.sample:
+        audited &= {(shard, key) for shard, key in search.sample}
     copies = [copy for copy in search.copies if copy[:2] in audited]
     subjects = [audited.intersection(map(tuple, group)) for group in search.shared_subjects or ()]
     leaked = {copy[:2] for copy in copies}.union(*subjects)

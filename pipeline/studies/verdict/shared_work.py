@@ -1,7 +1,7 @@
 """Let the audit of a checkpoint reuse what the audits of others have computed about the images."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, cast
 
 from ...core.storage import RunDir
 from ..base.work import Work
@@ -24,7 +24,8 @@ def take_over_work(earlier: str | None, settings: Mapping[str, Any], work: Work)
     source, target = RunDir(earlier, SIMILARITY), RunDir(settings["out"], SIMILARITY)
     if not target.list_parts():
         for part in source.list_parts():
-            target.write(target.get_part_path(part), source.fs.cat_file(source.get_part_path(part)))
+            content = cast(bytes, source.fs.read_bytes(source.get_part_path(part)))
+            target.write(target.get_part_path(part), content)
     search = RunDir(earlier, EVIDENCE)
     manifest = read_manifest(search)
     if "located" not in manifest:

@@ -4,6 +4,7 @@ import textwrap
 from itertools import islice
 
 from ...analysis.report.tables import format_text_table
+from ..findings.coverage import describe_untested_contexts
 from .advice import list_advice
 from .problems import MAX_PROBLEMS, choose_next_step, list_checks, list_problems, state_readiness
 from .results import Verdict
@@ -51,6 +52,9 @@ def _format_checks(verdict: Verdict) -> list[str]:
     for state, word in CHECK_STATES.items():
         if titles := [title for title, result in checks.items() if result is state]:
             lines.append(_wrap(f"{word}: {', '.join(titles)}."))
+    stored = verdict.stored
+    untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
+    lines += map(_wrap, untested[:1])
     if ids := [finding.id for finding in verdict.findings]:
         more = f" and {len(ids) - MAX_FINDING_IDS} more" if ids[MAX_FINDING_IDS:] else ""
         lines.append(_wrap(f"Findings: {', '.join(ids[:MAX_FINDING_IDS])}{more}."))

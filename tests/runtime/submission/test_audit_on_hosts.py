@@ -59,7 +59,8 @@ def test_the_verdict_survives_a_killed_host_and_its_commands_work(tmp_path, simu
     run_job(
         "pack",
         "source=csv",
-        f"images={tmp_path}/pets/boxes.csv",
+        "source.file=boxes.csv",
+        f"images={tmp_path}/pets",
         "dataset.name=pets",
         f"out={local}",
     )
@@ -70,7 +71,7 @@ def test_the_verdict_survives_a_killed_host_and_its_commands_work(tmp_path, simu
     def locate_inputs(folder):
         return [
             f"dataset.shards={folder}/*.tar",
-            f"dataset.class_names={folder}/class_names.json",
+            f"dataset.class_names={folder}/classnames.txt",
             f"model.weights={folder}/first.pth",
         ]
 
