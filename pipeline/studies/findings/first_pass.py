@@ -28,6 +28,9 @@ their distances (Johnson and Lindenstrauss)."""
 PROJECTION_SEED = 0
 MIN_EVIDENCE_HEAT = 0.5
 """A cell belongs to the evidence if its heat is at least this fraction of the image's maximum."""
+ROUNDING_TOLERANCE = 1e-5
+"""Contributions that differ by less than this fraction of the largest are equal. Their difference
+is a rounding error, which depends on the other images of the batch."""
 PATCHES_PER_SIDE = 4
 """The grid of the patches that are hidden in turn if the model has no feature map."""
 
@@ -110,7 +113,7 @@ class EvidenceWork(StepWork):
         """Return the evidence from one pass of the model."""
         rows = ObjectRows([to_device(image_CHW, self.model.device)])
         (inspection,), seconds, *_ = yield Request(InspectionProgram(), rows)
-        heat_hw = _scale_to_heat(inspection.contribution_hw)
+        heat_hw = scale_to_heat(inspection.contribution_hw)
         weight_hw = heat_hw * (heat_hw >= MIN_EVIDENCE_HEAT)
         features = ((inspection.map_Dhw * weight_hw).sum((1, 2)), inspection.features_D)
         cost = {"evaluations": 1, "seconds": seconds}
@@ -130,7 +133,7 @@ class EvidenceWork(StepWork):
         else:
             logits_BK = features_BD
         log_odds_B = compute_log_odds(self.model, logits_BK, int(logits_BK[0].argmax())).float()
-        heat_N = _scale_to_heat(log_odds_B[0] - log_odds_B[1:])
+        heat_N = scale_to_heat(log_odds_B[0] - log_odds_B[1:])
         lost_features_D = heat_N @ (features_BD[0] - features_BD[1:])
         heat_hw = heat_N.view(PATCHES_PER_SIDE, PATCHES_PER_SIDE)
         return Evidence(logits_BK[0], heat_hw, (lost_features_D, features_BD[0]), probe.cost)
@@ -142,9 +145,11 @@ def build_patch_masks(size: Sequence[int]) -> Tensor:
     return upsample_grid(patch_N.view(PATCHES_PER_SIDE, -1), size) == patch_N[:, None, None]
 
 
-def _scale_to_heat(contributions: Tensor) -> Tensor:
+def scale_to_heat(contributions: Tensor) -> Tensor:
     """Scale values so that their median and all lower values are 0, and their maximum is 1."""
     excess = (contributions - contributions.median()).nan_to_num().clamp(min=0)
+    if excess.max() <= ROUNDING_TOLERANCE * contributions.abs().max():
+        return torch.zeros_like(excess)
     return excess / excess.max().clamp(min=1e-12)
 
 

@@ -38,7 +38,7 @@ from pipeline.studies.findings.cue_findings import (
 from pipeline.studies.findings.cue_groups import find_candidate_groups
 from pipeline.studies.findings.cues import ImageBatch
 from pipeline.studies.findings.cures import CureWork
-from pipeline.studies.findings.first_pass import EvidenceWork
+from pipeline.studies.findings.first_pass import EvidenceWork, scale_to_heat
 from pipeline.studies.findings.objects import ObjectLocator
 from pipeline.studies.findings.options import FindingsOptions
 from pipeline.studies.findings.replay import FindingReplay
@@ -530,3 +530,10 @@ def test_command_reports_a_mark_once_and_resumes_after_changes(tmp_path, shared_
     assert "a mark in the upper left  8 of 8" in run("findings", "concepts=0", "out=moved")
     rows = RunDir(str(tmp_path / "moved"), EVIDENCE).read().to_pylist()
     assert len({row["fingerprint"] for row in rows if row["objective"] == "mark"}) == 1
+
+
+@pytest.mark.parametrize(("excess", "heat"), [(4e-6, 0), (1e-2, 1)])
+def test_a_rounding_error_is_no_evidence(excess, heat):
+    contributions = torch.tensor([20, 20, 20, 20 + excess])
+    assert contributions[3] > contributions[0]
+    assert scale_to_heat(contributions).tolist() == [0, 0, 0, heat]
