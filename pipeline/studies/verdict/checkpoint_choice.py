@@ -22,6 +22,7 @@ from ...analysis.statistics.units import ImageName
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..base import StudySummary
+from .problems import list_problems, state_readiness
 from .results import Verdict
 from .sentences import list_warnings, state_headline
 
@@ -38,7 +39,7 @@ class Candidate:
     Attributes:
         name: The swept settings.
         record: Its figures in the table.
-        doubts: The headline and the warnings of its verdict.
+        doubts: The headline and the warnings of its verdict, and whether it can be shipped.
         names: The labelled images that have not leaked, or all if every image has.
         stratum_n: The class of each of them, or 0 if they have several labels.
         unit_n: Their units.
@@ -74,7 +75,11 @@ class Candidate:
         return cls(
             name=name,
             record=record,
-            doubts=[state_headline(verdict), *list_warnings(verdict)],
+            doubts=[
+                state_headline(verdict),
+                *list_warnings(verdict),
+                state_readiness(verdict, list_problems(verdict)),
+            ],
             names=images.names,
             stratum_n=images.label_n * (not verdict.is_multi_label),
             unit_n=images.unit_n,
