@@ -193,10 +193,10 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
             ) as session,
         ):
             settings, work, warnings = _check_and_record_settings(session, settings, announcer)
-            from pixel_quorum.studies.verdict.shared_work import take_over_work
+            from pixel_quorum.studies.verdict.shared_work import reuse_earlier_audit
             from pixel_quorum.studies.verdict.steps import AuditSteps, describe_setup
 
-            located = take_over_work(earlier, settings, work)
+            located = reuse_earlier_audit(earlier, settings, work)
             steps = AuditSteps(
                 session,
                 settings,

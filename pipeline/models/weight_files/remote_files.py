@@ -38,7 +38,11 @@ def localise_model_files(model: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def fetch_checkpoint(source: str, setting: str = "weights") -> str:
-    """Return the path of a current copy of a file or a folder. A final `:<key>` is kept."""
+    """Download the checkpoint at a URL into the cache unless it is there, and return its path.
+
+    The checkpoint is a file or a folder. A suffix such as `:ema`, which selects one state dict in
+    the file, is appended to the path.
+    """
     folder, _, last = source.rstrip("/").rpartition("/")
     try:
         storage = Storage(folder)

@@ -692,7 +692,7 @@ class RunSession(ExitStack):
         self._show_progress(Status(images=0), run.cell_name)
 
     def _should_announce_rows(self) -> bool:
-        """Return whether to count the stored rows aloud. Of many steps, only the first does."""
+        """Return whether to print how many rows are already stored. Only the first step does."""
         if not self._stage:
             return True
         is_first, self._has_announced_step = not self._has_announced_step, True

@@ -35,7 +35,7 @@ class Chart:
 
 
 class Panel(NamedTuple):
-    """One of a tracker's own charts.
+    """The data of one chart or table that W&B draws natively.
 
     Attributes:
         kind: `matrix` has the columns `Actual`, `Predicted` and `nPredictions`. `bars` begin with a

@@ -156,7 +156,7 @@ def group_duplicates(
         pairs_p2 = np.array(remaining)[
             np.column_stack([position_p, np.asarray(neighbours_nk)[position_p, rank_p]])
         ]
-        for first, second in _iter_close_pairs(thumbnails, pairs_p2):
+        for first, second in _filter_duplicate_candidates(thumbnails, pairs_p2):
             if (
                 not groups.connected(first, second)
                 and _look_alike(*_decode(thumbnails[first], thumbnails[second]))
@@ -169,8 +169,13 @@ def group_duplicates(
     return sorted(sorted(group) for group in groups.subsets() if len(group) > 1)
 
 
-def _iter_close_pairs(thumbnails: Sequence[bytes], pairs_p2: np.ndarray) -> Iterator[list[int]]:
-    """Leave out many pairs at once whose brightness alone differs too much for `_look_alike`."""
+def _filter_duplicate_candidates(
+    thumbnails: Sequence[bytes], pairs_p2: np.ndarray
+) -> Iterator[list[int]]:
+    """Yield the index pairs whose greyscale thumbnails are close enough to be duplicates.
+
+    This vectorised filter spares most pairs the slower comparison in `_look_alike`.
+    """
     for start in range(0, len(pairs_p2), THUMBNAILS_PER_BATCH):
         batch_b2 = pairs_p2[start : start + THUMBNAILS_PER_BATCH]
         index_m, position_b2 = np.unique(batch_b2, return_inverse=True)

@@ -77,7 +77,7 @@ class Examination(NamedTuple):
 
     @property
     def outcome(self) -> dict[str, bool]:
-        """The entry of `MISTAKE_TYPE`."""
+        """The result as it is stored in Parquet, with the fields of `MISTAKE_TYPE`."""
         is_right, is_control_right = [x == self.label for x in self.predictions] or [False, False]
         return {
             "present": self.pair is not None,
@@ -128,13 +128,13 @@ class Editor(ABC):
         """Take the shortcut out of the image, in which it has this region."""
 
     def correct(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Take the shortcut out of an image that wrongly gets its class."""
+        """Return a misclassified image with the shortcut removed, and a control that keeps it."""
         return self.remove(trio, region_HW)
 
     def examine(
         self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage], label: int | None
     ) -> EngineCoroutine[Examination]:
-        """Edit an image as a test of `STRESS_TYPE` demands, and classify it and its control."""
+        """Add or remove the shortcut as `test` says, and classify the edit and its control."""
         pair = yield from self._edit(probe, test, trio)
         if pair is None:
             return Examination(label)

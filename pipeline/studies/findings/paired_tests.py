@@ -36,7 +36,7 @@ def run_paired_tests(
 
 @dataclass(frozen=True, kw_only=True)
 class PairedShortcut(Shortcut):
-    """A shortcut whose `row` has the measured `pairs` of its tests.
+    """A suspected shortcut that is tested by comparing predictions on edited and control images.
 
     Attributes:
         p_values: The p value of each test, corrected for all tests of the search.
@@ -79,8 +79,8 @@ class PairedShortcut(Shortcut):
 _Paired = TypeVar("_Paired", bound=PairedShortcut)
 
 
-def count_tests(shortcuts: Iterable[PairedShortcut]) -> int:
-    """Count the planned tests, whether they have finished or not."""
+def count_hypothesis_tests(shortcuts: Iterable[PairedShortcut]) -> int:
+    """Count the hypothesis tests, finished or not, that the p values must be corrected for."""
     return sum(len(entry.unfinished_tests.union(entry.effects)) for entry in shortcuts)
 
 

@@ -28,7 +28,7 @@ from .cue_findings import Finding
 from .cue_groups import is_misclassified
 from .image_rows import read_images, read_step_rows
 from .manifest import Manifest, create_manifest, is_trusted, read_manifest
-from .paired_tests import count_tests
+from .paired_tests import count_hypothesis_tests
 from .rows import EVIDENCE, PRESENCE_COLUMNS
 from .shortcut import Shortcut
 from .swaps.result import Swap, judge_swaps
@@ -313,4 +313,4 @@ def load_swaps(
 ) -> list[Swap]:
     """Read and judge the tests of the edge and of plugins' kinds."""
     rows = read_step_rows(run, manifest, "swaps")
-    return judge_swaps(manifest, rows, count_tests(concepts), confidence)
+    return judge_swaps(manifest, rows, count_hypothesis_tests(concepts), confidence)

@@ -25,7 +25,7 @@ def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
 
 
 def draw_sort_keys(rows: pa.Table) -> np.ndarray:
-    """Apply `draw_sort_key` to the rows of one dataset."""
+    """Hash the image name of each row. Sorting by the hashes shuffles the images reproducibly."""
     dataset = rows["dataset"][0].as_py() if len(rows) else None
     return np.fromiter(
         (draw_sort_key(dataset, *name) for name in iter_image_names(rows)), np.uint64

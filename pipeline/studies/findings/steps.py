@@ -104,7 +104,7 @@ def compute_findings(
 
 
 class Search:
-    """The steps of a search, and what they hand to each other.
+    """The steps of the search for shortcuts, and the state that they share.
 
     Attributes:
         evidence: The rows of the first pass, in a fixed order.
@@ -139,7 +139,7 @@ class Search:
         self._located.update(deepcopy(located or {}))
 
     def classify_images(self) -> None:
-        """Look at every image once, and draw the sample that the tests use."""
+        """Run the model on every image, and draw the sample for the tests of shortcuts."""
         self.evidence = _survey_images(self.runner)
         self.is_repeated = self._previous.get("evidence") == self.manifest["evidence"]
         self._is_sampled_n = mark_sampled(self.evidence)
@@ -186,7 +186,7 @@ class Search:
         self.shuffled = attach_objects(self.shuffled, self._located["objects"])
 
     def test_contexts(self) -> None:
-        """Hide the objects of each class."""
+        """Test for each class whether the model still predicts it with the object hidden."""
         boxes = build_step_input(self._located["objects"])
         groups = self.manifest["context_groups"] = plan_context_classes(self.shuffled)
         pool = build_donor_pool(self.shuffled, groups)

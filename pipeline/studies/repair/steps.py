@@ -204,14 +204,14 @@ class _Repair:
             *result.summary,
             "The original weights are unchanged. Use the repaired model with "
             + shlex.quote(f"model.{saved.setting}={saved.weights}"),
-            f"To check it as a nightly job would, run: {self._format_night_command(saved)}",
+            f"To check it as a nightly job would, run: {self._format_reevaluate_command(saved)}",
             "In Python, load it with this line:",
             saved.loading_code,
         ]
         return replace(result, weights=saved.weights, summary=summary)
 
-    def _format_night_command(self, saved: SavedWeights) -> str:
-        """Return the command that compares the saved weights with the audited ones."""
+    def _format_reevaluate_command(self, saved: SavedWeights) -> str:
+        """Return the `reevaluate` command that checks the repaired weights for regressions."""
         run, plugins = self.source.run, self.settings["plugins"]
         settings = [f"baseline={run.location().rstrip('/')}", f"out={run.location('nights')}"]
         settings.append(f"model.weights={saved.weights}")

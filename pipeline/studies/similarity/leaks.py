@@ -85,7 +85,7 @@ def search_leaks(
     """Compare the dataset of `settings` with the dataset whose settings are `training`."""
     print("The training images are searched for copies. train=none skips this.", flush=True)
     is_ok = pc.field("status") == "ok"
-    sample, warnings = _sample_large_dataset(build_dataset(settings)), []
+    sample, warnings = _sample_images_for_leak_search(build_dataset(settings)), []
     if sample:
         settings = select_images(settings, sample)
         warnings.append(
@@ -132,8 +132,8 @@ def search_leaks(
     )
 
 
-def _sample_large_dataset(data: Shards) -> list[ImageName]:
-    """Draw the images for the index that each worker holds, or none if all images fit into it."""
+def _sample_images_for_leak_search(data: Shards) -> list[ImageName]:
+    """Draw `MAX_INDEXED_IMAGES` images to check for leaks. An empty list means all images."""
     names = ((ref.shard, ref.key) for ref in data.index())
     first = heapq.nsmallest(MAX_INDEXED_IMAGES + 1, names, lambda x: draw_sort_key(data.name, *x))
     return first[:-1] if len(first) > MAX_INDEXED_IMAGES else []

@@ -29,7 +29,7 @@ DrawImage = Callable[[ImageName], str | None]
 
 def build_chart_data(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, Any]:
     """Return what app/verdict.js draws. The largest confusions share `n_tiles` pictures."""
-    cells = [] if verdict.is_multi_label else list(_iter_cells(verdict))
+    cells = [] if verdict.is_multi_label else list(_iter_confusion_cells(verdict))
     labels = {label for cell in cells for label in cell[:2]}
     examples = {}
     n_names = int(np.clip(MAX_NAMES // max(1, len(cells)), 3, MAX_NAMES_PER_CELL))
@@ -51,12 +51,12 @@ def build_chart_data(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[st
     }
 
 
-def build_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, Panel]:
-    """Return the same charts for a tracker, and a table of the mistakes."""
+def build_wandb_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, Panel]:
+    """Return the report's charts and a table of the misclassified images as W&B panels."""
     shown = set(islice(verdict.class_accuracies, MAX_CURVE_CLASSES))
     matrix = [
         {"Actual": verdict.name_class(x), "Predicted": verdict.name_class(y), "nPredictions": count}
-        for x, y, count, _ in (() if verdict.is_multi_label else _iter_cells(verdict))
+        for x, y, count, _ in (() if verdict.is_multi_label else _iter_confusion_cells(verdict))
         if x in shown
     ]
     columns = ("name", "accuracy", "low", "high", "images")
@@ -97,8 +97,11 @@ def build_panels(verdict: Verdict, draw: DrawImage, n_tiles: int) -> dict[str, P
     return {f"verdict/charts/{name}": panel for name, panel in panels.items() if panel.rows}
 
 
-def _iter_cells(verdict: Verdict) -> Iterator[tuple[int, int, int, list[ImageName]]]:
-    """Yield the label, the prediction, the count and images of each cell, the diagonal last."""
+def _iter_confusion_cells(verdict: Verdict) -> Iterator[tuple[int, int, int, list[ImageName]]]:
+    """Yield the label, prediction, count and images of each cell of the confusion matrix.
+
+    Empty cells are left out, and the diagonal comes last.
+    """
     for label, prediction, images in verdict.confusions:
         yield label, prediction, len(images), images
     labelled = verdict.labelled

@@ -34,7 +34,7 @@ HEADS += ("shortcuts", "loss under stress", "ship")
 
 @dataclass(frozen=True, kw_only=True)
 class Candidate:
-    """What is kept of the verdict on one checkpoint.
+    """The metrics and per-image results by which one checkpoint is compared with the others.
 
     Attributes:
         name: The swept settings.

@@ -23,7 +23,7 @@ from ..audit.statistics import AuditAggregate
 from ..base import AggregationOptions, StudySummary
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
-from .charts import build_chart_data, build_panels
+from .charts import build_chart_data, build_wandb_panels
 from .problems import (
     MAX_PROBLEMS,
     Picture,
@@ -92,7 +92,7 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
         },
         build_section=partial(build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),
-        build_panels=partial(build_panels, verdict, partial(_draw_image, verdict)),
+        build_panels=partial(build_wandb_panels, verdict, partial(_draw_image, verdict)),
         linked_images=[
             (verdict.dataset, *image)
             for statement in statements

@@ -65,7 +65,7 @@ def list_problems(verdict: Verdict) -> list[Problem]:
         *_find_leaks(verdict),
         *_find_giveaways(verdict),
         *(_describe_shortcut(verdict, findings) for findings in group_findings(verdict)),
-        *_find_missed_classes(verdict),
+        *_find_recall_problems(verdict),
         *_find_failure_groups(verdict),
     ]
     return sorted(problems, key=lambda problem: (-problem.tier, -problem.size))
@@ -143,7 +143,7 @@ def _find_leaks(verdict: Verdict) -> Iterator[Problem]:
 
 
 def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
-    """Yield the strongest give-away. A column weighs less, as it may be a fair sign."""
+    """Yield the strongest metadata predictor of the label. A user's column may be legitimate."""
     if not verdict.giveaways:
         return
     giveaway = min(verdict.giveaways, key=lambda entry: entry.source == "column")
@@ -189,8 +189,8 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     )
 
 
-def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
-    """Yield a threshold that does not suit the images, or else the classes that are missed."""
+def _find_recall_problems(verdict: Verdict) -> Iterator[Problem]:
+    """Yield at most one problem: a badly set decision threshold, or classes with a low recall."""
     weak = describe_weak_classes(verdict)
     if not weak and not verdict.thresholds:
         return
@@ -212,7 +212,7 @@ def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
     text = (
         f"Predicting {quote_class(verdict, gain.label)} above a probability of "
         f"{gain.threshold} would take the accuracy from {gain.accuracy[0]:.0%} to "
-        f"{gain.accuracy[1]:.0%}. {_describe_price(verdict, gain)}"
+        f"{gain.accuracy[1]:.0%}. {_describe_lost_recall(verdict, gain)}"
     ).strip()
     yield Problem(
         HIDDEN,
@@ -225,7 +225,7 @@ def _find_missed_classes(verdict: Verdict) -> Iterator[Problem]:
     )
 
 
-def _describe_price(verdict: Verdict, gain: ThresholdGain) -> str:
+def _describe_lost_recall(verdict: Verdict, gain: ThresholdGain) -> str:
     """Say how many more images of the thresholded class would be missed, if any."""
     _, is_true_m, is_predicted_m, log_odds_m, _ = verdict.labelled.outcomes.build_task(gain.label)
     assert log_odds_m is not None

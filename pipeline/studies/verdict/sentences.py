@@ -49,7 +49,7 @@ def state_headline(verdict: Verdict) -> str:
 
 
 def list_doubts(verdict: Verdict) -> list[str]:
-    """Return what is still to come, and the doubts about the set-up."""
+    """Return sentences on the unfinished steps, and warnings about the audit's set-up."""
     pending = [f"This is a first answer. Still to come: {'; '.join(verdict.pending)}."]
     return [*(pending if verdict.pending else ()), *verdict.setup.warnings]
 

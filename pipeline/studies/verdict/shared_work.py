@@ -13,8 +13,10 @@ from ..similarity.rows import SIMILARITY
 SHARED_PROPERTIES = ("preprocessing", "class_names", "n_classes")
 
 
-def take_over_work(earlier: str | None, settings: Mapping[str, Any], work: Work) -> Located | None:
-    """Copy the embeddings and the matches of an earlier audit, and return its objects.
+def reuse_earlier_audit(
+    earlier: str | None, settings: Mapping[str, Any], work: Work
+) -> Located | None:
+    """Reuse an earlier audit's embeddings and duplicate matches, and return its object boxes.
 
     The objects are returned only if both models have the same input and the same classes, because
     they are stored with the model's index of their class and their share of its input.

@@ -31,7 +31,7 @@ class Split:
     needs_example: bool = False
 
     def mark(self, n_images: int) -> np.ndarray:
-        """Return whether each image is picked."""
+        """Return a boolean mask of the selected images."""
         return np.isin(np.arange(n_images), self.members)
 
 

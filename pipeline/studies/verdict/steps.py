@@ -108,7 +108,7 @@ class AuditSteps:
         ]
 
     def record_leaks(self, stage: str = "Leaks") -> None:
-        """Search any training images, unless that is done, and store the set-up."""
+        """Search any training images for copies of audited ones, and store the result."""
         if self.has_searched_leaks:
             return
         run, leaks = Storage(self.settings["out"]), None
@@ -153,7 +153,7 @@ class AuditSteps:
 
 
 def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search: Search) -> None:
-    """Add the clusters of similar images, and the forecast of a probe on them, to the set-up."""
+    """Store the clusters of image embeddings, and the estimated accuracy of a linear probe."""
     if not len(search.evidence):
         return
     run = Storage(settings["out"])

@@ -15,7 +15,7 @@ from pipeline.studies.base import AggregationOptions
 from pipeline.studies.findings.results import StoredFindings
 from pipeline.studies.similarity.leaks import Copy, LeakSearch
 from pipeline.studies.verdict.audit_setup import AuditSetup
-from pipeline.studies.verdict.charts import build_chart_data, build_panels
+from pipeline.studies.verdict.charts import build_chart_data, build_wandb_panels
 from pipeline.studies.verdict.presentation import build_section
 from pipeline.studies.verdict.problems import list_checks, list_problems, state_readiness
 from pipeline.studies.verdict.results import build_verdict
@@ -82,7 +82,7 @@ def test_the_charts_agree_with_the_rows(tmp_path):
     false_rate_s, recall_s = np.transpose(curve["roc"])
     auroc = roc_auc_score(label_n, np.array(rows["class_log_odds"].to_pylist())[:, 1])
     assert np.trapezoid(recall_s, false_rate_s) == pytest.approx(auroc, abs=0.003)
-    panels = build_panels(verdict, lambda _: None, 0)
+    panels = build_wandb_panels(verdict, lambda _: None, 0)
     assert sum(row["nPredictions"] for row in panels["verdict/charts/confusion_matrix"].rows) == 400
     assert len(panels["verdict/charts/mistakes"].rows) == sum(
         rows["prediction"].to_numpy() != label_n

@@ -126,7 +126,7 @@ class ContextEditor(ConceptEditor):
         return ImagePair(*reversed(self.add(trio, region_HW)))
 
     def correct(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Show the object alone, and before the carrier's background."""
+        """Return the image with a blank background, and a control with the suspected one."""
         pixels_CHW = trio.image.pixels_CHW
         control_CHW = torch.where(region_HW, _lend(trio.carrier), pixels_CHW)
         return ImagePair(pixels_CHW * ~region_HW, control_CHW)

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pyarrow as pa
 
-from ..paired_tests import add_p_values, count_tests
+from ..paired_tests import add_p_values, count_hypothesis_tests
 from ..rows import Group
 from ..shortcut import Row
 from .verdicts import Concept, Context
@@ -58,12 +58,15 @@ def judge_concepts(
             )
             concepts.append(replace(concept, mark=marks.get(concept.id)))
     concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
-    concepts = add_p_values(concepts, count_tests(concepts) + n_other_tests)
+    concepts = add_p_values(concepts, count_hypothesis_tests(concepts) + n_other_tests)
     if corrects_contexts_apart:
         # The many concepts would drown the few contexts. The family can afford both corrections,
         # because its p values are two-sided, while only reliance can be a finding.
         contexts = [concept for concept in concepts if isinstance(concept, Context)]
-        apart = {context.id: context for context in add_p_values(contexts, count_tests(contexts))}
+        apart = {
+            context.id: context
+            for context in add_p_values(contexts, count_hypothesis_tests(contexts))
+        }
         concepts = [apart.get(concept.id, concept) for concept in concepts]
     return _add_suspicion(concepts)
 
