@@ -4,8 +4,8 @@ defaults:
   - dataset: webdataset
   - model: resnet18
   - players: patch7
-  - masking: null  # null drops the tokens of a Vision Transformer, and is zero for other models.
-  - masking@second_masking: null  # The fill under which evidence is tested again, as in masking@second_masking=blur. null is mean, or black with evidence.share.
+  - masking: null  # null drops the tokens of a Vision Transformer, and is zero for other models, unless donors do better in a trial on 12 images.
+  - masking@second_masking: null  # The fill under which evidence is tested again, as in masking@second_masking=blur. null is mean, or black with evidence.share, or other donors.
   - cluster: local
   - tracking: disabled
   - _self_
@@ -19,7 +19,7 @@ evidence:
   share: null  # If given, evidence only has to keep this share of the whole image's probability, under one fill.
   max_size: 0.5  # The largest share of an image's patches that counts as evidence.
   heatmap: true  # Whether Grad-CAM says which patches to try first, where it suits the model.
-  controls: 0.1  # The share of the images on which the search is repeated for a random wrong class.
+  controls: 0.1  # The share of the images on which the search is repeated for a random wrong class. 0 also skips the trial of the fill.
   seed: 0  # Chooses those images and their wrong classes.
 findings:
   enabled: true  # Whether to look for failure groups and shortcuts. They come before the evidence.

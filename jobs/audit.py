@@ -10,9 +10,9 @@ searched for copies of them and for their subjects, which dataset.identity names
 
 The evidence of single images follows, beginning with the misclassified ones. It is a small set of
 patches that alone gives the predicted class, and is tested under another fill and against a wrong
-class. After Ctrl-C, the report covers the finished images, and the same command continues the
-audit. There is one row for each image in <out>/audit. With evidence.enabled=false, the command ends
-after the verdict.
+class. A trial on a few images chooses the fill first. After Ctrl-C, the report covers the finished
+images, and the same command continues the audit. There is one row for each image in <out>/audit.
+With evidence.enabled=false, the command ends after the verdict.
 
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
@@ -25,6 +25,7 @@ after the verdict.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
@@ -192,6 +193,7 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
                 on_scope=lambda scope: reported.update(audit=scope),
             ) as session,
         ):
+            requested_fills = {role: settings[role] for role in ("masking", "second_masking")}
             settings, work, warnings = _check_and_record_settings(session, settings, announcer)
             from pixel_quorum.studies.verdict.shared_work import reuse_earlier_audit
             from pixel_quorum.studies.verdict.steps import AuditSteps, describe_setup
@@ -218,6 +220,10 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
                     raise
                 search_error = error  # The images that can be read still get their evidence.
             steps.record_leaks()
+            from pixel_quorum.studies.fill_trial.choice import choose_fill
+
+            log = partial(print, flush=True)
+            settings = choose_fill(session, settings | requested_fills, work, n_images, log)
             if is_new and verdict_summary is None:
                 preview = _plan_preview(settings, n_images, is_counted, report_so_far)
                 session.images = n_images if preview else 0

@@ -48,9 +48,7 @@ def read_identities(data: Shards) -> Identities:
     if data.identity == NO_IDENTITY:
         return Identities({})
     refs = list(data.index())
-    probed = read_columns(refs[:: max(1, len(refs) // N_PROBED_SAMPLES)])
-    columns = sorted({name for record in probed for name in record})
-    setting = _recognise_column(columns) if data.identity is None else str(data.identity)
+    setting, columns = _choose_setting(data, refs[:: max(1, len(refs) // N_PROBED_SAMPLES)])
     if setting is None:
         return Identities({})
     source, subjects = _read_subjects(setting, refs, columns)
@@ -76,6 +74,19 @@ def read_identities(data: Shards) -> Identities:
     return Identities(values, setting, source, warning)
 
 
+def build_subject_reader(
+    data: Shards, probed: Sequence[SampleRef]
+) -> Callable[[Sequence[SampleRef]], list[str]]:
+    """Return the function that gives the subject of each sample, or an empty string.
+
+    Unlike `read_identities`, this does not index the dataset. Columns are recognised in `probed`.
+    """
+    setting, columns = _choose_setting(data, probed)
+    if setting in (None, NO_IDENTITY):
+        return lambda refs: [""] * len(refs)
+    return lambda refs: _read_subjects(str(setting), refs, columns)[1]
+
+
 def build_path_reader(setting: str) -> Callable[[str], str]:
     """Return the function that finds the subject in a path, for a folder level or a pattern."""
     if _is_folder_level(setting):
@@ -94,6 +105,12 @@ def build_path_reader(setting: str) -> Callable[[str], str]:
         return "/".join(filter(None, match.groups() or [match[0]])) if match else ""
 
     return search_file_name
+
+
+def _choose_setting(data: Shards, probed: Sequence[SampleRef]) -> tuple[str | None, list[str]]:
+    """Return the given or recognised value of `dataset.identity`, and the samples' columns."""
+    columns = sorted({name for record in read_columns(probed) for name in record})
+    return _recognise_column(columns) if data.identity is None else str(data.identity), columns
 
 
 def _read_subjects(

@@ -23,6 +23,7 @@ from ..data.shards import Shards
 from ..errors import UsageError
 from ..inference.answers import Answer
 from ..inference.masking import Masking
+from ..inference.masking.donors import Donors
 from ..models import Model
 from ..models.questions import YES_CLASS
 from ..studies.base.work import match_classes, preprocess_sample, resolve_target
@@ -87,7 +88,9 @@ def check_model_and_data(
         return report
     if answer is None:
         check_softmax(report, logits_BK, has_curves=True)
-    check_end_points(report, batch, maskings, logits_BK)
+    # The images of a check have no donors, because these are drawn for a whole run.
+    if own_fills := [masking for masking in maskings if not isinstance(masking, Donors)]:
+        check_end_points(report, batch, own_fills, logits_BK)
     _tabulate_variants(report, batch, logits_BK)
     check_localisation(report, batch, methods)
     return report

@@ -117,3 +117,11 @@ def highlight_image(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
     dark_HWC = 0.16 * pixels_HWC.mean(2, keepdims=True) + 0.09
     visibility_HW = np.where(heat_HW > 0, 0.4 + 0.6 * heat_HW, 0)
     return dark_HWC + (pixels_HWC - dark_HWC) * visibility_HW[..., None]
+
+
+def tint_image(pixels_HWC: np.ndarray, share_HW: np.ndarray) -> np.ndarray:
+    """Lay a map over a grey copy of an image, from dark blue at 0 to yellow at 1."""
+    from matplotlib import colormaps
+
+    colours_HWC = colormaps["viridis"](share_HW)[..., :3]
+    return 0.7 * colours_HWC + 0.3 * pixels_HWC.mean(2, keepdims=True)

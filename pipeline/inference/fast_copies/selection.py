@@ -243,7 +243,8 @@ class _Trial:
 
         def prepare_step(fraction: float) -> EngineCoroutine[ImageCoalitions]:
             """Prepare an image for the masking, and draw the candidates."""
-            view = View(draw_synthetic_image(self._model, rng), self._model.preprocessing)
+            image_CHW = draw_synthetic_image(self._model, rng)
+            view = View(image_CHW, self._model.preprocessing, blank=True)
             session = ImageSession(self._model, view, regions_HW, "")
             yield from session.prepare(self._masking)
             order = rng.permutation(n_players)

@@ -19,6 +19,7 @@ from torch import Tensor
 from ...models import Model
 from ..engine import Reply, Request, map_requests
 from ..masking import Masking
+from ..masking.donors import begin_masking
 from ..masking.token_drop import TokenDrop, supports_frozen_tokens
 from ..players import View, compute_area_fractions
 from .definition import Game
@@ -103,7 +104,7 @@ class ImageSession:
         if masking in self._masking_inputs:
             masking_input = self._masking_inputs.pop(masking)
         else:
-            masking_input = masking.begin(self.model, self.view.image_CHW, self.regions_HW)
+            masking_input = begin_masking(masking, self.model, self.view, self.regions_HW)
         preparation = masking.prepare(self.model, masking_input)
         answer = None
         while True:

@@ -1,9 +1,9 @@
 """One image at the model's input size, as players and other components receive it."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -11,6 +11,13 @@ from torch import Tensor
 
 from ...core.compat.old_members import serve_old_members
 from ...data import Sample
+
+
+class Donor(NamedTuple):
+    """Another image of the dataset, normalised, with the model's index of its class."""
+
+    image_CHW: Tensor
+    label: int | None
 
 
 @serve_old_members
@@ -23,12 +30,14 @@ class View:
         preprocessing: The settings by which the image was resized, cropped and normalised.
         sample: The sample that the image comes from, or None if it is not part of a dataset.
         blank: True if this is a placeholder that only serves to check the settings.
+        donors: The images from which the masking `donors` may choose, or None if it is not used.
     """
 
     image_CHW: Tensor
     preprocessing: Mapping[str, Any]
     sample: Sample | None = None
     blank: bool = False
+    donors: Sequence[Donor] | None = None
 
     def with_image(self, image_CHW: Tensor) -> "View":
         """Copy this view with other pixels.

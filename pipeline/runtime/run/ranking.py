@@ -84,8 +84,9 @@ def settle_ranking(
             "recomputes only what a changed player affects.",
         )
     print("Preparing a fast copy of the model ...", file=sys.stderr, flush=True)
+    for_evidence = work.kind.study in ("audit", "fill_trial")
     return choose_ranking_precision(
-        work.model, masking, requested, for_gpu=for_gpu, for_evidence=work.kind.study == "audit"
+        work.model, masking, requested, for_gpu=for_gpu, for_evidence=for_evidence
     )
 
 

@@ -10,6 +10,6 @@ Terms:
     wrong-class control: The search for evidence, repeated for a random class that is neither the
         prediction nor the label. It should fail (Gupta et al., NeurIPS 2022).
 
-`search` finds the sets, and `work` turns one image into a row. `statistics`, `sentences`, `section`
-and `study` summarise a run.
+`search` finds the sets, and `work` turns one image into a row. `statistics`, `class_maps`,
+`sentences`, `section` and `study` summarise a run. The package `fill_trial` chooses the fill.
 """

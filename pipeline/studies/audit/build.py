@@ -21,12 +21,16 @@ from ...inference.masking.zero import Zero
 from ...inference.players import Players, build_blank_view
 from ...models import Model
 from ..base.work import load_configured_model, open_dataset_for_model
+from ..base.work.donor_pool import build_donor_pool, describe_donors
 from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME
 from .work import AuditWork, EvidenceOptions
 
 
 def build(
-    settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+    settings: Mapping[str, Any],
+    device: str = "cpu",
+    model: Model | None = None,
+    work_class: type[AuditWork] = AuditWork,
 ) -> AuditWork:
     """Load the model, open the dataset and build the components that the settings name.
 
@@ -34,6 +38,7 @@ def build(
         settings: The resolved settings of the job `audit`.
         device: The device onto which the model is loaded.
         model: The model, if it has been loaded already.
+        work_class: The class of the work.
 
     Returns:
         The work that computes the evidence of each image.
@@ -50,12 +55,15 @@ def build(
         "second_masking": build_from_settings(settings, "second_masking"),
         "options": _read_evidence_options(settings),
     }
-    identity |= describe_component(components)
+    maskings = (components["masking"], components["second_masking"])
+    donor_pool = build_donor_pool(maskings, model, data, classes)
+    identity |= describe_component(components) | describe_donors(donor_pool, *maskings)
     if components["options"].heatmap:
         identity["heatmap"] = describe_component(GradCam(), model=model)
     names = {role: get_component_name(components[role]) for role in ("players", "masking")}
     names |= {"model": model.name, "weights": model.weights_hash[:8]}
-    return AuditWork(
+    return work_class(
+        donor_pool=donor_pool,
         data=data,
         model=model,
         classes=classes,
@@ -70,7 +78,8 @@ def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
 
     A Vision Transformer drops the hidden tokens, because a small set then costs a fraction of a
     forward pass. That needs players that consist of whole tokens. Otherwise the masking is zero.
-    The evidence is tested again under black, or under the mean colour if the search uses black too.
+    The evidence is tested again under the mean colour, or under black with `evidence.share`.
+    Evidence from donors is tested on other donors.
 
     Args:
         settings: The resolved settings of the job `audit`.
@@ -86,7 +95,9 @@ def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
     if not settings.get("masking"):
         masking = TokenDrop if _can_drop_tokens(model, _build_players(settings)) else Zero
         chosen["masking"] = {"_target_": masking.component_id}
-    if not settings.get("second_masking"):
+    if not settings.get("second_masking") and chosen["masking"]["_target_"].endswith(".Donors"):
+        chosen["second_masking"] = chosen["masking"]
+    if not chosen.get("second_masking"):
         test_fill = Mean if settings["evidence"]["share"] is None else Black
         chosen["second_masking"] = {"_target_": test_fill.component_id}
     return chosen

@@ -1,14 +1,18 @@
 """Choose a fill under which the blank image does not already give the class that is explained."""
 
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 
+from ...core.components.names import format_with_changed_settings
 from ...inference.game.session import EngineCoroutine, ImageSession
 from ...inference.masking import Masking
 from ...inference.masking.black import Black
 from ...inference.masking.blur import Blur
+from ...inference.masking.donors import Donors
 from ...inference.masking.mean import Mean
 from ...inference.masking.token_drop import TokenDrop
 from ...inference.masking.zero import Zero
+from ...inference.players.view import Donor, View
 from ...models import Model
 from .search import Reading, Rule, build_query, to_readings
 
@@ -20,19 +24,52 @@ PAIRED_FILLS = (Black(), Zero(), Mean(), Blur())
 FILLS_WITHOUT_CONTENT = (Zero, Black, TokenDrop)
 """Under these fills, all images have the same blank image."""
 
+N_DONOR_SETS = 3
+SEARCH_SET, PAIRED_SET, TEST_SET = range(N_DONOR_SETS)
+
+
+@dataclass(frozen=True, kw_only=True)
+class _DonorSet(Donors):
+    """One of the disjoint sets of an image's donors.
+
+    They lack the class that is sought, and not the image's label. A wrong class thus has to be
+    found in the image, as the prediction has, and does not come with the fill.
+    """
+
+    index: int = SEARCH_SET
+    target: int | None = None
+
+    def __str__(self) -> str:
+        return format_with_changed_settings(self, "donors", omit=("index", "target"))
+
+    def choose(self, view: View) -> Sequence[Donor]:
+        """Return the donors of this set."""
+        return self._shuffle_donors(view, self.target)[self.index :: N_DONOR_SETS]
+
 
 class Fills:
     """The fills of a run in the order of preference, and what the model makes of blank images.
 
-    `preferred` holds the fill of the search and then that of the test. `SPARE_FILLS` follow them.
+    `preferred` holds the fill of the search and then that of the test. `SPARE_FILLS` follow them,
+    unless the search uses donors.
     """
 
     def __init__(self, model: Model, preferred: Sequence[Masking]):
-        self._fills = list(dict.fromkeys([*preferred, *SPARE_FILLS]))
-        if not model.normalise(0.0).any():  # Without a mean to subtract, zero and black are equal.
-            self._fills.remove(max(Zero(), Black(), key=self._fills.index))
-        self._test_fill = preferred[-1]
+        search_fill = _select_donor_set(preferred[0], SEARCH_SET)
+        self._test_fill = _select_donor_set(preferred[-1], TEST_SET)
+        self._fills = [search_fill, self._test_fill]
+        if not isinstance(search_fill, Donors):
+            self._fills = list(dict.fromkeys([*self._fills, *SPARE_FILLS]))
+            if not model.normalise(0.0).any():  # Without a mean, zero and black are equal.
+                self._fills.remove(max(Zero(), Black(), key=self._fills.index))
         self._blank_readings: dict[tuple[Masking, int], Reading] = {}
+
+    def list_for(self, target: int) -> list[Masking]:
+        """Return the fills for the search of a class."""
+        return [
+            replace(fill, target=target) if isinstance(fill, _DonorSet) else fill
+            for fill in self._fills
+        ]
 
     def choose(
         self, session: ImageSession, rule: Rule, excluded: Collection[Masking | None] = ()
@@ -46,7 +83,7 @@ class Fills:
         for the returned fill. The result is None if no fill qualifies.
         """
         weak_fills = []
-        for fill in self._fills:
+        for fill in self.list_for(rule.target):
             if fill in excluded:
                 continue
             yield from session.prepare(fill)
@@ -59,6 +96,10 @@ class Fills:
 
     def choose_paired(self, fill: Masking) -> Masking | None:
         """Return the other fill of a search, which is never the fill that tests its result."""
+        if isinstance(fill, _DonorSet):
+            return replace(fill, index=PAIRED_SET)
+        if isinstance(self._fills[0], _DonorSet):  # The search has fallen back on the test's fill.
+            return replace(self._fills[0], index=PAIRED_SET)
         unused = set(self._fills) - {fill, self._test_fill}
         return next((other for other in PAIRED_FILLS if other in unused), None)
 
@@ -73,6 +114,13 @@ class Fills:
         if isinstance(fill, FILLS_WITHOUT_CONTENT):
             self._blank_readings[key] = reading
         return reading
+
+
+def _select_donor_set(fill: Masking, index: int) -> Masking:
+    """Return one set of the donors if a fill uses donors, and otherwise the fill itself."""
+    if not isinstance(fill, Donors):
+        return fill
+    return _DonorSet(count=fill.count, seed=fill.seed, index=index)
 
 
 def read_visible(

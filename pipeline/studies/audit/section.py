@@ -15,12 +15,14 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.templates import render_template
 from ...analysis.statistics import IMAGE_COLUMNS, count_images
 from ...core.storage import RunDir
+from .class_maps import ClassMap, draw_class_map
 from .rows import Outcome
-from .sentences import format_headline, list_results, name_players
+from .sentences import describe_fill_choice, format_headline, list_results, name_players
 from .statistics import AuditAggregate
 
 MAX_EXAMPLES = 8
 """The number of images whose sets the overview shows. They fill one row of the page."""
+MAX_MAPS = 16
 NO_EVIDENCE_CAPTIONS = {
     Outcome.NOT_FOUND: "no small set was found that gives the class",
     Outcome.DEFAULT_CLASS: "no evidence, because a blank image already gives the class",
@@ -50,12 +52,17 @@ def build_section(
         found = _select_found(rows.filter(pc.equal(rows["fingerprint"], summary["fingerprint"])))
         shown.append(_spread(found, min(MAX_EXAMPLES, gallery_size)))
         examples = [_build_example(*drawn) for drawn in _draw_sets(gallery, shown[-1])]
+        choice = aggregate.fill_choices.get(summary["fingerprint"])
+        trial = [("Trial of the fill", describe_fill_choice(choice))] if choice else []
+        class_maps = aggregate.class_maps.get(summary["fingerprint"], [])
         groups.append(
             {
                 "title": summary["title"],
                 "headline": format_headline(summary),
                 "noun": name_players(summary["players"]),
-                "results": list_results(summary),
+                "results": [*list_results(summary), *trial],
+                "maps": list(_draw_class_maps(run, gallery, class_maps[:MAX_MAPS])),
+                "n_maps": len(class_maps),
                 "examples": examples,
             }
         )
@@ -161,6 +168,23 @@ def _draw_sets(
             for name, visible_HW in visible.items()
         }
         yield row, reader, pictures
+
+
+def _draw_class_maps(
+    run: RunDir, gallery: Gallery, class_maps: Iterable[ClassMap]
+) -> Iterator[dict[str, Any]]:
+    """Yield the picture and the figures of each map whose images can be read."""
+    for class_map in class_maps:
+        (row,) = class_map.examples.slice(0, 1).to_pylist()
+        reader = gallery.get_image_reader(row)
+        findings_settings = run.read_settings(row["fingerprint"]).get("findings") or {}
+        if drawn := draw_class_map(class_map, reader, findings_settings):
+            yield drawn | {
+                "class_name": _name_class(reader, class_map.prediction),
+                "n": class_map.n,
+                "n_found": class_map.n_found,
+                "peak": float(class_map.frequency_N.max()),
+            }
 
 
 def _build_example(

@@ -4,10 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ...core.system.counts import format_count
-
-MAX_WRONG_CLASS_RATE = 0.2
-MIN_SECOND_FILL_RATE = 0.5
-"""Beyond either rate, the evidence has failed its controls, and its size is not a headline."""
+from .fill_results import MAX_WRONG_CLASS_RATE, MIN_SECOND_FILL_RATE, FillChoice, FillResult
 
 Summary = Mapping[str, Any]
 
@@ -50,14 +47,45 @@ def list_results(summary: Summary) -> list[tuple[str, str]]:
         "Second fill": _describe_second_fill(summary),
         "Wrong class": _describe_wrong_class(summary),
         "Blank image": _describe_blank_images(summary),
+        "Maps": _describe_withheld_maps(summary),
         "Warning": _describe_heatmap_errors(summary),
     }
     return [(title, text) for title, text in paragraphs.items() if text]
 
 
+def describe_fill_choice(choice: FillChoice) -> str:
+    """Say what the trial of each fill has shown, and what follows from it."""
+    sentences = [_describe_fill_result(result) for result in choice.results]
+    if choice.result.holds:
+        sentences.append(f"The audit uses the fill {choice.result.masking}, whose controls hold.")
+    else:
+        sentences.append("No fill passes the controls, so the evidence will say little.")
+    return "\n".join(sentences)
+
+
+def _describe_fill_result(result: FillResult) -> str:
+    """Give the counts of one fill's trial."""
+    return (
+        f"With the fill {result.masking}, {result.n_found} of {result.n} images had evidence. "
+        f"It held under an unused fill in {result.n_held} of {result.n_tested} tests, and a wrong "
+        f"class had evidence in {result.n_wrong} of {len(result.controls)} tests."
+    )
+
+
 def _fails_wrong_class_control(summary: Summary) -> bool:
-    """Return whether the search succeeds too often where it should fail."""
-    return summary["wrong_class_rate"] > MAX_WRONG_CLASS_RATE
+    """Return whether the search succeeds too often where it should fail, also with its trial."""
+    is_frequent = summary["wrong_class_rate"] > MAX_WRONG_CLASS_RATE
+    return is_frequent or summary.get("fails_wrong_class_control", False)
+
+
+def _describe_withheld_maps(summary: Summary) -> str:
+    """Say for how many classes the report has no map although they have enough evidence."""
+    if not (n_classes := summary.get("n_withheld_maps")):
+        return ""
+    return (
+        f"The report has no map of the evidence for {format_count(n_classes, 'classes')}, because "
+        "the controls do not hold there."
+    )
 
 
 def _describe_heatmap_errors(summary: Summary) -> str:
@@ -124,11 +152,13 @@ def _describe_wrong_class(summary: Summary) -> str:
         "As a control, the same search looked for evidence of a random wrong class. It succeeded "
         f"for {_format_rate(summary, 'wrong_class_rate')}."
     )
-    if _fails_wrong_class_control(summary):
+    if summary["wrong_class_rate"] > MAX_WRONG_CLASS_RATE:
         text += (
             " This model can be led to other classes too, which is usual with few classes. Its "
             "evidence therefore says little by itself; compare it with the removal sets."
         )
+    elif _fails_wrong_class_control(summary):
+        text += " In the trial of the fill, it succeeded too often."
     return text
 
 

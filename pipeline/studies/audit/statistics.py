@@ -16,6 +16,8 @@ from ...analysis.statistics.units import Units, estimate_rate
 from ...core.storage import RunDir
 from ..base import AggregationOptions
 from ..base.titles import build_group_names
+from .class_maps import ClassMap, compute_class_maps
+from .fill_results import FillChoice, FillResult, passes_controls
 from .rows import DEFAULT_PROBABILITY_SHARE, Outcome
 
 Summary = dict[str, Any]
@@ -30,11 +32,15 @@ class AuditAggregate:
         summaries: The summary of each group of rows with one fingerprint.
         names: The name of each group, by fingerprint.
         rows: The rows of the selected images, sorted by image.
+        fill_choices: The trial that chose the fill of a group, by fingerprint.
+        class_maps: The maps of each group whose images share their patches, by fingerprint.
     """
 
     summaries: list[Summary]
     names: Mapping[str, GroupName]
     rows: pa.Table
+    fill_choices: Mapping[str, FillChoice]
+    class_maps: Mapping[str, list[ClassMap]]
 
 
 def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggregate:
@@ -58,7 +64,29 @@ def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggre
         | summarize_group(group, key["masking"], units, options)
         for key, group in zip(keys, groups, strict=True)
     ]
-    return AuditAggregate(summaries=summaries, names=names, rows=rows)
+    fill_choices, class_maps = {}, {}
+    for summary, group in zip(summaries, groups, strict=True):
+        fingerprint = summary["fingerprint"]
+        controls = dict(FillResult.count(group).controls)
+        provenance = run.read_provenance(fingerprint)
+        choice = FillChoice.load(run, provenance["weights_hash"])
+        if choice and choice.masking == provenance["config"]["masking"]:
+            fill_choices[fingerprint] = choice
+            # A small audit has few controls, so those of the trial count too.
+            controls = {**choice.result.controls, **controls}
+        summary["fails_wrong_class_control"] = bool(controls) and not passes_controls(controls)
+        summary["n_withheld_maps"] = 0
+        if summary["players"].startswith("grid"):
+            class_maps[fingerprint], summary["n_withheld_maps"] = compute_class_maps(
+                group, controls
+            )
+    return AuditAggregate(
+        summaries=summaries,
+        names=names,
+        rows=rows,
+        fill_choices=fill_choices,
+        class_maps=class_maps,
+    )
 
 
 def summarize_group(

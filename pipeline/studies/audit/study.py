@@ -11,7 +11,7 @@ from ..base import AggregationOptions, Study, StudySummary
 from .rows import AUDIT
 from .section import build_section, build_tracker_samples
 from .sentences import format_headline, list_results
-from .statistics import Summary, aggregate_audit_rows
+from .statistics import AuditAggregate, Summary, aggregate_audit_rows
 
 INTERVAL_HEADINGS = {
     "evidence_rate": "with evidence",
@@ -39,7 +39,7 @@ def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
         terminal_text="\n\n".join(
             _format_text(summary, with_title=len(summaries) > 1) for summary in summaries
         ),
-        tables={"audit": _build_table(summaries)},
+        tables={"audit": _build_table(summaries), **_build_map_tables(aggregate)},
         build_section=partial(build_section, run, aggregate, options.plugins),
         build_samples=partial(build_tracker_samples, run, aggregate, options.plugins),
         numbers={
@@ -80,6 +80,22 @@ def _build_table(summaries: list[Summary]) -> Table:
         for summary in summaries
     ]
     return Table(headings, rows)
+
+
+def _build_map_tables(aggregate: AuditAggregate) -> dict[str, Table]:
+    """Return the table of the classes' maps by its file stem, or nothing if there is no map."""
+    headings = ["audit", "class", "images", "with evidence", "peak", "frequency of each patch"]
+    rows = [
+        [
+            aggregate.names[fingerprint].title,
+            *map(str, (class_map.prediction, class_map.n, class_map.n_found)),
+            str(class_map.frequency_N.argmax()),
+            " ".join(f"{frequency:.2f}" for frequency in class_map.frequency_N),
+        ]
+        for fingerprint, class_maps in aggregate.class_maps.items()
+        for class_map in class_maps
+    ]
+    return {"evidence_maps": Table(headings, rows)} if rows else {}
 
 
 STUDY = Study(kind=AUDIT, aggregate=summarize_audit, is_more_better=is_larger_better)

@@ -22,6 +22,7 @@ from ...inference.game import create_sample_rng
 from ...inference.game.program import PREDICTED_CLASS
 from ...inference.game.session import EngineCoroutine, ImageSession
 from ...inference.masking import Masking, count_image_tokens
+from ...inference.masking.donors import begin_masking
 from ...inference.players import Players, View, build_blank_view
 from ...inference.players.png import encode_regions
 from ..base.work import KnownRows, RequestedRows, Row, Work
@@ -87,6 +88,7 @@ class AuditWork(Work):
     """The work that computes one row for each image.
 
     Attributes:
+        finds_removal: Whether the removal sets are searched too.
         players: Divides an image into players.
         masking: The fill of the searches, unless the blank image already gives the class under it.
         second_masking: The fill under which the evidence is tested again.
@@ -94,6 +96,7 @@ class AuditWork(Work):
     """
 
     kind: ClassVar[RowKind] = AUDIT
+    finds_removal: ClassVar[bool] = True
     players: Players
     masking: Masking
     second_masking: Masking
@@ -134,7 +137,7 @@ class AuditWork(Work):
         view = build_blank_view(self.model.preprocessing)
         regions_HW = self.players(view)
         for masking in (self.masking, self.second_masking):
-            masking.begin(self.model, view.image_CHW, regions_HW)
+            begin_masking(masking, self.model, view, regions_HW)
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Return the typical number of forward passes of one image. Most only rank candidates."""
@@ -152,9 +155,9 @@ class AuditWork(Work):
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> tuple[Sample, View, Tensor]:
         """Return the sample, its preprocessed image, and the player of each pixel."""
-        sample, image_CHW = self.load_image(ref)
-        view = View(image_CHW, self.model.preprocessing, sample)
-        return sample, view, self.players(view)
+        view = self.read_view(ref)
+        assert view.sample is not None
+        return view.sample, view, self.players(view)
 
     def compute_rows(
         self, image: tuple[Sample, View, Tensor], requested: RequestedRows, known: KnownRows
@@ -200,7 +203,7 @@ class AuditWork(Work):
         fill = yield from self._fills.choose(session, rule)
         if fill is None and (log_odds_share := self.options.log_odds_share):
             # Every blank image meets the rule, so the share is measured from the blank image.
-            blank = yield from read_visible(session, self.masking, [])
+            blank = yield from read_visible(session, self._fills.list_for(rule.target)[0], [])
             if blank.log_odds + MIN_GAIN_OVER_BLANK < rule.whole_log_odds:
                 rule = rule.raise_log_odds(blank.log_odds, log_odds_share)
                 fill = yield from self._fills.choose(session, rule)
@@ -222,10 +225,10 @@ class AuditWork(Work):
                 "evidence_probability": evidence.reading.probability,
             }
             row |= yield from self._test_second_fill(session, rule, fill, evidence.players)
-        removal = yield from _run_search(
-            session, search.find_removal(row.get("evidence", ())), fill
-        )
-        if removal:
+        removal_search = search.find_removal(row.get("evidence", ()))
+        if self.finds_removal and (
+            removal := (yield from _run_search(session, removal_search, fill))
+        ):
             row |= {
                 "removal": removal.players,
                 "removal_probability": removal.reading.probability,

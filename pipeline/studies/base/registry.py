@@ -29,8 +29,8 @@ if TYPE_CHECKING:
     from .work import Work
 
 STUDY_NAMES = ["evaluate", "audit", "findings", "undesirable"]
-"""The studies whose rows a run directory holds. The rows of `repair` and `similarity` are
-intermediate results, so those packages have no module `study`."""
+"""The studies whose rows a run directory holds. The rows of `fill_trial`, `repair` and
+`similarity` are intermediate results, so those packages have no module `study`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -153,7 +153,7 @@ def find_study_package(study: str) -> str | None:
     """Return the package of one of our studies, given its name or its stored name, or else None."""
     names = {stored: name for name, stored in STORED_STUDY_NAMES.items()}
     name = names.get(study, study)
-    return name if name in (*STUDY_NAMES, "repair", "similarity") else None
+    return name if name in (*STUDY_NAMES, "fill_trial", "repair", "similarity") else None
 
 
 def _import_study_module(study: str, module_name: str) -> ModuleType:

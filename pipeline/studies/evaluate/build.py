@@ -21,6 +21,7 @@ from ...errors import UsageError
 from ...inference.answers import check_answer_fits_model
 from ...models import Model
 from ..base.work import build_methods, load_configured_model, open_dataset_for_model
+from ..base.work.donor_pool import build_donor_pool, describe_donors
 from .stored_orders import resolve_stored_orders
 from .transfer import (
     TransferWork,
@@ -69,10 +70,15 @@ def build_curves_work(
     search_components = {"players": players, "masking": masking}
     metric_components = {"judge": judge, "curve_masking": curve_masking}
 
+    donor_pool = build_donor_pool([masking, curve_masking], model, data, classes)
     order_fingerprints = compute_order_fingerprints(
-        identity, search_components, methods, partial(describe_component, model=model)
+        identity | describe_donors(donor_pool, masking),
+        search_components,
+        methods,
+        partial(describe_component, model=model),
     )
     metric_identity = {role: describe_component(part) for role, part in metric_components.items()}
+    metric_identity |= describe_donors(donor_pool, curve_masking)
     names = {"model": model.name, "weights": model.weights_hash[:8]}
     names["ranking_precision"] = model.ranking
     for role, component in (search_components | metric_components).items():
@@ -110,6 +116,7 @@ def build_curves_work(
         target=identity["target"],
         classes=classes,
         answer=answer,
+        donor_pool=donor_pool,
         source_run=source["run"] if source else "",
     )
 

@@ -42,6 +42,7 @@ from ...inference.engine import Engine, Task
 from ...inference.game import Game, Objective
 from ...inference.game.session import EngineCoroutine, ImageSession
 from ...inference.masking import Masking
+from ...inference.masking.donors import begin_masking
 from ...inference.masking.token_drop import TokenDrop
 from ...inference.masking.zero import Zero
 from ...inference.players import Players, View, build_blank_view, decode_heatmap, encode_heatmap
@@ -286,8 +287,8 @@ class CurvesWork(Explainer, Work):
         If the players need a heatmap first and no known row stores them, only the image is decoded.
         `ValueError` is raised if the sample cannot be read or decoded.
         """
-        sample, image_CHW = self.load_image(ref)
-        view = View(image_CHW, self.model.preprocessing, sample)
+        view = self.read_view(ref)
+        assert view.sample is not None
         needs_search = any(row_id not in known for row_id in requested)
         maskings = [self.masking, self.curve_masking] if needs_search else [self.curve_masking]
         masking_states: dict[Masking, Any] = dict.fromkeys(maskings)
@@ -295,8 +296,8 @@ class CurvesWork(Explainer, Work):
         regions_HW = self._segment_without_model(view, known)
         if regions_HW is not None:
             for masking in masking_states:
-                masking_states[masking] = masking.begin(self.model, image_CHW, regions_HW)
-        return PreparedImage(sample, view, regions_HW, masking_states)
+                masking_states[masking] = begin_masking(masking, self.model, view, regions_HW)
+        return PreparedImage(view.sample, view, regions_HW, masking_states)
 
     def compute_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows

@@ -70,10 +70,18 @@ class ObjectLocator:
         if self.located:
             boxes = self.located.get(format_image_id(sample.shard, sample.key))
             return rasterise_boxes(boxes, "xyxy", sample, view.preprocessing) if boxes else None
+        object_HW = self.outline(view, prediction)
+        if self.masks and object_HW is not None:
+            return _cover_with_rectangles(object_HW, sample.key)
+        return object_HW
+
+    def outline(self, view: View, prediction: int) -> Tensor | None:
+        """Mark the object as `locate` does, but only by annotations, and without widening masks."""
+        sample = view.sample
+        assert sample is not None
         if self.masks:
             files = _read_mask_files(self.masks, sample)
-            masks_MHW = torch.stack([read_mask(*file, view) for file in files.items()])
-            return _cover_with_rectangles(masks_MHW.any(0), sample.key)
+            return torch.stack([read_mask(*file, view) for file in files.items()]).any(0)
         if self.boxes is None or not _mentions_boxes(sample, self.boxes.field):
             return None
         label = sample.resolve_label(prediction)

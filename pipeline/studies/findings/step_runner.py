@@ -8,7 +8,7 @@ groups are never mistaken for rows about the current groups.
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -40,6 +40,14 @@ class Session(Protocol):
         Raises:
             RunError: If the step is stopped, or if too many of its rows fail.
         """
+        ...
+
+
+class SwitchingSession(Session, Protocol):
+    """The part of a `RunSession` that lets its workers compute another study."""
+
+    def switch_to_helper_study(self, study: str) -> AbstractContextManager[None]:
+        """Let the steps inside a block compute another study."""
         ...
 
 

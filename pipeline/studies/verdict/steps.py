@@ -1,9 +1,8 @@
 """Run the steps of a verdict that lie before and after the search for shortcuts."""
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from typing import Any
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
 from ...core.storage import Storage
@@ -15,7 +14,7 @@ from ...models import Model
 from ..base import AggregationOptions
 from ..findings.image_rows import mark_sampled
 from ..findings.results import NOT_SEARCHED, StoredFindings
-from ..findings.step_runner import Session
+from ..findings.step_runner import SwitchingSession
 from ..findings.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
 from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
@@ -28,14 +27,6 @@ from .results import Verdict, build_verdict, count_failed_images
 
 MIN_GROUP_MISTAKES = 6
 """Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
-
-
-class SwitchingSession(Session, Protocol):
-    """The part of a `RunSession` that lets its workers compute another study."""
-
-    def switch_to_helper_study(self, study: str) -> AbstractContextManager[None]:
-        """Let the steps inside a block compute another study."""
-        ...
 
 
 def check_threshold(threshold: float | None, model: Model) -> None:

@@ -29,6 +29,7 @@ from ....inference.players import View
 from ....models import Model
 from ....models.outputs import NON_FINITE_LOGITS_MESSAGE
 from .class_matching import ClassMatch
+from .donor_pool import DonorPool
 from .forward import ForwardProgram
 from .loading import load_configured_model, open_dataset_for_model, preprocess_sample
 from .missing_labels import check_samples_have_labels
@@ -75,6 +76,7 @@ class Work:
         source_run: Another run directory from which known rows are read, or an empty string.
         classes: The correspondence between the dataset's classes and the model's classes.
         names: Further columns that are the same in all rows, such as the name of the masking.
+        donor_pool: The images from which the masking `donors` fills, or None if it is not used.
     """
 
     kind: ClassVar[RowKind]
@@ -92,6 +94,7 @@ class Work:
     source_run: str = ""
     classes: ClassMatch = field(default_factory=ClassMatch)
     names: Mapping[str, str] = field(default_factory=dict)
+    donor_pool: DonorPool | None = None
 
     @classmethod
     def from_settings(
@@ -298,7 +301,8 @@ class Work:
         A sample that cannot be read or decoded raises a `ValueError`.
         """
         sample, image_CHW = self.load_image(ref)
-        return View(image_CHW, self.model.preprocessing, sample)
+        donors = self.donor_pool and self.donor_pool.list_donors(ref, sample)
+        return View(image_CHW, self.model.preprocessing, sample, donors=donors)
 
     def check_labels(self, refs: Iterable[SampleRef]) -> None:
         """Warn if the dataset's classes do not match the model's, and check that labels exist.

@@ -1,0 +1,76 @@
+"""Fill hidden pixels from other images of the dataset, which are called donors.
+
+A model that was fine-tuned on scans or leaves may read a flat colour as a sign of one class. Donors
+of other classes keep the masked image closer to what it was trained on.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any, ClassVar
+from zlib import crc32
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from ...core.components.limits import at_least, check_limits, setting
+from ...errors import UsageError
+from ...models import Model
+from ..players import View
+from ..players.view import Donor
+from .pixel_masking import ImageWithFill, PixelMasking
+from .protocol import Masking
+
+
+@dataclass(frozen=True, kw_only=True)
+class Donors(PixelMasking):
+    """A masking whose hidden pixels show the mean of a few images with another label.
+
+    The donors of an image depend only on the dataset, on `seed` and on the image's name.
+    """
+
+    component_id: ClassVar[str] = "pipeline.masking.donors.Donors"
+
+    count: int = setting(4, at_least(1))  # The largest number of donors that are averaged.
+    seed: int = setting(0, at_least(0))  # Chooses the donors of each image.
+
+    def __post_init__(self):
+        check_limits(self, "masking")
+
+    def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
+        """Raise UsageError, because an image alone has no donors. See `begin_masking`."""
+        raise UsageError(
+            "masking=donors: Donors are other images of a dataset. Use this masking as masking or "
+            "curve_masking in `pixel-quorum evaluate` or `audit`, or choose another masking."
+        )
+
+    def choose(self, view: View) -> Sequence[Donor]:
+        """Return the donors of an image, in the order of preference."""
+        assert view.sample is not None
+        return self._shuffle_donors(view, view.sample.label)
+
+    def _shuffle_donors(self, view: View, avoided_class: int | None) -> list[Donor]:
+        """Return the donors that lack a class, in the order that the seed gives for this image."""
+        assert view.sample is not None and view.donors is not None
+        rng = np.random.default_rng([self.seed, crc32(view.sample.key.encode())])
+        shuffled = (view.donors[index] for index in rng.permutation(len(view.donors)))
+        return [donor for donor in shuffled if donor.label is None or donor.label != avoided_class]
+
+
+def begin_masking(masking: Masking, model: Model, view: View, regions_HW: Tensor) -> Any:
+    """Call `Masking.begin`, or do the same for a masking that needs the donors of the view.
+
+    A placeholder image is its own donor. `ValueError` is raised if a real image has no donor.
+    """
+    if not isinstance(masking, Donors) or (view.donors is None and not view.blank):
+        return masking.begin(model, view.image_CHW, regions_HW)
+    if view.blank:
+        return ImageWithFill(view.image_CHW, view.image_CHW.flip(1, 2), regions_HW.flatten())
+    donors = masking.choose(view)[: masking.count]
+    if not donors:
+        raise ValueError(
+            "The dataset has too few donors for this image, which are images of another class and "
+            "of another subject. Add such images, or choose another masking."
+        )
+    fill_CHW = torch.stack([donor.image_CHW for donor in donors]).mean(0)
+    return ImageWithFill(view.image_CHW, fill_CHW, regions_HW.flatten())

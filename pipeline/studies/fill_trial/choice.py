@@ -1,0 +1,95 @@
+"""Choose the fill of an audit by a trial on a few images, before the long search begins."""
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
+from typing import Any
+
+from ...core.components import build_from_settings, get_component_name
+from ...core.storage import RunDir
+from ...inference.masking.donors import Donors
+from ..audit.build import choose_masking
+from ..audit.fill_results import FillChoice, FillResult
+from ..audit.rows import AUDIT
+from ..audit.sentences import describe_fill_choice
+from ..base.work import Work
+from ..base.work.donor_pool import draw_balanced_refs
+from ..findings.step_runner import StepInputs, SwitchingSession
+from .rows import FILL_TRIAL
+
+TRIAL_IMAGES = 12
+MIN_AUDITED_IMAGES = 2 * TRIAL_IMAGES + 1
+"""A smaller audit has no trial, because the trial would take longer than the audit."""
+SUFFICIENT_RATE = 0.75
+"""If the control of the usual fill holds, and this share of the images has evidence that holds
+under the unused fill, donors are not tried."""
+
+Settings = Mapping[str, Any]
+
+
+def choose_fill(
+    session: SwitchingSession,
+    requested: Settings,
+    work: Work,
+    n_images: int,
+    log: Callable[[str], object],
+) -> dict[str, Any]:
+    """Return the settings with both fills of the search for evidence.
+
+    `requested` has the fills that the user has given, which are only tested. A directory that has
+    evidence for these weights keeps its fill.
+    """
+    run = RunDir(requested["out"], AUDIT)
+    weights = work.model.weights_hash
+    candidates = [choose_masking(requested, work.model)]
+    if not requested.get("masking"):
+        with_donors = {**requested, "masking": {"_target_": Donors.component_id}}
+        candidates.append(choose_masking(with_donors, work.model))
+    has_evidence = any(stored.get("weights_hash") == weights for stored in run.read_all_metadata())
+    if has_evidence or n_images < MIN_AUDITED_IMAGES or not requested["evidence"]["controls"]:
+        stored_choice = FillChoice.load(run, weights) if has_evidence else None
+        return candidates[-1 if stored_choice and stored_choice.uses_donors else 0]
+
+    log(f"Testing the search for evidence on {TRIAL_IMAGES} images, to check its fill ...")
+    refs = islice(draw_balanced_refs(work.data, "trial"), TRIAL_IMAGES)
+    dataset = StepInputs(run, "findings").select_images(
+        requested["dataset"], [(ref.shard, ref.key) for ref in refs]
+    )
+    results: list[FillResult] = []
+    with session.switch_to_helper_study(FILL_TRIAL.study):
+        for settings in candidates:
+            results.append(_try_fill(session, {**settings, "dataset": dataset}))
+            if results[-1].holds and results[-1].n_held >= SUFFICIENT_RATE * results[-1].n:
+                break
+    best = _select_best(results)
+    choice = FillChoice(results=results, chosen=best, masking=candidates[best]["masking"])
+    choice.save(run, weights)
+    log(describe_fill_choice(choice))
+    if not choice.result.holds:
+        log("warning: To skip the long search, press Ctrl-C, and add evidence.enabled=false.")
+    return candidates[best]
+
+
+def _select_best(results: Sequence[FillResult]) -> int:
+    """Return the index of the fill with most evidence among those that hold, or else 0.
+
+    Donors do not qualify if they make more images fail, as they do if a class is very small.
+    """
+    qualified = [
+        index
+        for index, result in enumerate(results)
+        if result.holds and result.n_failed <= results[0].n_failed
+    ]
+    return max(qualified, key=lambda index: results[index].n_held, default=0)
+
+
+def _try_fill(session: SwitchingSession, settings: Settings) -> FillResult:
+    """Search all images of the settings, each with a wrong class too, and count the outcomes."""
+    step_settings = {name: value for name, value in settings.items() if name != "label_check"}
+    step_settings |= {
+        "evidence": settings["evidence"] | {"controls": 1.0},
+        "max_failed": 1.0,
+        "step_file": settings["dataset"]["keys"],
+    }
+    outcome = session.complete_step(step_settings, stage="Trial of the fill")
+    rows = outcome.scope.open(settings["out"], FILL_TRIAL).read()
+    return FillResult.count(rows, get_component_name(build_from_settings(settings, "masking")))
