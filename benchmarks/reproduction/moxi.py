@@ -11,6 +11,8 @@ from functools import partial
 
 from benchmarks.reproduction.class_heads import IMAGENETTE_CLASSES, write_checkpoint
 from benchmarks.reproduction.definitions import (
+    DELETION_AUC,
+    INSERTION_AUC,
     Claim,
     ImageList,
     Line,
@@ -213,6 +215,24 @@ def build_deletion_check(n: int) -> PaperTable:
     return PaperTable("MoXI's deletion, with the exact search as the reference", lines)
 
 
+def build_curves_table(n: int) -> PaperTable:
+    """Describe the whole curves of Fig. 3, which `aggregate` and `figures` draw from the run.
+
+    Both of MoXI's searches are those of `moxi_fast`, because an exact order takes 19,306 passes.
+    """
+    methods = {"MoXI": "moxi_fast", **VIT_TINY.baselines, "random": "random_0"}
+    del methods["MoXI(-)"]
+    run = VIT_TINY.build_run([*methods.values()])
+    overrides = [override for override in run.overrides if not override.startswith("judge")]
+    run = replace(run, name="moxi_curves", overrides=(*overrides, "judge=moxi"), n=n)
+    lines = [
+        Line(label, replace(measure, name=f"mean accuracy, {measure.objective}"), Source(run, name))
+        for measure in (INSERTION_AUC, DELETION_AUC)
+        for label, name in methods.items()
+    ]
+    return PaperTable("MoXI, Fig. 3: the whole curves of ViT-T/16", lines)
+
+
 def build_fig6_table(n: int) -> PaperTable:
     """Describe Fig. 6, in which patches are replaced by fog in the deletion orders of Fig. 3."""
 
@@ -281,6 +301,7 @@ TABLES = {
     "moxi_fig3_vit_base": build_fig3_table(VIT_BASE),
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
     "moxi_deletion_check": build_deletion_check(n=20),
+    "moxi_curves": build_curves_table(n=20),
     "moxi_fig6": build_fig6_table(n=40),
     "moxi_fig7": build_fig7_table(),
 }
