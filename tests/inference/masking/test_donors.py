@@ -95,12 +95,9 @@ def test_moxi_and_smdl_search_under_donors(folder):
     assert all(sorted(row["order"]) == list(range(16)) for row in rows)
 
 
-def test_a_dataset_of_one_class_says_that_it_has_no_donors(folder):
-    for path in (folder / "1").iterdir():
-        path.rename(folder / "0" / path.name)
-    (folder / "1").rmdir()
+def test_a_dataset_of_one_subject_says_that_it_has_no_donors(folder):
     with pytest.raises(ValueError, match="too few donors"):
-        read_fills(build_work(folder))
+        read_fills(build_work(folder, "dataset.identity='^(s)'"))
 
 
 def test_a_single_image_cannot_be_explained_under_donors(tiny_model):

@@ -90,7 +90,7 @@ def read_maps(out):
 
 def test_a_sound_fill_is_kept_and_the_maps_show_the_patches_of_each_class(audit, photos, tmp_path):
     output = audit(0, f"findings.masks.folder={photos.with_name('masks')}")
-    assert output.index("The audit uses the fill zero") < output.index("Searching 16")
+    assert output.index("The audit uses the fill zero") < output.index("  Evidence: For")
     assert "donors" not in output
     for colour, frequencies in read_maps(tmp_path).items():
         # Two patches have two thirds of the log-odds.
@@ -119,7 +119,7 @@ def test_donors_replace_a_fill_that_gives_a_wrong_class_and_the_run_keeps_them(a
 
 def test_a_failed_trial_is_announced_before_the_search_and_withholds_the_maps(audit, tmp_path):
     output = audit(20, "masking=zero", "evidence.controls=0.001")
-    assert output.index("evidence.enabled=false") < output.index("Searching 16")
+    assert output.index("evidence.enabled=false") < output.index("  Evidence: For")
     assert "says little, because a wrong class has evidence too" in output
     assert "no map of the evidence for 1 class" in output
     assert "Where each class is decided" not in (tmp_path / "report" / "index.html").read_text()
@@ -145,4 +145,4 @@ def test_two_workers_choose_the_same_donors_as_one(audit, photos, tmp_path, shar
     audit(20)
     cluster = [shared_ray, "cluster.actors=2", "cluster.threads=1"]
     run_job("audit", *list_arguments(photos, 20), *cluster, f"out={tmp_path}/two")
-    assert read_rows(tmp_path / "two") == [pytest.approx(row) for row in read_rows(tmp_path)]
+    assert read_rows(tmp_path / "two") == read_rows(tmp_path)
