@@ -31,7 +31,8 @@ from .training import MODEL_SETTINGS
 
 RESERVED_PER_CLASS = 16
 """These images of each class served to choose the settings, and supply the audit's trial."""
-FILLS = ("zero", "donors")
+FILLS = ("zero", "donors", "donors masking.count=1")
+"""The values of `masking` in the order of the trial. The last is measured only if it is chosen."""
 
 
 def list_arguments(weights: Path) -> list[str]:
@@ -41,7 +42,7 @@ def list_arguments(weights: Path) -> list[str]:
 
 def build_search(weights: Path, fill: str) -> Any:
     """Return the search for evidence and for a wrong class, which leaves out the removal sets."""
-    arguments = [*list_arguments(weights), f"masking={fill}", "evidence.controls=1"]
+    arguments = [*list_arguments(weights), *f"masking={fill}".split(), "evidence.controls=1"]
     return build_work("fill_trial", audit.main.settings(arguments))
 
 
@@ -109,7 +110,7 @@ def print_rows(options: argparse.Namespace, name: str) -> None:
     weights = prepare_model(options, name, options.seed)
     results = Results(weights.with_name("evidence.json"))
     choice = results.compute_once(f"{options.seed} trial", run_trial, weights)
-    for index, fill in enumerate(FILLS):
+    for index, fill in enumerate(FILLS[: max(2, choice["chosen"] + 1)]):
         key = f"{options.seed} {fill} {options.images}"
         result = results.compute_once(key, search_images, weights, fill, options.images)
         mark = " (chosen)" if index == choice["chosen"] else ""

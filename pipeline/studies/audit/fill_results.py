@@ -82,7 +82,7 @@ class FillChoice:
     """The result of a trial.
 
     Attributes:
-        results: The outcomes under the usual or given fill, and under `donors` if that was tried.
+        results: The outcomes under the usual or given fill, and under any donors that were tried.
         chosen: The index of the result whose fill the audit uses.
         masking: The settings of that fill.
     """
@@ -109,11 +109,6 @@ class FillChoice:
     def result(self) -> FillResult:
         """The outcomes under the chosen fill."""
         return self.results[self.chosen]
-
-    @property
-    def uses_donors(self) -> bool:
-        """Whether the trial has replaced the usual fill."""
-        return self.chosen > 0
 
 
 def passes_controls(controls: Controls) -> bool:

@@ -22,6 +22,9 @@ MIN_AUDITED_IMAGES = 2 * TRIAL_IMAGES + 1
 SUFFICIENT_RATE = 0.75
 """If the control of the usual fill holds, and this share of the images has evidence that holds
 under the unused fill, donors are not tried."""
+DONORS = ({"_target_": Donors.component_id}, {"_target_": Donors.component_id, "count": 1})
+"""The mean of several donors leaves more images with evidence than a single donor does. However, it
+is smoother than a real image, and some models take that for a class too."""
 
 Settings = Mapping[str, Any]
 
@@ -42,12 +45,16 @@ def choose_fill(
     weights = work.model.weights_hash
     candidates = [choose_masking(requested, work.model)]
     if not requested.get("masking"):
-        with_donors = {**requested, "masking": {"_target_": Donors.component_id}}
-        candidates.append(choose_masking(with_donors, work.model))
-    has_evidence = any(stored.get("weights_hash") == weights for stored in run.read_all_metadata())
+        candidates += [
+            choose_masking({**requested, "masking": fill}, work.model) for fill in DONORS
+        ]
+    has_evidence = any(entry.get("weights_hash") == weights for entry in run.read_all_metadata())
     if has_evidence or n_images < MIN_AUDITED_IMAGES or not requested["evidence"]["controls"]:
-        stored_choice = FillChoice.load(run, weights) if has_evidence else None
-        return candidates[-1 if stored_choice and stored_choice.uses_donors else 0]
+        stored = FillChoice.load(run, weights) if has_evidence else None
+        kept = (
+            settings for settings in candidates if stored and settings["masking"] == stored.masking
+        )
+        return next(kept, candidates[0])
 
     log(f"Testing the search for evidence on {TRIAL_IMAGES} images, to check its fill ...")
     refs = islice(draw_balanced_refs(work.data, "trial"), TRIAL_IMAGES)
@@ -58,7 +65,7 @@ def choose_fill(
     with session.switch_to_helper_study(FILL_TRIAL.study):
         for settings in candidates:
             results.append(_try_fill(session, {**settings, "dataset": dataset}))
-            if results[-1].holds and results[-1].n_held >= SUFFICIENT_RATE * results[-1].n:
+            if _is_decided(results):
                 break
     best = _select_best(results)
     choice = FillChoice(results=results, chosen=best, masking=candidates[best]["masking"])
@@ -67,6 +74,14 @@ def choose_fill(
     if not choice.result.holds:
         log("warning: To skip the long search, press Ctrl-C, and add evidence.enabled=false.")
     return candidates[best]
+
+
+def _is_decided(results: Sequence[FillResult]) -> bool:
+    """Return whether no further fill is worth its trial."""
+    usual, *donors = results
+    if not donors:
+        return usual.holds and usual.n_held >= SUFFICIENT_RATE * usual.n
+    return any(result.holds for result in results)
 
 
 def _select_best(results: Sequence[FillResult]) -> int:

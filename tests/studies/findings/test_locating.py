@@ -189,7 +189,8 @@ def test_a_class_whose_object_is_never_found_is_given_up_early(
 
 def audit(*settings: str, out: str = "run") -> dict:
     model = (*pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=0", "findings.groups=1")
-    assert run_job_inline("audit", "scenes", *model, f"out={out}", *settings) == 0
+    settings += (f"out={out}", "evidence.enabled=false")
+    assert run_job_inline("audit", "scenes", *model, *settings) == 0
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 

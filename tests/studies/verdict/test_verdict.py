@@ -24,8 +24,9 @@ def project(tmp_path, monkeypatch) -> None:
     use_inline_workers(monkeypatch)
 
 
-def audit(*settings: str, dataset: str = "pets") -> dict:
-    assert run_job_inline("audit", dataset, *pets.SETTINGS, "out=run", *settings) == 0
+def audit(*settings: str, dataset: str = "pets", with_evidence: bool = False) -> dict:
+    settings += ("out=run", f"evidence.enabled={with_evidence}")
+    assert run_job_inline("audit", dataset, *pets.SETTINGS, *settings) == 0
     return read_verdict()
 
 
@@ -115,7 +116,7 @@ def test_copies_are_listed_and_count_once():
         for copy in range(8):
             image = ImageEnhance.Brightness(Image.open(path)).enhance(1 + copy / 100)
             image.save(f"pets/{path.parent.name}/{path.stem}-{copy}.png")
-    verdict = audit(*QUICK)
+    verdict = audit(*QUICK, with_evidence=True)
     assert sorted(map(len, verdict["duplicates"])) == [8] * 6
     assert verdict["accuracy_low"] == pytest.approx(0.61, abs=0.005)  # Wilson's bound for 6 of 6.
     (summary,) = pq.read_table("run/audit.parquet").to_pylist()
@@ -134,7 +135,7 @@ def test_the_verdict_is_stored_before_the_first_image_gets_its_evidence(monkeypa
 
     monkeypatch.setattr(RunSession, "complete_after_preview", stop)
     with pytest.raises(RunError):
-        audit("model.kwargs.grass=20", *QUICK)
+        audit("model.kwargs.grass=20", *QUICK, with_evidence=True)
     assert "The model is right on 92.0% [85.0, 95.9] of 100 images" in capsys.readouterr().out
     assert "right on 92.0%" in Path("run/report/index.html").read_text()
     assert sorted(first_images) == [
@@ -157,20 +158,20 @@ def test_the_misclassified_images_are_handed_to_the_workers_first(monkeypatch):
 
     monkeypatch.setattr(RunSession, "_compute_missing_rows", record_order)
     with pytest.raises(RunError):
-        audit("model.kwargs.grass=20", *QUICK)
+        audit("model.kwargs.grass=20", *QUICK, with_evidence=True)
     assert keys[:8] == [f"dog/{n:03}" for n in range(40, 48)] and len(set(keys)) == len(keys) == 100
 
 
 def test_without_the_search_the_verdict_still_gives_the_accuracy():
     save_pets_on_grass()
-    verdict = audit("model.kwargs.grass=20", "findings.enabled=false")
+    verdict = audit("model.kwargs.grass=20", "findings.enabled=false", with_evidence=True)
     assert verdict["accuracy"] == 0.92 and "Shortcuts were not looked for." in verdict["text"]
     assert "Failure groups were not looked for." in verdict["text"]
 
 
 def test_the_verdict_opens_without_the_images_and_warns_once(caplog):
     save_pets_on_grass()
-    before = audit("model.kwargs.grass=20", *QUICK, "plugins=[tests]")
+    before = audit("model.kwargs.grass=20", *QUICK, "plugins=[tests]", with_evidence=True)
     shutil.rmtree("pets")
     assert run_job_inline("aggregate", "out=run", "plugins=[tests]") == 0
     assert caplog.text.count("Example images that cannot be read are left out") == 1
@@ -183,7 +184,7 @@ def test_a_stamp_gives_a_failure_group_and_is_not_reported_again_as_the_edge():
     cats = [{"name": "cat", "stamp": number < 26} for number in range(40)]
     dogs = [{"name": "dog", "stamp": number < 10} for number in range(50)]
     pets.save_pets(Path("pets"), cats + dogs, with_boxes=False)
-    quick = ("findings.concepts=0", "findings.groups=4", "evidence.enabled=false")
+    quick = ("findings.concepts=0", "findings.groups=4")
     verdict = audit("model.kwargs.stamp=30", *quick)
     (group,) = verdict["failure_groups"]
     findings = {finding["id"]: finding for finding in verdict["findings"]}

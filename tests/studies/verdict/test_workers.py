@@ -21,6 +21,7 @@ def test_one_worker_two_workers_and_a_resumed_audit_give_the_same_verdict(tmp_pa
     pets.save_pets(tmp_path / "pets", cats + dogs)
     settings = [str(tmp_path / "pets" / "boxes.csv"), *pets.SETTINGS, "+model.kwargs.grass=14"]
     settings += ["plugins=[tests]", "tracking=disabled", shared_ray, "cluster.threads=1"]
+    settings += ["evidence.enabled=false"]  # tests/studies/audit compares the rows of the evidence.
     verdicts = {}
     for name, n_workers in (("one", 1), ("two", 2), ("resumed", 2)):
         out = tmp_path / name
