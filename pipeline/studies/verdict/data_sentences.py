@@ -112,7 +112,7 @@ def advise_on_data(verdict: Verdict) -> list[Statement]:
         classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
         text = (
             f"Collect {classes} from one source and under the same conditions, so that "
-            f"{telling[0].description} no longer gives the label away, and audit those images."
+            f"{telling[0].description} no longer gives the label away. Retrain, and audit again."
         )
         advice.append(Statement(text))
     return advice

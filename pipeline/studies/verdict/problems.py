@@ -113,7 +113,7 @@ def list_checks(verdict: Verdict) -> dict[str, bool | None]:
         "failure groups": not verdict.failure_groups if is_searched else None,
     }
     if verdict.labelled.outcomes.list_thresholded_classes():
-        checks["decision threshold"] = not verdict.thresholds
+        checks["wrong decision threshold"] = not verdict.thresholds
     return checks | verdict.stored.checks
 
 
@@ -168,8 +168,8 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
-            f" In a test that edits it to mislead, {stress.accuracy.value:.0%} of the images are "
-            f"right, against {stress.control_accuracy.value:.0%} after a harmless edit."
+            f" Of the images in a test, {stress.accuracy.value:.0%} are right if that is edited to "
+            f"mislead, and {stress.control_accuracy.value:.0%} after a harmless edit."
         )
     roles = ("original", "edited to mislead", "edited harmlessly")
     pictures = [
@@ -233,7 +233,8 @@ def _describe_lost_recall(verdict: Verdict, gain: ThresholdGain) -> str:
     n_after = int((is_true_m & (log_odds_m <= logit(gain.threshold))).sum())
     if n_after <= n_before:
         return ""
-    return f"It would then miss {n_after} images of that class instead of {n_before}."
+    name = quote_class(verdict, gain.label)
+    return f"It would then miss {n_after} images of {name} instead of {n_before}."
 
 
 def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
@@ -245,8 +246,8 @@ def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
         f"look like {group.images[0][1]}", "form one cluster by their look"
     )
     text = (
-        f"{description}: {group.error_rate.n_counted} of {group.error_rate.n} are wrong, against "
-        f"{group.rest_error_rate.value:.0%} of the others."
+        f"{description}: {group.error_rate.value:.0%} of these {group.error_rate.n} are wrong, "
+        f"against {group.rest_error_rate.value:.0%} of the others with such labels."
     )
     yield Problem(
         WEAK_SPOT,

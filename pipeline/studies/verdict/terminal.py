@@ -50,7 +50,8 @@ def _format_classes(verdict: Verdict) -> str:
 def _format_checks(verdict: Verdict) -> list[str]:
     checks, lines = list_checks(verdict), []
     for state, word in CHECK_STATES.items():
-        if titles := [title for title, result in checks.items() if result is state]:
+        negation = "no " if state else ""  # Each check is named after the fault that it seeks.
+        if titles := [negation + title for title, result in checks.items() if result is state]:
             lines.append(_wrap(f"{word}: {', '.join(titles)}."))
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)

@@ -59,13 +59,13 @@ def test_a_leak_outweighs_a_wrong_threshold_and_either_stops_the_shipping(tmp_pa
     assert "threshold" in threshold.title
     assert all(state_readiness(verdict, x).startswith("Do not") for x in (problems, [threshold]))
     checks = list_checks(verdict)
-    assert checks["copies of training images"] is checks["decision threshold"] is False
+    assert checks["copies of training images"] is checks["wrong decision threshold"] is False
 
 
 def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     verdict, _ = judge(tmp_path)
     passed = [title for title, state in list_checks(verdict).items() if state]
-    assert passed == ["classes that are mostly missed", "decision threshold"]
+    assert passed == ["classes that are mostly missed", "wrong decision threshold"]
     assert "but 6 checks could not be made" in state_readiness(verdict, list_problems(verdict))
 
 
