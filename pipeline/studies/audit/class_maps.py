@@ -46,8 +46,11 @@ class ClassMap:
 def compute_class_maps(rows: pa.Table, controls: Controls) -> tuple[list[ClassMap], int]:
     """Return the maps of the classes whose controls hold, and the number of the other classes.
 
-    The rows must have one fingerprint and the same patches. The largest classes come first.
+    The rows must have one fingerprint. The largest classes come first. Only a grid gives maps,
+    because other players differ between images.
     """
+    if not rows["players"][0].as_py().startswith("grid"):
+        return [], 0
     rows = rows.filter(rows["outcome"].is_valid()).sort_by("prediction")
     classes, starts, counts = np.unique(rows["prediction"], return_index=True, return_counts=True)
     maps, n_failed = [], 0

@@ -94,12 +94,10 @@ class Fills:
                 weak_fills.append(fill)
         return next(iter(weak_fills), None)
 
-    def choose_paired(self, fill: Masking) -> Masking | None:
+    def choose_paired(self, fill: Masking, target: int) -> Masking | None:
         """Return the other fill of a search, which is never the fill that tests its result."""
-        if isinstance(fill, _DonorSet):
-            return replace(fill, index=PAIRED_SET)
-        if isinstance(self._fills[0], _DonorSet):  # The search has fallen back on the test's fill.
-            return replace(self._fills[0], index=PAIRED_SET)
+        if isinstance(search_fill := self._fills[0], _DonorSet):
+            return replace(search_fill, index=PAIRED_SET, target=target)
         unused = set(self._fills) - {fill, self._test_fill}
         return next((other for other in PAIRED_FILLS if other in unused), None)
 

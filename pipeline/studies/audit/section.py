@@ -52,9 +52,9 @@ def build_section(
         found = _select_found(rows.filter(pc.equal(rows["fingerprint"], summary["fingerprint"])))
         shown.append(_spread(found, min(MAX_EXAMPLES, gallery_size)))
         examples = [_build_example(*drawn) for drawn in _draw_sets(gallery, shown[-1])]
-        choice = aggregate.fill_choices.get(summary["fingerprint"])
+        choice = aggregate.fill_choices[summary["fingerprint"]]
         trial = [("Trial of the fill", describe_fill_choice(choice))] if choice else []
-        class_maps = aggregate.class_maps.get(summary["fingerprint"], [])
+        class_maps = aggregate.class_maps[summary["fingerprint"]]
         groups.append(
             {
                 "title": summary["title"],

@@ -17,7 +17,7 @@ from ...core.storage import RunDir
 from ..base import AggregationOptions
 from ..base.titles import build_group_names
 from .class_maps import ClassMap, compute_class_maps
-from .fill_results import FillChoice, FillResult, passes_controls
+from .fill_results import Controls, FillChoice, FillResult, passes_controls
 from .rows import DEFAULT_PROBABILITY_SHARE, Outcome
 
 Summary = dict[str, Any]
@@ -32,14 +32,14 @@ class AuditAggregate:
         summaries: The summary of each group of rows with one fingerprint.
         names: The name of each group, by fingerprint.
         rows: The rows of the selected images, sorted by image.
-        fill_choices: The trial that chose the fill of a group, by fingerprint.
-        class_maps: The maps of each group whose images share their patches, by fingerprint.
+        fill_choices: The trial that chose the fill of each group, if any, by fingerprint.
+        class_maps: The maps of each group, by fingerprint.
     """
 
     summaries: list[Summary]
     names: Mapping[str, GroupName]
     rows: pa.Table
-    fill_choices: Mapping[str, FillChoice]
+    fill_choices: Mapping[str, FillChoice | None]
     class_maps: Mapping[str, list[ClassMap]]
 
 
@@ -64,22 +64,13 @@ def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggre
         | summarize_group(group, key["masking"], units, options)
         for key, group in zip(keys, groups, strict=True)
     ]
-    fill_choices, class_maps = {}, {}
+    fill_choices = {key["fingerprint"]: _load_fill_choice(run, key["fingerprint"]) for key in keys}
+    class_maps = {}
     for summary, group in zip(summaries, groups, strict=True):
         fingerprint = summary["fingerprint"]
-        controls = dict(FillResult.count(group).controls)
-        provenance = run.read_provenance(fingerprint)
-        choice = FillChoice.load(run, provenance["weights_hash"])
-        if choice and choice.masking == provenance["config"]["masking"]:
-            fill_choices[fingerprint] = choice
-            # A small audit has few controls, so those of the trial count too.
-            controls = {**choice.result.controls, **controls}
+        controls = _collect_controls(group, fill_choices[fingerprint])
         summary["fails_wrong_class_control"] = bool(controls) and not passes_controls(controls)
-        summary["n_withheld_maps"] = 0
-        if summary["players"].startswith("grid"):
-            class_maps[fingerprint], summary["n_withheld_maps"] = compute_class_maps(
-                group, controls
-            )
+        class_maps[fingerprint], summary["n_withheld_maps"] = compute_class_maps(group, controls)
     return AuditAggregate(
         summaries=summaries,
         names=names,
@@ -128,6 +119,18 @@ def summarize_group(
         sets = rows[name].take(pa.array(np.unique(unit_n, return_index=True)[1]))
         summary |= _summarize_sizes(f"{name}_size", pc.list_value_length(sets), options)
     return summary | {"seconds": pc.mean(rows["seconds"]).as_py() or np.nan}
+
+
+def _load_fill_choice(run: RunDir, fingerprint: str) -> FillChoice | None:
+    """Return the trial that has chosen the fill of some rows, or None without one."""
+    provenance = run.read_provenance(fingerprint)
+    choice = FillChoice.load(run, provenance["weights_hash"])
+    return choice if choice and choice.masking == provenance["config"]["masking"] else None
+
+
+def _collect_controls(rows: pa.Table, choice: FillChoice | None) -> Controls:
+    """Return the searches for a wrong class, also the trial's, because a small audit has few."""
+    return {**(choice.result.controls if choice else {}), **FillResult.count(rows).controls}
 
 
 def _read_shares(evidence_settings: Mapping[str, Any]) -> Summary:

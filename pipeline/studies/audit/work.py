@@ -216,7 +216,7 @@ class AuditWork(Work):
             "heatmap_error": heatmap_error,
             "outcome": Outcome.NOT_FOUND,
         }
-        paired_fill = self._choose_paired_fill(fill)
+        paired_fill = self._choose_paired_fill(fill, rule)
         row["paired_masking"] = paired_fill and get_component_name(paired_fill)
         if evidence:
             row |= {
@@ -242,7 +242,7 @@ class AuditWork(Work):
         """Search for the evidence of the session's class, and return the search with its result."""
         n_players = len(session.share_N)
         has_fast_copy = self.model.get_fast_copy(fill) is not None
-        if paired_fill := self._choose_paired_fill(fill):
+        if paired_fill := self._choose_paired_fill(fill, rule):
             yield from session.prepare(paired_fill)
         if rule.has_log_odds:
             rule = rule.raise_log_odds(rule.min_log_odds, SEARCH_MARGIN)
@@ -255,9 +255,11 @@ class AuditWork(Work):
         )
         return search, evidence
 
-    def _choose_paired_fill(self, fill: Masking) -> Masking | None:
+    def _choose_paired_fill(self, fill: Masking, rule: Rule) -> Masking | None:
         """Return the other fill under which evidence must hold, if its definition has one."""
-        return None if self.options.log_odds_share is None else self._fills.choose_paired(fill)
+        if self.options.log_odds_share is None:
+            return None
+        return self._fills.choose_paired(fill, rule.target)
 
     def _compute_heat(
         self, session: ImageSession, fill: Masking, target: int
@@ -284,7 +286,7 @@ class AuditWork(Work):
         self, session: ImageSession, rule: Rule, first_fill: Masking, evidence: Sequence[int]
     ) -> EngineCoroutine[Row]:
         """Return the columns that say whether the evidence holds under an unused fill, if any."""
-        used_fills = [first_fill, self._choose_paired_fill(first_fill)]
+        used_fills = [first_fill, self._choose_paired_fill(first_fill, rule)]
         fill = yield from self._fills.choose(session, rule, used_fills)
         if fill is None:
             return {}
