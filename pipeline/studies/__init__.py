@@ -3,6 +3,7 @@
 Subpackages:
     repair: Refitting the last layer, and repeating the tests of findings on new weights.
     verdict: The accuracy and the failure groups in the rows of `findings`, and the verdict's words.
+    fill_trial: Choosing the fill of the evidence on a few images.
     audit: The evidence for each prediction.
     findings: Finding shortcuts, and testing them against controls.
     undesirable: The pixels that stand in the true class's way.
