@@ -61,6 +61,8 @@ def choose_fill(
     dataset = StepInputs(run, "findings").select_images(
         requested["dataset"], [(ref.shard, ref.key) for ref in refs]
     )
+    if dataset.get("only_with_boxes"):  # The drawn images need not have boxes.
+        dataset["only_with_boxes"] = False
     results: list[FillResult] = []
     with session.switch_to_helper_study(FILL_TRIAL.study):
         for settings in candidates:
