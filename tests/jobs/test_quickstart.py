@@ -10,6 +10,7 @@ import torch
 from PIL import Image
 
 from pipeline.core.storage import RunDir
+from pipeline.core.system.csv_text import parse_csv
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.studies.audit.rows import AUDIT
 from tests.support.processes import JobProcess, run_job
@@ -46,6 +47,9 @@ def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(tmp_pa
         "upper left" in finding["what"] and finding["id"] in output[output.rindex("Verdict on") :]
     )
     assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
+    maps = parse_csv((tmp_path / "tables" / "evidence_maps.csv").read_text())
+    (eight,) = (row for row in maps if row["class"] == "0")
+    assert eight["peak"] == "0"  # The stamp fills most of the upper left patch.
 
 
 @pytest.mark.thorough
