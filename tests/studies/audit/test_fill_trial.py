@@ -96,6 +96,7 @@ def test_a_sound_fill_is_kept_and_the_maps_show_the_patches_of_each_class(audit,
         # Two patches have two thirds of the log-odds.
         assert sum(frequencies) == sum(frequencies[patch] for patch in PATCHES[colour]) == 2
     page = (tmp_path / "report" / "index.html").read_text()
+    assert "Trial of the fill" in page
     for share in (100, 0):
         assert page.count(f"the object holds {share}% of the evidence and 25% of the area") == 1
 
