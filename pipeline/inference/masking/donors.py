@@ -45,7 +45,7 @@ class Donors(PixelMasking):
         )
 
     def choose(self, view: View) -> Sequence[Donor]:
-        """Return the donors of an image, in the order of preference."""
+        """Return the donor images with another label than the view's, in a seeded random order."""
         assert view.sample is not None
         return self._shuffle_donors(view, view.sample.label)
 

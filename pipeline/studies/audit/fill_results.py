@@ -22,7 +22,7 @@ Controls = Mapping[str, tuple[int, bool]]
 
 @dataclass(frozen=True, kw_only=True)
 class FillResult:
-    """The outcomes of the search under one fill.
+    """The counts of found evidence and of failed controls for some images under one masking.
 
     Attributes:
         masking: The name of the fill.
@@ -44,7 +44,7 @@ class FillResult:
 
     @classmethod
     def count(cls, rows: pa.Table, masking: str = "") -> Self:
-        """Count the outcomes of some rows."""
+        """Count the found evidence and the results of its controls in the rows of an audit."""
         holds = rows["second_holds"].to_pylist()
         tested = rows.filter(rows["wrong_class_found"].is_valid())
         columns = ["shard", "key", "wrong_class", "wrong_class_found"]
@@ -73,13 +73,13 @@ class FillResult:
 
     @property
     def holds(self) -> bool:
-        """Whether the evidence passes both of its controls."""
+        """Whether the evidence survives an unused masking, and wrong classes rarely have any."""
         return self.survives_other_fill and passes_controls(self.controls)
 
 
 @dataclass(frozen=True, kw_only=True)
 class FillChoice:
-    """The result of a trial.
+    """The masking that was selected for the evidence search by testing it on a few images.
 
     Attributes:
         results: The outcomes under the usual or given fill, and under any donors that were tried.
@@ -101,7 +101,7 @@ class FillChoice:
         return cls(results=results, chosen=stored["chosen"], masking=stored["masking"])
 
     def save(self, run: Storage, weights_hash: str) -> None:
-        """Store the choice beside those for other weights."""
+        """Write this choice to `CHOICES_FILE`, and keep the entries of other checkpoints."""
         choices = run.read_optional_json(CHOICES_FILE, dict) | {weights_hash: asdict(self)}
         run.write(run.path(CHOICES_FILE), json.dumps(choices).encode())
 

@@ -30,10 +30,10 @@ SEARCH_SET, PAIRED_SET, TEST_SET = range(N_DONOR_SETS)
 
 @dataclass(frozen=True, kw_only=True)
 class _DonorSet(Donors):
-    """One of the disjoint sets of an image's donors.
+    """A donor masking that uses a third of the donors, so that search and test share no image.
 
-    They lack the class that is sought, and not the image's label. A wrong class thus has to be
-    found in the image, as the prediction has, and does not come with the fill.
+    Donors of the class `target` are excluded, instead of those with the image's label. The fill
+    therefore cannot supply the class that is sought, also in the control with a wrong class.
     """
 
     index: int = SEARCH_SET
@@ -43,7 +43,7 @@ class _DonorSet(Donors):
         return format_with_changed_settings(self, "donors", omit=("index", "target"))
 
     def choose(self, view: View) -> Sequence[Donor]:
-        """Return the donors of this set."""
+        """Return every third of the shuffled donor images, beginning at `index`."""
         return self._shuffle_donors(view, self.target)[self.index :: N_DONOR_SETS]
 
 

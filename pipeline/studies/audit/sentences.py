@@ -54,7 +54,7 @@ def list_results(summary: Summary) -> list[tuple[str, str]]:
 
 
 def describe_fill_choice(choice: FillChoice) -> str:
-    """Say what the trial of each fill has shown, and what follows from it."""
+    """Return a line with the counts of each tested masking, and one that names the selected."""
     sentences = [_describe_fill_result(result) for result in choice.results]
     if choice.result.holds:
         sentences.append(f"The audit uses the fill {choice.result.masking}, whose controls hold.")
@@ -64,7 +64,7 @@ def describe_fill_choice(choice: FillChoice) -> str:
 
 
 def _describe_fill_result(result: FillResult) -> str:
-    """Give the counts of one fill's trial."""
+    """State how many images had evidence under one masking, and how its controls came out."""
     return (
         f"With the fill {result.masking}, {result.n_found} of {result.n} images had evidence. "
         f"It held under an unused fill in {result.n_held} of {result.n_tested} tests, and a wrong "

@@ -83,7 +83,7 @@ def _build_table(summaries: list[Summary]) -> Table:
 
 
 def _build_map_tables(aggregate: AuditAggregate) -> dict[str, Table]:
-    """Return the table of the classes' maps by its file stem, or nothing if there is no map."""
+    """Tabulate how often each patch is in each class's evidence, for tables/evidence_maps."""
     headings = ["audit", "class", "images", "with evidence", "peak", "frequency of each patch"]
     rows = [
         [

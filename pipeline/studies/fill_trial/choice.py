@@ -79,7 +79,7 @@ def choose_fill(
 
 
 def _is_decided(results: Sequence[FillResult]) -> bool:
-    """Return whether no further fill is worth its trial."""
+    """Return whether a tested masking is good enough to skip the remaining candidates."""
     usual, *donors = results
     if not donors:
         return usual.holds and usual.n_held >= SUFFICIENT_RATE * usual.n

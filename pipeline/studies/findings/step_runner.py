@@ -47,7 +47,7 @@ class SwitchingSession(Session, Protocol):
     """The part of a `RunSession` that lets its workers compute another study."""
 
     def switch_to_helper_study(self, study: str) -> AbstractContextManager[None]:
-        """Let the steps inside a block compute another study."""
+        """Return a context in which the same workers compute the rows of the named study."""
         ...
 
 

@@ -32,7 +32,7 @@ the image in detail."""
 
 
 class _Member(NamedTuple):
-    """A donor, with what tells whether it belongs to the unit of an image."""
+    """A donor image, with the data by which copies and images of one subject are excluded."""
 
     donor: Donor
     content: str
@@ -41,7 +41,7 @@ class _Member(NamedTuple):
 
 
 class DonorPool:
-    """A sample of a dataset that is balanced over its classes.
+    """A class-balanced sample of images whose pixels replace the hidden patches of other images.
 
     It does not depend on the settings that select images, so a preview, a slice and the whole run
     have the same donors. Unreadable images are left out.
@@ -139,7 +139,7 @@ def draw_balanced_refs(data: Shards, purpose: str) -> Iterator[SampleRef]:
 
 
 def _make_thumbnail(picture_HW: np.ndarray) -> np.ndarray:
-    """Return a flat thumbnail whose dot product with another is their correlation."""
+    """Return a small copy of a grey image as a zero-mean unit vector, to compute correlations."""
     size = (THUMBNAIL_SIDE, THUMBNAIL_SIDE)
     values_P = np.asarray(Image.fromarray(picture_HW).resize(size), np.float32).flatten()
     values_P -= values_P.mean()
