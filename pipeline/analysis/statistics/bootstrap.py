@@ -11,8 +11,7 @@ methods can be taken draw by draw. Units without names get their weights by posi
 Shape suffixes: n counts images, R resamples, and K or G columns.
 """
 
-import hashlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 
 import numpy as np
@@ -95,17 +94,6 @@ class BootstrapSums:
         draws_RK = self.compute_resampled_means()
         low_K, high_K = compute_interval_from_draws(draws_RK, mean_K, n_units, confidence)
         return Band(mean_G=mean_K, low_G=low_K, high_G=high_K)
-
-
-def hash_unit(*names: object) -> int:
-    """Hash the name of an image or a cluster to a uint64 that is the same in every process."""
-    name = "\0".join(map(str, names)).encode()
-    return int.from_bytes(hashlib.blake2b(name, digest_size=8).digest(), "big")
-
-
-def hash_units(names: Iterable[tuple[object, ...]]) -> np.ndarray:
-    """Apply `hash_unit` to many names."""
-    return np.fromiter((hash_unit(*name) for name in names), np.uint64)
 
 
 def draw_unit_weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarray:

@@ -20,8 +20,8 @@ import pyarrow as pa
 
 from ...attribution.metrics.direction import Directions, get_direction_sign
 from ...core.components import suggest_names
+from ...core.system.name_hashes import hash_unit
 from ...errors import UsageError
-from .bootstrap import hash_unit
 from .confidence_sequence import (
     compute_confidence_sequence,
     find_refutation_time,

@@ -12,7 +12,6 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from ...analysis.statistics.bootstrap import hash_unit
 from ...analysis.statistics.decision import (
     Decision,
     DecisionQuestion,
@@ -23,6 +22,7 @@ from ...analysis.statistics.decision import (
 from ...attribution.metrics.direction import get_declared_directions
 from ...core.storage import RunDir, parts
 from ...core.storage.writer import iter_staged_paths
+from ...core.system.name_hashes import hash_unit
 from ...errors import UsageError
 from ...studies.base.work import Work
 from .schedule import Image, Span

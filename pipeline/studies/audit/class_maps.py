@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from ...analysis.report import encoding, figures
 from ...analysis.report.image_reader import RunImageReader
-from ...analysis.statistics.bootstrap import hash_unit
+from ...core.system.name_hashes import hash_unit
 from ...inference.players import View
 from ..findings.objects import ObjectLocator
 from .fill_results import Controls, FillResult, passes_controls

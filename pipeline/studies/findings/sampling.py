@@ -7,8 +7,8 @@ from itertools import islice
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics.bootstrap import hash_unit
 from ...analysis.statistics.units import Units, iter_image_names
+from ...core.system.name_hashes import hash_unit
 from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7

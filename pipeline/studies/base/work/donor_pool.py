@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 import numpy as np
 from PIL import Image
 
-from ....analysis.statistics.bootstrap import hash_unit
 from ....core.components import compute_fingerprint
+from ....core.system.name_hashes import hash_unit
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
 from ....data.identities import build_subject_reader

@@ -17,13 +17,14 @@ from ....analysis.report import GroupName
 from ....analysis.report.tables import Table
 from ....analysis.statistics import Band, group_rows
 from ....analysis.statistics.attributes import read_attribute, read_units, select_subset
-from ....analysis.statistics.bootstrap import BootstrapSums, hash_units
+from ....analysis.statistics.bootstrap import BootstrapSums
 from ....analysis.statistics.directions import read_metric_directions
 from ....analysis.statistics.stored_rows import StoredRows
 from ....analysis.statistics.value_ranges import get_value_range
 from ....attribution.metrics.direction import Directions, get_direction_sign
 from ....core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ....core.storage import RunDir
+from ....core.system.name_hashes import hash_units
 from ...base import AggregationOptions
 from ...base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
