@@ -77,24 +77,26 @@ class ShortcutComparison:
             edited, control, effect = self._measure_test(finding, test, class_name, pairs)
             verdict = _judge_change(effect)
             has_grown |= verdict == HAS_GROWN
-            outcome = (
-                f"When {describe_edit(finding, test)}, {edited.before[0]:.0%} of {edited.n} "
-                f"images and {control.before[0]:.0%} of their controls were classified as "
-                f"{class_name}. After the repair, {edited.after[0]:.0%} and "
-                f"{control.after[0]:.0%} are, so the gap goes from {100 * effect.before[0]:z.0f} "
-                f"to {100 * effect.after[0]:z.0f} points."
+            condition = f"When {describe_edit(finding, test)}"
+            change = (
+                f"goes from {100 * effect.before[0]:z.0f} to {100 * effect.after[0]:z.0f} points."
             )
             is_decisive = is_chosen and _is_decisive(test, effect, effects)
             if is_chosen and test not in UNUSED_EDITS:
-                outcome += " The fit has seen this edit on other images, so this test is lenient."
+                change += " The fit has seen this edit on other images, so this test is lenient."
             if is_decisive:
                 effects.append(effect)
             if is_decisive or verdict == HAS_GROWN:
-                summary.append(f"{finding.id}: {verdict} {outcome}")
+                summary.append(f"{finding.id}: {verdict} {condition}, its effect {change}")
             measurements = [edited, control, effect]
             if is_chosen and not finding.needs_partners:
                 measurements += self._measure_edited_accuracy(f"{edited.name}/accuracy", pairs)
-            text = f"{verdict} {outcome} The control is {finding.wording.controls[test]}."
+            text = (
+                f"{verdict} {condition}, {edited.before[0]:.0%} of {edited.n} images and "
+                f"{control.before[0]:.0%} of their controls were classified as {class_name}. After "
+                f"the repair, {edited.after[0]:.0%} and {control.after[0]:.0%} are, so the gap "
+                f"{change} The control is {finding.wording.controls[test]}."
+            )
             examples = self._select_examples(finding.target, test, pairs)
             topics.append(
                 Topic(heading=heading, text=text, measurements=measurements, examples=examples)

@@ -50,7 +50,7 @@ def advise_on_threshold(verdict: Verdict) -> list[Statement]:
     if forecast and forecast.is_clear and not _find_obstacle(verdict):
         part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
         text = f"{condition}, move the {part}. {_describe_forecast(forecast)}"
-        text += " This command writes a corrected copy of your weights:"
+        text += " This command writes a copy of your weights with that change:"
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:
         advice.append(Statement(f"{condition}, move the threshold as described above."))

@@ -45,7 +45,7 @@ class Problem(NamedTuple):
     Attributes:
         tier: `UNBELIEVABLE`, `HIDDEN` or `WEAK_SPOT`.
         size: A number from 0 to 1 that orders the problems of a tier.
-        title: A few words.
+        title: A short clause in lower case.
         text: A short sentence with its main figure.
         is_warned: Whether the verdict's headline or warnings state it too.
     """
@@ -135,7 +135,7 @@ def _find_leaks(verdict: Verdict) -> Iterator[Problem]:
     yield Problem(
         UNBELIEVABLE if share >= MIN_SERIOUS_LEAK else WEAK_SPOT,
         share,
-        "The training data leaks into these images",
+        "the training data leaks into these images",
         text,
         pictures or [Picture(image, "subject of the training") for image in leaks.images[:2]],
         advise_on_data(verdict)[0],
@@ -158,13 +158,15 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     if giveaway.source != "column":
         step = advise_on_data(verdict)[-1]
         tier = UNBELIEVABLE if size >= MIN_DECISIVE_GIVEAWAY else HIDDEN
-    yield Problem(tier, size, "The data gives the label away", text, pictures, step)
+    yield Problem(tier, size, "the data gives the label away", text, pictures, step)
 
 
 def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Problem:
     """Present the findings of one kind by the most costly of them."""
-    first, n_classes = findings[0], len({finding.target for finding in findings})
-    classes = quote_class(verdict, first.target) if n_classes == 1 else f"{n_classes} classes"
+    first = findings[0]
+    classes = quote_class(verdict, first.target)
+    if n_others := len({finding.target for finding in findings}) - 1:
+        classes += f" and {format_count(n_others, 'other classes')}"
     text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
@@ -182,7 +184,7 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     return Problem(
         WEAK_SPOT if is_mild else HIDDEN,
         loss,
-        "The model takes a shortcut",
+        "it takes a shortcut",
         text,
         pictures or shown[:N_PICTURES],
         Statement(first.wording.advice),
@@ -205,7 +207,7 @@ def _find_recall_problems(verdict: Verdict) -> Iterator[Problem]:
         )
         step = next(iter(advise_on_threshold(verdict)), step)
         yield Problem(
-            HIDDEN, 1 - rate.value, "A class is mostly missed", f"It {weak}.", pictures, step
+            HIDDEN, 1 - rate.value, "a class is mostly missed", f"It {weak}.", pictures, step
         )
         return
     gain = verdict.thresholds[0]
@@ -217,7 +219,7 @@ def _find_recall_problems(verdict: Verdict) -> Iterator[Problem]:
     yield Problem(
         HIDDEN,
         1 - rate.value,
-        "The decision threshold is wrong for these images",
+        "the decision threshold is wrong for these images",
         f"It {weak}. {text}" if weak else text,
         pictures,
         advise_on_threshold(verdict)[0],
@@ -242,9 +244,7 @@ def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
     if not verdict.failure_groups or verdict.overall is None:
         return
     group = max(verdict.failure_groups, key=lambda entry: entry.error_rate.value)
-    description = group.description.replace(
-        f"look like {group.images[0][1]}", "form one cluster by their look"
-    )
+    description = group.description.replace(f"look like {group.images[0][1]}", "look alike")
     text = (
         f"{description}: {group.error_rate.value:.0%} of these {group.error_rate.n} are wrong, "
         f"against {group.rest_error_rate.value:.0%} of the others with such labels."
@@ -252,7 +252,7 @@ def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
     yield Problem(
         WEAK_SPOT,
         group.error_rate.n_counted / verdict.overall.n,
-        "It fails more often on one kind of image",
+        "it fails more often on one kind of image",
         text,
         _show_mistakes(verdict, group.mistakes),
         Statement("Label more images like these mistakes, and retrain with them."),

@@ -13,6 +13,7 @@ from .metric_sentences import (
     state_metrics,
     state_thresholds,
 )
+from .problems import WEAK_SPOT, list_problems
 from .results import Verdict
 from .shortcut_splits import list_directed_findings
 from .shortcuts import (
@@ -45,6 +46,9 @@ def state_headline(verdict: Verdict) -> str:
     if verdict.failure_groups and not objections:
         worst = max(group.error_rate for group in verdict.failure_groups)
         objections.append(f"on {1 - worst.value:.0%} of the {worst.n} images in its worst group")
+    if not objections:
+        serious = [problem for problem in list_problems(verdict) if problem.tier > WEAK_SPOT]
+        objections += [problem.title for problem in serious[:1]]
     return f"{text}, but {', and '.join(objections)}." if objections else f"{text}."
 
 

@@ -152,3 +152,13 @@ def test_missing_training_images_are_refused_before_any_work():
     with pytest.raises(UsageError, match="train=absent"):
         audit("val", "train=absent")
     assert not Path("run").exists()
+
+
+def test_a_faultless_model_gets_no_clean_headline_if_the_image_size_tells_the_label():
+    for path in save("val", [CAT, DOG] * 30):
+        if path.parent.name == "dog":
+            with Image.open(path) as image:
+                ImageOps.scale(image, 2, Image.Resampling.NEAREST).save(path)
+    verdict = audit("val")
+    assert verdict["accuracy"] == 1
+    assert verdict["headline"].endswith("of 60 images, but the data gives the label away.")
