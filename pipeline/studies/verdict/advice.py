@@ -49,8 +49,11 @@ def advise_on_threshold(verdict: Verdict) -> list[Statement]:
     condition = "If these images are like those in use"
     if forecast and forecast.is_clear and not _find_obstacle(verdict):
         part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
-        text = f"{condition}, move the {part}. {_describe_forecast(forecast)}"
-        text += " This command writes a copy of your weights with that change:"
+        text = (
+            f"{condition}, move the {part}. {_describe_forecast(forecast)} That trades one kind of "
+            "mistake for another, so weigh their costs first. This command writes new weights, "
+            "which you should audit on other images:"
+        )
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:
         advice.append(Statement(f"{condition}, move the threshold as described above."))

@@ -101,7 +101,7 @@ def advise_on_data(verdict: Verdict) -> list[Statement]:
         text = f"Split the data again, with all {unit} in the same split, and retrain."
         settings = []
         if leaks.clean_images:
-            text += " To judge only the clean images, repeat your command with a new out= and add:"
+            text += " To judge only the clean images, audit into a new run directory, adding:"
             settings = [f"dataset.keys={redact_secrets(verdict.out).rstrip('/')}/{CLEAN_LIST_PATH}"]
             settings += [f"dataset.split={verdict.setup.split}"] if verdict.setup.split else []
         advice.append(Statement(text, shlex.join(settings)))

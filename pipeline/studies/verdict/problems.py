@@ -150,7 +150,8 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     accuracy = giveaway.balanced_accuracy.value
     text = (
         f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
-        f"balanced accuracy of {accuracy:.0%}, where guessing gives {giveaway.chance:.0%}."
+        f"balanced accuracy of {accuracy:.0%}, where guessing gives {giveaway.chance:.0%}. "
+        "The model may or may not use it."
     )
     pictures = [Picture(*example) for example in giveaway.examples[:N_PICTURES]]
     step, tier = Statement(f"Check whether {giveaway.description} restates the label."), WEAK_SPOT
@@ -158,7 +159,8 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     if giveaway.source != "column":
         step = advise_on_data(verdict)[-1]
         tier = UNBELIEVABLE if size >= MIN_DECISIVE_GIVEAWAY else HIDDEN
-    yield Problem(tier, size, "the data gives the label away", text, pictures, step)
+    extent = "gives" if size >= MIN_DECISIVE_GIVEAWAY else "partly gives"
+    yield Problem(tier, size, f"the data {extent} the label away", text, pictures, step)
 
 
 def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Problem:
@@ -170,10 +172,10 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
-            f" Of the images in a test, {stress.accuracy.value:.0%} are right if that is edited to "
-            f"mislead, and {stress.control_accuracy.value:.0%} after a harmless edit."
+            f" With that edited to mislead, it is right on {stress.accuracy.value:.0%} of "
+            f"{stress.n} images, against {stress.control_accuracy.value:.0%} after a neutral edit."
         )
-    roles = ("original", "edited to mislead", "edited harmlessly")
+    roles = ("original", "edited to mislead", "neutral edit")
     pictures = [
         Picture(tile, f"{role}: predicted {quote_class(verdict, prediction)}")
         for role, (tile, prediction) in zip(roles, first.stress_example, strict=False)
@@ -245,13 +247,14 @@ def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
         return
     group = max(verdict.failure_groups, key=lambda entry: entry.error_rate.value)
     description = group.description.replace(f"look like {group.images[0][1]}", "look alike")
+    rate, rest = group.error_rate, "classes" if group.label is None else "class"
     text = (
-        f"{description}: {group.error_rate.value:.0%} of these {group.error_rate.n} are wrong, "
-        f"against {group.rest_error_rate.value:.0%} of the others with such labels."
+        f"{description}: {rate.n_counted} of {rate.n} are wrong ({rate.value:.0%}), against "
+        f"{group.rest_error_rate.value:.0%} in the rest of their {rest}."
     )
     yield Problem(
         WEAK_SPOT,
-        group.error_rate.n_counted / verdict.overall.n,
+        rate.n_counted / verdict.overall.n,
         "it fails more often on one kind of image",
         text,
         _show_mistakes(verdict, group.mistakes),

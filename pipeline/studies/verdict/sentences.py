@@ -43,13 +43,17 @@ def state_headline(verdict: Verdict) -> str:
         objections.append(f"the data leaks: {leak}")
     if weak := describe_weak_classes(verdict):
         objections.append(f"it {weak}")
-    if verdict.failure_groups and not objections:
-        worst = max(group.error_rate for group in verdict.failure_groups)
-        objections.append(f"on {1 - worst.value:.0%} of the {worst.n} images in its worst group")
-    if not objections:
-        serious = [problem for problem in list_problems(verdict) if problem.tier > WEAK_SPOT]
-        objections += [problem.title for problem in serious[:1]]
+    objections = objections or _list_lesser_objections(verdict)
     return f"{text}, but {', and '.join(objections)}." if objections else f"{text}."
+
+
+def _list_lesser_objections(verdict: Verdict) -> list[str]:
+    """Return clauses on the heaviest problem, if it is serious, and on the worst failure group."""
+    clauses = [problem.title for problem in list_problems(verdict)[:1] if problem.tier > WEAK_SPOT]
+    if verdict.failure_groups:
+        worst = max(group.error_rate for group in verdict.failure_groups)
+        clauses.append(f"it fails on {worst.n_counted} of the {worst.n} images in its worst group")
+    return clauses
 
 
 def list_doubts(verdict: Verdict) -> list[str]:
