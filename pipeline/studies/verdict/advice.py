@@ -51,8 +51,8 @@ def advise_on_threshold(verdict: Verdict) -> list[Statement]:
         part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
         text = (
             f"{condition}, move the {part}. {_describe_forecast(forecast)} That trades one kind of "
-            "mistake for another, so weigh their costs first. This command writes new weights, "
-            "which you should audit on other images:"
+            "mistake for another, so weigh their costs first. This command saves a copy of the "
+            "weights with that change, which you should audit on other images:"
         )
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:

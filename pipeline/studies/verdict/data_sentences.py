@@ -19,7 +19,7 @@ from .statements import (
 )
 
 N_SHOWN_PAIRS = 2
-_GIVEAWAY_MEANINGS = {
+GIVEAWAY_MEANINGS = {
     "file": "The classes probably come from different sources.",
     "corners": "The classes were probably photographed in different conditions.",
     "column": "Unless it restates the label, a model can learn it in place of the class.",
@@ -78,7 +78,7 @@ def state_data(verdict: Verdict) -> list[Statement]:
     if giveaways:
         giveaways = truncate_statements(giveaways, "report/verdict.json")
         sources = dict.fromkeys(entry.source for entry in verdict.giveaways)
-        meanings = " ".join(_GIVEAWAY_MEANINGS[source] for source in sources)
+        meanings = " ".join(GIVEAWAY_MEANINGS[source] for source in sources)
         text = f"{meanings} This describes the data, and does not show what the model uses."
         giveaways = [Statement(" ".join([*(entry.text for entry in giveaways), text]))]
     return [*_state_leaks(verdict), *giveaways, *_state_split(verdict), *_state_units(verdict)]

@@ -13,12 +13,13 @@ from scipy.special import logit
 from ...analysis.statistics.units import ImageName
 from ...core.system.counts import format_count
 from ..findings.results import AnyFinding
+from ..findings.wording import format_percent
 from .advice import advise_on_threshold, list_advice
-from .data_sentences import advise_on_data
+from .data_sentences import GIVEAWAY_MEANINGS, advise_on_data
 from .metric_sentences import describe_weak_classes
 from .results import Verdict
 from .shortcuts import group_findings
-from .statements import Statement, quote_class
+from .statements import Statement, format_rate, quote_class
 from .thresholds import ThresholdGain
 
 MAX_PROBLEMS = 3
@@ -124,8 +125,8 @@ def _find_leaks(verdict: Verdict) -> Iterator[Problem]:
     if leaks.n_copied == len(leaks.images):
         relation = "are copies of training images"
     text = f"{len(leaks.images):,} of {leaks.n_searched:,} images {relation}."
-    if leaks.accuracy_without:
-        text += f" On the others, the accuracy is {leaks.accuracy_without.value:.0%}."
+    if rate := leaks.accuracy_without:
+        text += f" On the other {rate.n:,}, the accuracy is {format_rate(rate)}."
     pair = max(
         (copy for copy in leaks.copies if copy.tiles), key=lambda x: x.similarity, default=None
     )
@@ -151,7 +152,7 @@ def _find_giveaways(verdict: Verdict) -> Iterator[Problem]:
     text = (
         f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
         f"balanced accuracy of {accuracy:.0%}, where guessing gives {giveaway.chance:.0%}. "
-        "The model may or may not use it."
+        f"{GIVEAWAY_MEANINGS[giveaway.source]}"
     )
     pictures = [Picture(*example) for example in giveaway.examples[:N_PICTURES]]
     step, tier = Statement(f"Check whether {giveaway.description} restates the label."), WEAK_SPOT
@@ -172,7 +173,7 @@ def _describe_shortcut(verdict: Verdict, findings: Sequence[AnyFinding]) -> Prob
     text = f"It recognises {classes} by {first.wording.subject}."
     for stress in first.stress[:1]:
         text += (
-            f" With that edited to mislead, it is right on {stress.accuracy.value:.0%} of "
+            f" With that edited to mislead, it is right on {format_percent(stress.accuracy)} of "
             f"{stress.n} images, against {stress.control_accuracy.value:.0%} after a neutral edit."
         )
     roles = ("original", "edited to mislead", "neutral edit")
