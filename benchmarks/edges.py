@@ -91,8 +91,12 @@ def main() -> None:
         alarms.append(any(swap.is_relied_on for swap in stored.swaps))
         print(f"{name}: {[finding.id for finding in stored.findings]}")
         for swap in stored.swaps:
-            effects = swap.effects.items()
-            changes = {test: round(effect.log_odds_change.value, 2) for test, effect in effects}
+            effects = {"edge": swap.effects["added"], "centre": swap.reference}
+            changes = {
+                part: round(effect.log_odds_change.value, 2)
+                for part, effect in effects.items()
+                if effect
+            }
             flips = swap.effects["added"].change.value
             print(f"    {swap.id}: {flips:+.0%} get the class, log-odds {changes}", flush=True)
     print(f"{sum(alarms)} of {len(alarms)} models have an edge finding.")
