@@ -20,7 +20,7 @@ import pyarrow as pa
 
 from ...attribution.metrics.direction import Directions, get_direction_sign
 from ...core.components import suggest_names
-from ...core.system.name_hashes import hash_unit
+from ...core.system.name_hashes import hash_name
 from ...errors import UsageError
 from .confidence_sequence import (
     compute_confidence_sequence,
@@ -279,7 +279,7 @@ def shuffle_images(images: Iterable[ImageName], seed: int) -> list[ImageName]:
 
     Adding further images does not change their relative order.
     """
-    return sorted(images, key=lambda image: (hash_unit(seed, *image), image))
+    return sorted(images, key=lambda image: (hash_name(seed, *image), image))
 
 
 def decide_from_gains(gain_n: np.ndarray, total: int, *, margin: float, alpha: float) -> Decision:

@@ -69,7 +69,7 @@ def compute_standings(
 
     Args:
         values_nM: The finite value of each method on each image. Higher must be better.
-        unit_n: The ID of each image, or of its cluster, from `hash_units`.
+        unit_n: The ID of each image, or of its cluster, from `hash_names`.
         resamples: The number of bootstrap draws.
         seed: The seed of the bootstrap.
 

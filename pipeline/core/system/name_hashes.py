@@ -1,4 +1,4 @@
-"""Hash the names of images and clusters, for orders and weights that every process agrees on."""
+"""Hash the names of images or subjects, to shuffle and resample them reproducibly."""
 
 import hashlib
 from collections.abc import Iterable
@@ -6,12 +6,12 @@ from collections.abc import Iterable
 import numpy as np
 
 
-def hash_unit(*names: object) -> int:
-    """Hash the name of an image or a cluster to a uint64 that is the same in every process."""
-    name = "\0".join(map(str, names)).encode()
+def hash_name(*parts: object) -> int:
+    """Return a 64-bit hash of a name's parts, such as a shard and a key, equal in all processes."""
+    name = "\0".join(map(str, parts)).encode()
     return int.from_bytes(hashlib.blake2b(name, digest_size=8).digest(), "big")
 
 
-def hash_units(names: Iterable[tuple[object, ...]]) -> np.ndarray:
-    """Apply `hash_unit` to many names."""
-    return np.fromiter((hash_unit(*name) for name in names), np.uint64)
+def hash_names(names: Iterable[tuple[object, ...]]) -> np.ndarray:
+    """Return a uint64 array with the 64-bit hash of each name, which is a tuple of its parts."""
+    return np.fromiter((hash_name(*name) for name in names), np.uint64)

@@ -22,7 +22,7 @@ from ...analysis.statistics.decision import (
 from ...attribution.metrics.direction import get_declared_directions
 from ...core.storage import RunDir, parts
 from ...core.storage.writer import iter_staged_paths
-from ...core.system.name_hashes import hash_unit
+from ...core.system.name_hashes import hash_name
 from ...errors import UsageError
 from ...studies.base.work import Work
 from .schedule import Image, Span
@@ -91,7 +91,7 @@ class EarlyStopping:
 
         def compute_sort_key(image: Image) -> int:
             """Return a pseudo-random number that depends only on the seed and the image."""
-            return hash_unit(self.seed, self.data.name, *worklist.get_shard_and_key(image))
+            return hash_name(self.seed, self.data.name, *worklist.get_shard_and_key(image))
 
         images = [image for span in worklist.take_spans() for image in span.list_images()]
         images.sort(key=compute_sort_key)

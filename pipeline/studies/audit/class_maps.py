@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from ...analysis.report import encoding, figures
 from ...analysis.report.image_reader import RunImageReader
-from ...core.system.name_hashes import hash_unit
+from ...core.system.name_hashes import hash_name
 from ...inference.players import View
 from ..findings.objects import ObjectLocator
 from .fill_results import Controls, FillResult, passes_controls
@@ -66,7 +66,7 @@ def compute_class_maps(rows: pa.Table, controls: Controls) -> tuple[list[ClassMa
             continue
         patches = pc.list_flatten(found["evidence"]).to_numpy()
         count_N = np.bincount(patches, minlength=found["n_players"][0].as_py())
-        order = np.argsort([hash_unit(key) for key in found["key"].to_pylist()])
+        order = np.argsort([hash_name(key) for key in found["key"].to_pylist()])
         maps.append(
             ClassMap(
                 prediction=prediction,

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...analysis.statistics.units import Units, iter_image_names
-from ...core.system.name_hashes import hash_unit
+from ...core.system.name_hashes import hash_name
 from .rows import ImageRecord
 
 MAX_OBJECT_SHARE = 0.7
@@ -21,7 +21,7 @@ FOLDER_SHARD = "images"
 
 def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
     """Give an image its place in the random order, which is independent of the dataset's name."""
-    return hash_unit(FOLDER_SHARD if shard == dataset else shard, key)
+    return hash_name(FOLDER_SHARD if shard == dataset else shard, key)
 
 
 def draw_sort_keys(rows: pa.Table) -> np.ndarray:

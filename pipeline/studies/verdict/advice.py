@@ -66,8 +66,7 @@ def advise_on_threshold(verdict: Verdict) -> list[Statement]:
 def _advise_on_images(verdict: Verdict) -> list[Statement]:
     """Return which images to label or to collect."""
     advice = []
-    if groups := verdict.failure_groups:
-        worst = max(groups, key=lambda group: group.error_rate.value)
+    if worst := verdict.worst_group:
         text = (
             f"Label more images like these, and retrain with them. {worst.description} fail most "
             f"often, with {worst.error_rate.n_counted} mistakes in {worst.error_rate.n}."

@@ -244,9 +244,8 @@ def _describe_lost_recall(verdict: Verdict, gain: ThresholdGain) -> str:
 
 def _find_failure_groups(verdict: Verdict) -> Iterator[Problem]:
     """Yield the worst group, which the headline may cite too."""
-    if not verdict.failure_groups or verdict.overall is None:
+    if (group := verdict.worst_group) is None or verdict.overall is None:
         return
-    group = max(verdict.failure_groups, key=lambda entry: entry.error_rate.value)
     description = group.description.replace(f"look like {group.images[0][1]}", "look alike")
     rate, rest = group.error_rate, "classes" if group.label is None else "class"
     text = (

@@ -175,6 +175,11 @@ class Verdict:
         """The shortcuts, ranked by the accuracy that they cost in the stress test."""
         return self.stored.findings
 
+    @property
+    def worst_group(self) -> FailureGroup | None:
+        """The failure group with the highest error rate, or None if there is no group."""
+        return max(self.failure_groups, key=lambda group: group.error_rate, default=None)
+
     def name_class(self, index: int) -> str:
         """Return the name of a class, or `class <index>` if it has none.
 

@@ -43,16 +43,16 @@ def state_headline(verdict: Verdict) -> str:
         objections.append(f"the data leaks: {leak}")
     if weak := describe_weak_classes(verdict):
         objections.append(f"it {weak}")
-    objections = objections or _list_lesser_objections(verdict)
+    objections = objections or _describe_main_problem_and_worst_group(verdict)
     return f"{text}, but {', and '.join(objections)}." if objections else f"{text}."
 
 
-def _list_lesser_objections(verdict: Verdict) -> list[str]:
-    """Return clauses on the heaviest problem, if it is serious, and on the worst failure group."""
+def _describe_main_problem_and_worst_group(verdict: Verdict) -> list[str]:
+    """Return the clauses that follow "but" in the headline, such as "it takes a shortcut"."""
     clauses = [problem.title for problem in list_problems(verdict)[:1] if problem.tier > WEAK_SPOT]
-    if verdict.failure_groups:
-        worst = max(group.error_rate for group in verdict.failure_groups)
-        clauses.append(f"it fails on {worst.n_counted} of the {worst.n} images in its worst group")
+    if group := verdict.worst_group:
+        rate = group.error_rate
+        clauses.append(f"it fails on {rate.n_counted} of the {rate.n} images in its worst group")
     return clauses
 
 

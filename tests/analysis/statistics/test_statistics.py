@@ -17,7 +17,7 @@ from pipeline.analysis.statistics.standings import (
     rank_methods,
 )
 from pipeline.analysis.statistics.two_phase import estimate_two_phase_mean
-from pipeline.core.system.name_hashes import hash_units
+from pipeline.core.system.name_hashes import hash_names
 
 COVERAGE_RANGE = (0.93, 0.97)
 RUNS = 1000
@@ -71,7 +71,7 @@ def test_bayesian_bootstrap_has_nominal_coverage(n, clusters):
 
 def test_sums_are_the_same_in_any_order_and_batches():
     rng = np.random.default_rng(3)
-    values_nK, unit_n = rng.random((50, 3)), hash_units((f"i{i}",) for i in range(50))
+    values_nK, unit_n = rng.random((50, 3)), hash_names((f"i{i}",) for i in range(50))
     whole, parts = bootstrap.BootstrapSums.build_empty(40, 3), []
     whole.add(values_nK, bootstrap.draw_unit_weights(unit_n, 40, seed=1))
     for batch in np.split(rng.permutation(50), [7, 20]):
@@ -89,7 +89,7 @@ def test_sums_are_the_same_in_any_order_and_batches():
 
 
 def test_weights_of_a_unit_depend_only_on_its_id_and_the_seed():
-    unit_n, expected = hash_units(("a", "b", "c")), []
+    unit_n, expected = hash_names(("a", "b", "c")), []
     for unit in unit_n:
         rng = np.random.Generator(np.random.Philox(key=np.array([5, unit], np.uint64)))
         expected.append(rng.standard_exponential(7))

@@ -11,7 +11,7 @@ import numpy as np
 from PIL import Image
 
 from ....core.components import compute_fingerprint
-from ....core.system.name_hashes import hash_unit
+from ....core.system.name_hashes import hash_name
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
 from ....data.identities import build_subject_reader
@@ -129,7 +129,7 @@ def draw_balanced_refs(data: Shards, purpose: str) -> Iterator[SampleRef]:
     for index, positions, labels in shards:
         keys = index.keys.take(positions).to_pylist()
         for position, key, label in zip(positions.tolist(), keys, labels.tolist(), strict=True):
-            queues[label].append((hash_unit(purpose, key), index, position))
+            queues[label].append((hash_name(purpose, key), index, position))
     ordered: Sequence[list[tuple[int, Any, int]]] = sorted(
         (sorted(queue, key=lambda entry: entry[0]) for queue in queues.values()),
         key=lambda queue: queue[0][0],

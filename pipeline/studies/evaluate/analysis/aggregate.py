@@ -24,7 +24,7 @@ from ....analysis.statistics.value_ranges import get_value_range
 from ....attribution.metrics.direction import Directions, get_direction_sign
 from ....core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ....core.storage import RunDir
-from ....core.system.name_hashes import hash_units
+from ....core.system.name_hashes import hash_names
 from ...base import AggregationOptions
 from ...base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
@@ -426,7 +426,7 @@ def _assign_clusters(
         values = read_attribute(run, rows, options.cluster, "cluster", options.plugins)
     if values is None:
         images, image_index_N = np.unique(image_N, return_inverse=True)
-        return image_N, hash_units(stored_rows.get_image_names(images))[image_index_N]
+        return image_N, hash_names(stored_rows.get_image_names(images))[image_index_N]
 
     code_by_value = {
         value: code for code, value in enumerate(dict.fromkeys(values)) if value is not None
@@ -439,4 +439,4 @@ def _assign_clusters(
         image if values[row] is None else (options.cluster, values[row])
         for row, image in zip(first_rows.tolist(), first_images, strict=True)
     ]
-    return cluster_N, hash_units(cluster_names)[cluster_index_N]
+    return cluster_N, hash_names(cluster_names)[cluster_index_N]
