@@ -13,6 +13,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.support.ray_heads import build_offline_environment
+
 ROOT = Path(__file__).resolve().parents[2]
 PORT = 6379
 RAY = Path(sys.executable).with_name("ray")
@@ -103,6 +105,8 @@ class Host:
         """
         command = f"start --block {QUIET_OPTIONS} --node-ip-address={self.address} {options}"
         log_path, env = self.directory / "ray.log", os.environ | dict(env) | LOW_CPU_ENVIRONMENT
+        if "--head" in options:
+            env |= build_offline_environment(self.directory / "home")
         self.reconnect()
         for _ in range(3):
             self.kill()

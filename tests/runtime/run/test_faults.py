@@ -25,6 +25,7 @@ from tests.support import fault_runs
 from tests.support.fault_runs import N_IMAGES, FaultRun, assert_same_orders
 from tests.support.files import write_tar
 from tests.support.processes import ROOT
+from tests.support.ray_heads import build_offline_environment
 
 pytestmark = pytest.mark.slow
 
@@ -245,8 +246,9 @@ def test_repeated_random_kills_do_not_change_rows(tmp_path, shards, reference_ro
 class Nodes:
     """A Ray cluster whose head runs no actor, and whose other nodes run one actor each."""
 
-    def __init__(self, env: dict[str, str], nodes: int):
+    def __init__(self, env: dict[str, str], nodes: int, home: Path):
         self.env = os.environ | env | {"RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "1"}
+        self.env |= build_offline_environment(home)
         self.port = 20000 + random.randrange(10000)
         head = f"--head --port={self.port} --num-cpus=0 --include-dashboard=false"
         self.nodes = [self._start(head)]
@@ -282,7 +284,7 @@ class Nodes:
 
 def test_run_recovers_from_lost_node(tmp_path, shards, reference_rows):
     run = FaultRun(tmp_path, shards, RAY_AUTH_MODE="disabled")
-    cluster = Nodes(run.env, 2)
+    cluster = Nodes(run.env, 2, tmp_path / "home")
     try:
         run.overrides = (f"cluster.address=127.0.0.1:{cluster.port}",)
         process = run.start()

@@ -22,6 +22,7 @@ from pipeline.errors import UsageError
 from pipeline.runtime.config import CONF_DIR
 from pipeline.runtime.submission import Job, State, lifecycle
 from tests.support.processes import ROOT
+from tests.support.ray_heads import build_offline_environment
 from tests.support.submissions import WaitingJob
 
 pytestmark = pytest.mark.slow
@@ -50,11 +51,10 @@ class Head:
         environment = {k: v for k, v in os.environ.items() if not k.startswith("RAY_")}
         scripts = f"{folder}/bin:{Path(sys.executable).parent}"
         self.env = environment | {
-            "HOME": str(folder / "home"),
+            **build_offline_environment(folder / "home"),
             "PATH": f"{scripts}:{os.environ['PATH']}",
             "PYTHONPATH": "",
         }
-        (folder / "home").mkdir()
         (folder / "bin").mkdir()
         (folder / "bin" / "ray").write_text(
             f'#!/bin/sh\nexec {sys.executable} -m ray.scripts.scripts "$@"\n'
