@@ -151,7 +151,7 @@ class NightlyResult:
             )
         return (
             f"About {n_needed - self.images} more images are needed, so promote a baseline with "
-            f"{n_needed} images."
+            f"at least {n_needed} images."
         )
 
     def build_table(self) -> Table:

@@ -30,7 +30,7 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 import numpy as np
-from scipy.special import betainc, ndtr
+from scipy.special import betainc, ndtr, ndtri
 
 from ...analysis.statistics.intervals import (
     EPSILON,
@@ -255,8 +255,8 @@ def decide_quantity(
         verdict, reason = _decide_fixed_size(mean, low, quantity.tolerance)
     elif n < quantity.min_images:
         verdict = INCONCLUSIVE
-        reason = f"{format_subject(n, 'images', 'are')} too few, at least {MIN_IMAGES} are needed"
-        n_needed = MIN_IMAGES
+        n_needed = count_images_to_pass(quantity, rule)
+        reason = f"{format_subject(n, 'images', 'are')} too few, at least {n_needed} are needed"
     else:
         if quantity.is_tested_against_zero:
             verdict, reason = _decide_loss(quantity, mean, low, rule, may_pass)
@@ -369,4 +369,18 @@ def estimate_images_needed(
         score = compute_score(quantity.values_n, tolerance, quantity.design_effect)
         sd_at_tolerance = gap * math.sqrt(n) / max(abs(score), EPSILON)
     n_needed = estimate_sample_size(gap, sd, sd_at_tolerance, rule.confidence, rule.power)
-    return None if n_needed >= MAX_IMAGES_NEEDED else max(n + 1, math.ceil(n_needed))
+    if n_needed >= MAX_IMAGES_NEEDED:
+        return None
+    fewest = count_images_to_pass(quantity, rule) if mean <= quantity.tolerance else 0
+    return max(n + 1, math.ceil(n_needed), fewest)
+
+
+def count_images_to_pass(quantity: Quantity, rule: DecisionRule) -> int:
+    """Return the fewest images with which a checkpoint passes if none of its results changes.
+
+    For a proportion, Wilson's upper bound z^2 / (n + z^2) must lie within the tolerance.
+    """
+    if not quantity.is_binary or not quantity.tolerance:
+        return MIN_IMAGES
+    z = float(ndtri((1 + rule.confidence) / 2))
+    return max(MIN_IMAGES, math.ceil(z**2 * (1 / quantity.tolerance - 1)))

@@ -155,3 +155,12 @@ def test_a_rare_shortcut_that_returns_is_a_regression_among_many_quantities(n_re
     growth = build_quantity(np.arange(80) < n_returned, has_fixed_size=True, within=(-2, 2))
     others = [build_quantity(build_sample(0, 0.01, 50)) for _ in range(10)]
     assert decide_quantities([growth, *others], RULE)[0].word == expected
+
+
+def test_the_images_that_are_advised_after_very_few_suffice_for_a_pass():
+    def decide_without_flips(n):
+        settings = {"kind": "flips", "subject": "", "tolerance": 0.05, "is_binary": True}
+        return decide_quantity(Quantity(values_n=np.zeros(n), **settings), RULE)
+
+    assert decide_without_flips(4).needed == 73
+    assert [decide_without_flips(n).word for n in (72, 73)] == ["inconclusive", "pass"]
