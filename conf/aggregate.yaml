@@ -19,4 +19,5 @@ resamples: 2000  # The number of bootstrap resamples.
 confidence: 0.95  # The confidence level of all intervals and comparisons.
 seed: 0  # The seed of the bootstrap.
 gallery: 24  # The number of images in the report's gallery.
+display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
 plugins: []  # Packages whose classes the stored rows may refer to, such as plugins=[mypkg].

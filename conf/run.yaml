@@ -1,8 +1,9 @@
-# pixel-quorum run photos/ model=resnet50
+# pixel-quorum run data/imagenet model=resnet50
 defaults:
   - evaluate
   - _self_
-  - override tracking: disabled
+  - override schema: run
 
+display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
 engine:
   ranking: auto  # The arithmetic in which searches rank candidates, which the model then verifies in fp32: auto (the first that passes a check) | int8 | int7 | bf16 | fp16 | fp32

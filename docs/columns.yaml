@@ -18,7 +18,8 @@ target: The class that is explained.
 n_players: The number of players of the image.
 order: The players, most important first.
 scores: The importance of each player, if the method computes scores.
-interaction: For each position of the order, the interaction of that player with the players before it, in log-odds.
+interaction: For each position of the order, MoXI's interaction of that player with the players before it, in log-odds under `masking`. Every search of MoXI has it. For deletion, it is the own value minus the step's loss, divided by the number of players that were still visible.
+own_value: For each player, what it does alone, in log-odds under `masking`. For insertion, this is its self-context Shapley value, the gain over the empty image. For deletion, it is the loss when only that player is hidden. It is present wherever `interaction` is, except in rows of earlier releases.
 pairs: For the method `pairwise`, the interaction of each pair of players i < j, row by row.
 details: Further results of the method, as JSON. `class_targeted` stores `reached`, `phase_a` and `phase_b`. Cheaper searches store `tail`, `front` and `rival`. If a fast copy ranked the candidates, `delta` is its error bound, and `recomputed` is the fraction of the candidates that were evaluated again in fp32.
 ranking_precision: The arithmetic in which the run's searches ranked their candidates, which is fp32, int8, int7, bf16 or fp16. The curves always come from the model itself.
@@ -30,7 +31,7 @@ top1: Whether the target is the prediction, at each point of the curve.
 auc_probability: The area under `probability` over `fraction`, by the trapezoid rule and without rescaling.
 auc_top1: The area under `top1`, computed in the same way.
 flip: The number of players after which the target becomes the prediction (insertion) or stops being the prediction (deletion).
-evaluations: The forward passes of the method. They include the passes for dividing the image by a heatmap, but not the passes of the curve.
+evaluations: The forward passes of the method. They include the passes for dividing the image by a heatmap, but not those of the curve or of `own_value`.
 tokens: The number of tokens in these forward passes. If the masking replaces pixels, 256 pixels count as one token.
 seconds: The method's share of the device's time, in seconds.
 status: Either `ok` or `failed`.

@@ -16,19 +16,19 @@ from pixel_quorum.core.system.terminal import guard_output
 from ._groups import GROUPS, remove_group
 
 HELP = """\
-Find out where an image classifier fails and why, and repair it.
-
-  pixel-quorum audit photos/ model=resnet50
+Find the groups of pixels that carry a vision model's decisions, over whole data sets.
+  pixel-quorum run 'shards/*.tar' model=resnet50    # compares methods: curves, AUCs, interactions
+  pixel-quorum audit val/ model=resnet50            # finds a model's flaws and shortcuts
 
 Main commands
-  quickstart    Audit a small example model that has learnt a shortcut.
+  quickstart    Try both jobs on small examples.
+  run           Compare attribution methods on WebDataset tars or a folder. Run it again to resume.
+  show          Plot the orders, curves and interactions of one image.
+  recommend     Find the best attribution method for a model, using as few images as possible.
   audit         Say how good a model is, where it fails and why, and write a report.
   findings      Look for shortcuts that the model relies on, and test each on other images.
   repair        Remove shortcuts by refitting the last layer, and measure what that costs.
   reevaluate    Check a new checkpoint against a baseline, for example every night.
-  run           Compare attribution methods on a model, with whole curves. Run it again to resume.
-  show          Plot the results of one image.
-  recommend     Find the best attribution method for a model, using as few images as possible.
 
 Groups of further commands (`pixel-quorum <group>` describes them)
 {groups}

@@ -59,6 +59,7 @@ class AggregateConfig:
     tracking: TrackingConfig = field(default_factory=TrackingConfig)
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
+    display_names: dict[str, Any] = field(default_factory=dict)
 
 
 @entry_point("aggregate", AggregateConfig)

@@ -1,21 +1,32 @@
-"""Draw the mean curves of a run as figures for a paper, in PDF, SVG and PNG.
+"""Draw the mean curves and the orders of a run as figures for a paper, in PDF, SVG and PNG.
 
 The command reads <out>/curves.parquet and writes to <out>/figures. Each objective gets a figure
-that is one column wide, and both objectives together get a figure that is two columns wide. The
-tables for a paper are in <out>/tables.
+that is one column wide, and both objectives together get a figure that is two columns wide. Each
+objective also gets a grid of images by methods, in which the players are coloured by their step.
+The tables for a paper are in <out>/tables.
 
     pixel-quorum figures out=runs/mine
+    pixel-quorum figures out=runs/mine 'keys=[cat/12,dog/3]'
 """
 
-from collections.abc import Collection
+import sys
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
-from typing import Any
+from itertools import chain
+from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 from pixel_quorum.core.components.limits import above, at_least, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+    from pixel_quorum.analysis.report.method_styles import MethodStyles
+
+N_GRID_IMAGES = 4
+"""The number of images in a grid, unless the user names them."""
 
 
 @dataclass
@@ -29,12 +40,15 @@ class FiguresConfig:
     single: float = setting(3.25, above(0))
     double: float = setting(6.75, above(0))
     dpi: int = setting(300, at_least(1))
+    keys: list[str] = field(default_factory=list)
+    plugins: list[str] = field(default_factory=list)
 
 
 @entry_point("figures", FiguresConfig)
 def main(settings: dict[str, Any]) -> None:
     """Draw the requested quantities that the run has curves of, and print the path of each file."""
     from pixel_quorum.analysis.report import paper
+    from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import Storage
 
     config = read_options(FiguresConfig, settings)
@@ -53,11 +67,40 @@ def main(settings: dict[str, Any]) -> None:
         for curve in all_curves
         if curve.subset == config.subset and curve.quantity in config.quantities
     ]
-    for name, figure in paper.draw_paper_figures(curves, config.single, config.double):
+    styles = MethodStyles.load(run, [curve.name.method for curve in all_curves])
+    curve_figures = paper.draw_paper_figures(curves, config.single, config.double, styles)
+    for name, figure in chain(curve_figures, draw_grids(config, styles)):
         for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
             path = run.path("figures", f"{name}.{extension}")
             run.write(path, content)
             print(path)
+
+
+def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":
+    """Draw the grids of images by methods, and print why any image is left out of them."""
+    from pixel_quorum.analysis.report.gallery import Gallery
+    from pixel_quorum.analysis.report.image_rows import read_image_rows
+    from pixel_quorum.analysis.statistics.attributes import select_subset
+    from pixel_quorum.analysis.statistics.stored_rows import StoredRows
+    from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.studies.base.titles import build_group_names
+    from pixel_quorum.studies.evaluate.report.order_grid import build_cells, draw_order_grids
+    from pixel_quorum.studies.evaluate.rows import CURVES
+
+    run = open_rows(config.out, CURVES, "current")
+    images = [(None, key) for key in config.keys]
+    if not images and run.count_rows():
+        stored = StoredRows.read(run)
+        stored = stored.select(select_subset(run, stored.rows, config.subset, config.plugins))
+        images = [(shard, key) for _, shard, key in stored.get_first_images(N_GRID_IMAGES)]
+    rows_by_image = [read_image_rows(run, key, shard) for shard, key in images]
+    names = build_group_names(list(chain(*rows_by_image)), run.read_all_metadata())
+    gallery = Gallery(run, names, config.plugins)
+    entries = [gallery.build_entry(rows, build_cells) for rows in rows_by_image]
+    for entry in entries:
+        for error in entry.errors:
+            print(f"warning: {entry.key}: {error}", file=sys.stderr)
+    yield from draw_order_grids(entries, styles, config.double)
 
 
 def check_choices(name: str, values: list[str], choices: Collection[str]) -> None:

@@ -1,9 +1,9 @@
-"""Try Pixel Quorum in a few minutes: audit a fine-tuned model that has learnt a shortcut.
+"""Try both jobs in a few minutes: compare attribution methods, and audit a model with a shortcut.
 
-The command saves a figure that explains one image, and packs the demo dataset for later examples.
-It then trains the last layer of a ResNet-18 on handwritten threes and eights, of which the eights
-carry a stamp, and runs `pixel-quorum audit` on 120 other digits. If you run it again, it computes
-only the results that are missing.
+The command packs eight photographs into WebDataset tars, and runs MoXI, Grad-CAM and a random order
+on them with `pixel-quorum run`. It then trains the last layer of a ResNet-18 on handwritten threes
+and eights, of which the eights carry a stamp, and runs `pixel-quorum audit` on 120 other digits. If
+you run it again, it computes only the results that are missing.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
@@ -19,7 +19,10 @@ from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
-from . import audit, demo
+from . import audit, demo, run
+
+CURVES_FOLDER = "curves"
+"""The run directory of the comparison of methods, inside that of the audit."""
 
 
 @dataclass
@@ -32,15 +35,24 @@ class QuickstartConfig:
 
 @entry_point("quickstart", QuickstartConfig)
 def main(settings: dict[str, Any]) -> None:
-    """Run the jobs `demo` and `audit` in this process, so that PyTorch is imported only once."""
+    """Run the jobs `demo`, `run` and `audit` in this process, so that PyTorch is imported once."""
     config = read_options(QuickstartConfig, settings)
     demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
+    curves_out = f"{config.out}/{CURVES_FOLDER}"
+    limit = [] if config.photographs is None else [f"dataset.limit={config.photographs}"]
+    print("\n1. Comparing MoXI, Grad-CAM and a random order on the photographs", flush=True)
+    arguments = ["experiment=quickstart", f"out={curves_out}", "engine.ranking=fp32", *limit]
+    run.main.job(run.main.settings(arguments))
+
+    print("\n2. Auditing a model", flush=True)
     if config.photographs is None:
         overrides = _prepare_digits(Path(config.out, "digits"))
     else:
         overrides = _prepare_photographs(f"{config.out}/images", config.photographs)
     # Converting the model to a faster arithmetic would take longer than it saves.
     audit.main.job(audit.main.settings([f"out={config.out}", "engine.ranking=fp32", *overrides]))
+    print(f"\ncurves report: {curves_out}/report/index.html")
+    print(f"audit report: {config.out}/report/index.html")
 
 
 def _prepare_digits(folder: Path) -> list[str]:

@@ -1,24 +1,26 @@
-"""Find the patches that a model's predictions depend on, and the method that finds them best.
+"""Compare attribution methods on a data set: insertion and deletion curves, AUCs and interactions.
 
-The command checks a few images for common mistakes, compares a search, Grad-CAM and a random order
-on all images, and writes an HTML report. For long runs it first writes a preview from a few images.
-After Ctrl-C, the report covers the finished images, and the same command continues the run.
-The report covers this command's model, settings and images, whatever else the run directory holds.
+The command checks a few images for common mistakes, and runs MoXI, Grad-CAM and a random order on
+all images with Ray. It stores the rows as Parquet, prints the AUCs, writes an HTML report and logs
+to W&B offline. For long runs on a folder it first writes a preview from a few images. After Ctrl-C,
+the report covers the finished images, and the same command continues the run. The report covers
+this command's model, settings and images, whatever else the run directory holds.
 
-The images can be a folder, a pattern, a list of files or tar shards. The model can be a name from
-timm, torchvision or the Hugging Face hub, or a checkpoint.
+The images can be WebDataset tars, a folder, a pattern or a list of files. The model can be a name
+from timm, torchvision or the Hugging Face hub, or a checkpoint.
 
-    pixel-quorum run photos/ model=resnet50
-    pixel-quorum run photos/ model=google/vit-base-patch16-224 dataset.limit=100
+    pixel-quorum run 'data/imagenet/*.tar' model=resnet50 dataset.limit=100
+    pixel-quorum run photos/ model=vit_tiny_patch16_224 masking=token_drop
     pixel-quorum run photos/ model=resnet18 model.weights=mine.pth players.grid=14
-    pixel-quorum run photos/ model=resnet50 'methods=[moxi_fast,rise,layercam]' tracking=online
+    pixel-quorum run photos/ model=resnet50 'methods=[moxi_fast,captum.DeepLift]' tracking=online
 """
 
 import itertools
 import os
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.core.components.options import read_options
@@ -41,11 +43,22 @@ PREVIEW_THRESHOLD_S = 120.0
 MAX_TIMED_PARAMETERS = 200_000_000
 """A larger model is not timed, because that is too slow on the driver's CPU."""
 PARTIAL_REPORT_PREFIX = "so far: "
+TOKEN_DROP_HINT = (
+    "This model is a Vision Transformer. masking=token_drop removes the hidden patches instead of "
+    "filling them, as MoXI's paper does, and is faster."
+)
 OPTIONAL_METHOD = "gradcam"
 """The default method that does not suit every model. It is left out unless the user asks for it."""
 
 
-@entry_point("run", evaluate.EvaluateConfig, positional_setting="dataset")
+@dataclass
+class RunConfig(evaluate.EvaluateConfig):
+    """The settings of `run`, which are those of `evaluate` and the names for its report."""
+
+    display_names: dict[str, Any] = field(default_factory=dict)
+
+
+@entry_point("run", RunConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Compute the missing rows, write the report, and print its main result."""
     try:
@@ -69,6 +82,8 @@ def compute_and_report(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.session import Preview
     from pixel_quorum.studies.evaluate.rows import CURVES
 
+    report_settings = settings
+    settings = {name: value for name, value in settings.items() if name != "display_names"}
     config = read_options(evaluate.EvaluateConfig, settings)
     check_run_directory(settings)
     data = build_dataset(settings)
@@ -89,7 +104,9 @@ def compute_and_report(settings: dict[str, Any]) -> None:
         """Write a report of the preview images, without tracking, if the whole run is long."""
         if announcer.estimated_s > PREVIEW_THRESHOLD_S:
             no_tracking = {**settings["tracking"], "mode": "disabled"}
-            write_report(settings | {"tracking": no_tracking}, PARTIAL_REPORT_PREFIX, scopes[-1])
+            write_report(
+                report_settings | {"tracking": no_tracking}, PARTIAL_REPORT_PREFIX, scopes[-1]
+            )
 
     preview = (
         Preview(preview_settings, n_images, write_preview_report) if preview_settings else None
@@ -100,13 +117,13 @@ def compute_and_report(settings: dict[str, Any]) -> None:
         )
     except RunError:
         if scopes and scopes[-1].open(config.out, CURVES).count_rows():
-            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[-1])
+            write_report(report_settings, PARTIAL_REPORT_PREFIX, scopes[-1])
         raise
     if outcome.failure is None:
         evaluate.print_failed_rows(outcome)
     counts = outcome.row_counts
     if outcome.failure is None or counts.failures.total() < counts.present:
-        write_report(settings, scope=outcome.scope)
+        write_report(report_settings, scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
 
@@ -118,13 +135,27 @@ def write_report(
 
     Without a `scope`, the report covers all current curves.
     """
-    shared_settings = {name: settings[name] for name in ("out", "tracking", "plugins")}
+    shared_names = settings.keys() & {"out", "tracking", "plugins", "display_names"}
+    shared_settings = {name: settings[name] for name in shared_names}
     defaults = aggregate.main.settings([f"out={shared_settings['out']}"])
-    tables, report_path, summaries = aggregate.aggregate_and_report(
+    _, report_path, summaries = aggregate.aggregate_and_report(
         defaults | shared_settings, {"evaluate": scope}
     )
-    result = summaries[0].texts.get("answer") or tables
-    print(f"{prefix}{result}\nreport: {report_path}", flush=True)
+    (summary,) = summaries
+    lines = [f"\n{summary.main_result}\n", prefix + summary.texts.get("answer", "")]
+    print(*filter(None, lines), sep="\n")
+    print_tracking_location(settings)
+    print(f"report: {report_path}", flush=True)
+
+
+def print_tracking_location(settings: Mapping[str, Any]) -> None:
+    """Say where the offline W&B runs are and how to upload them, if there are any."""
+    from pixel_quorum.core.storage import Storage
+
+    storage = Storage(settings["out"])
+    if settings["tracking"]["mode"] == "offline" and storage.list_names("wandb"):
+        command = f"pixel-quorum sync {quote(f'out={storage.out}')}"
+        print(f"W&B: logged offline in {storage.location('wandb')}. To upload it, run: {command}")
 
 
 def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
@@ -223,6 +254,9 @@ class RunAnnouncer:
 
     def _print_plan(self, worklist: "Worklist") -> None:
         """Print the dataset, the model, the methods, and how many images are already done."""
+        from pixel_quorum.attribution.methods.fast import FLAT_MASKINGS
+        from pixel_quorum.inference.masking.token_drop import can_drop_tokens
+
         work: Any = worklist.work
         counts = worklist.counts
         n_images = self.total_images or counts.images
@@ -235,7 +269,11 @@ class RunAnnouncer:
         plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
         if n_done := counts.images - counts.missing_images:
             plan += f" {format_subject(n_done, 'images', 'are')} already done."
+        if counts.incomplete_rows:
+            plan += f" {format_count(counts.incomplete_rows, 'stored rows')} only get interactions."
         print(plan, flush=True)
+        if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
+            print(TOKEN_DROP_HINT, flush=True)
 
     def _print_duration(self, model: "Model", counts: "ScanCounts") -> None:
         """Time the model on this CPU, and set and print the estimated duration of the whole run."""

@@ -1,11 +1,14 @@
-"""Draw the orders of one image over that image, with their curves, and save the figure as a PNG.
+"""Draw the orders of one image over that image, with their curves, and save the figure.
 
-pixel-quorum show out=runs/mine key=n01440764_10026
+For a search of MoXI, the command also draws and prints the gain of each of the first steps, split
+into the player's own value and its interaction with the earlier players.
+
+    pixel-quorum show out=runs/mine key=n01440764_10026
+    pixel-quorum show out=runs/mine key=n01440764_10026 file=tench.pdf
 """
 
-import io
-import warnings
 from dataclasses import dataclass, field
+from pathlib import PurePosixPath
 from typing import Any
 
 from omegaconf import MISSING
@@ -33,19 +36,27 @@ class ShowConfig:
 @entry_point("show", ShowConfig)
 def main(settings: dict[str, Any]) -> None:
     """Draw the figure of one image, and print the path of the file."""
+    from pixel_quorum.analysis.report import paper
     from pixel_quorum.analysis.report.file_names import key_to_file_name
     from pixel_quorum.analysis.report.gallery import Gallery
     from pixel_quorum.analysis.report.image_rows import read_image_rows
+    from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import Storage, open_rows
     from pixel_quorum.studies.base.titles import build_group_names
-    from pixel_quorum.studies.evaluate.report.image_figure import build_panels, draw_image_figure
+    from pixel_quorum.studies.evaluate.report import image_figure
     from pixel_quorum.studies.evaluate.rows import CURVES
 
     config = read_options(ShowConfig, settings)
+    extension = PurePosixPath(config.file or "").suffix.lower().lstrip(".") or "png"
+    if extension not in paper.METADATA_WITHOUT_DATE:
+        formats = ", ".join(f".{name}" for name in paper.METADATA_WITHOUT_DATE)
+        raise UsageError(f"file={config.file}: Give a name that ends in one of {formats}.")
     run = open_rows(config.out, CURVES, config.rows)
-    rows = _select_methods(read_image_rows(run, config.key, config.shard), config.only, config.key)
+    all_rows = read_image_rows(run, config.key, config.shard)
+    rows = _select_methods(all_rows, config.only, config.key)
+    styles = MethodStyles.load(run, [row["method"] for row in all_rows])
     gallery = Gallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
-    entry = gallery.build_entry(rows, build_panels)
+    entry = gallery.build_entry(rows, image_figure.build_panels)
     if not any(view.items for view in entry.views):
         causes = " ".join(end_sentence(error) for error in entry.errors)
         raise UsageError(
@@ -53,13 +64,13 @@ def main(settings: dict[str, Any]) -> None:
             "another image."
         )
 
-    buffer = io.BytesIO()
-    with warnings.catch_warnings():
-        # A character that the font lacks is drawn as a box, which needs no further warning.
-        warnings.filterwarnings("ignore", "Glyph .* missing")
-        draw_image_figure(entry).savefig(buffer, format="png", dpi=config.dpi)
+    figure = image_figure.draw_image_figure(entry, styles)
+    ((_, content),) = paper.render_figure_files(figure, [extension], config.dpi)
     path = config.file or run.path("shown", f"{key_to_file_name(config.key)}.png")
-    Storage(config.out).write(path, buffer.getvalue())
+    Storage(config.out).write(path, content)
+    drawn_rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
+    for row in image_figure.select_gain_rows(drawn_rows):
+        print(image_figure.build_gains_table(row, styles).to_text(), end="\n\n")
     for error in entry.errors:
         print(error)
     print(path)

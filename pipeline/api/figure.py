@@ -10,6 +10,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 from matplotlib.patches import Rectangle
 
+from ..analysis.report import figures
+from ..attribution.methods.interaction import StepGains
 from ..inference.game import Objective
 from .curve import Curve
 
@@ -19,7 +21,7 @@ MAX_TITLE_LENGTH = 34
 
 @dataclass(frozen=True, kw_only=True)
 class FigureRow:
-    """The content of the three panels that show one image.
+    """The content of the panels that show one image.
 
     Attributes:
         pixels_HWC: The image for the left panel.
@@ -27,7 +29,9 @@ class FigureRow:
         box: The explained box as (left, top, right, bottom) in pixels, or None.
         importance_HWC: The image with its important regions marked, for the middle panel.
         importance_title: The title of the middle panel.
-        curves: The curves for the right panel, by objective.
+        curves: The curves for the third panel, by objective.
+        order: The order of the first objective.
+        gains: The gains of that order's steps for the fourth panel, or None.
     """
 
     pixels_HWC: np.ndarray
@@ -36,21 +40,30 @@ class FigureRow:
     importance_HWC: np.ndarray
     importance_title: str
     curves: Mapping[Objective, Curve]
+    order: Sequence[int] = ()
+    gains: StepGains | None = None
 
 
 def draw_figure(rows: Sequence[FigureRow]) -> Figure:
-    """Draw each image next to its important regions and its curves.
+    """Draw each image next to its important regions, its curves and the gains of its steps.
 
     The figure is not registered with pyplot.
     """
-    figure = Figure(figsize=(9.0, 2.9 * len(rows)), layout="constrained")
-    panels = figure.subplots(len(rows), 3, squeeze=False)
-    for row, (image_axes, importance_axes, curve_axes) in zip(rows, panels, strict=True):
+    n_columns = 4 if any(row.gains for row in rows) else 3
+    figure = Figure(figsize=(3.0 * n_columns, 2.9 * len(rows)), layout="constrained")
+    panels = figure.subplots(len(rows), n_columns, squeeze=False)
+    for row, (image_axes, importance_axes, curve_axes, *gain_axes) in zip(
+        rows, panels, strict=True
+    ):
         _draw_image(image_axes, row.pixels_HWC, shorten(row.title, MAX_TITLE_LENGTH))
         if row.box:
             _draw_box(image_axes, row.box)
         _draw_image(importance_axes, row.importance_HWC, row.importance_title)
         _draw_curves(curve_axes, row.curves)
+        if row.gains:
+            own_S, interaction_S = (part_S[: figures.SHOWN_STEPS] for part_S in row.gains)
+            figures.plot_step_gains(gain_axes[0], own_S, interaction_S, row.order)
+            gain_axes[0].set_title(f"gains of {next(iter(row.curves))}")
     return figure
 
 

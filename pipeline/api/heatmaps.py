@@ -61,6 +61,7 @@ class _FixedHeatmap(HeatMap):
     """A method that returns an existing heatmap and runs no forward pass."""
 
     forwards = 0
+    is_stored = True
 
     def __init__(self, heatmap_HW: Tensor):
         self.heatmap_HW = heatmap_HW

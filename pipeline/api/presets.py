@@ -33,10 +33,11 @@ def build_preset(group: str, name: str) -> Any:
     """Build the component of `conf/<group>/<name>.yaml`, or return None if there is no preset."""
     from ..runtime.config.composition import list_presets
 
-    if name not in list_presets(group):
+    preset, _, alias = name.partition(".") if group == "methods" else (name, "", "")
+    if preset not in list_presets(group) or (name != preset and not alias.isidentifier()):
         return None
     settings = load_preset_settings(group, name)
-    return build_component(settings if "_target_" in settings else settings[name])
+    return build_component(settings if "_target_" in settings else settings[alias or preset])
 
 
 def resolve_component(group: str, component_or_name: Any) -> Any:

@@ -10,6 +10,7 @@ from matplotlib.figure import Figure
 
 from ..analysis.report import figures
 from ..attribution.methods import Attribution
+from ..attribution.methods.interaction import StepGains
 from ..errors import UsageError
 from ..inference.game import OBJECTIVES, Objective
 from ..inference.players import (
@@ -46,6 +47,9 @@ class Explained:
             detector or segmenter finds nothing.
         target: The class that is explained for each image.
         forwards: The total number of forward passes, including those of the metric.
+        gains: For each image and objective, the gain of each step of the order in log-odds, as the
+            arrays `gain`, `own` (what the step's player gains alone) and `interaction` (the rest).
+            Every search of MoXI has them. For most other methods, the mappings are empty.
         said: The older name of `answer_details`.
         names: The older name of `class_names`.
 
@@ -54,6 +58,7 @@ class Explained:
         >>> result.order[0][:4]  # The four most important patches of the first image.
         >>> result.auc.mean()  # The mean insertion AUC.
         >>> result.curves[1]["deletion"].auc_probability
+        >>> result.gains[0]["insertion"].interaction[:4]
         >>> result.figure().savefig("explanations.png")
     """
 
@@ -66,6 +71,7 @@ class Explained:
     forwards: int
     said: Sequence[Mapping[str, Any]] = ()
     names: Sequence[str] = ()
+    gains: Sequence[Mapping[Objective, StepGains]] = ()
 
     def __repr__(self) -> str:
         n_images = len(self.target)
@@ -187,7 +193,7 @@ class Explained:
 
         A row shows the image, its important regions and its curves. The important regions are the
         players that are enough for the model to predict the target. If there is no such set, the
-        heatmap is shown instead.
+        heatmap is shown instead. If the result has `gains`, a fourth panel shows the first steps.
 
         Returns:
             A new figure, which is not registered with pyplot. Save it with `savefig`.
@@ -237,6 +243,8 @@ class Explained:
             importance_HWC=importance_HWC,
             importance_title=self._describe_sufficient_players(i, "\n") or "most important in red",
             curves=self.curves[i],
+            order=self.attributions[i][self.objective].order,
+            gains=self.gains[i].get(self.objective) if self.gains else None,
         )
 
     def _describe_first_images(self) -> list[str]:

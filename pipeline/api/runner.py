@@ -8,6 +8,7 @@ import numpy as np
 from torch import Tensor
 
 from ..attribution.methods import Attribution
+from ..attribution.methods.interaction import StepGains, split_step_gains
 from ..core.system.progress_bars import open_progress_bar
 from ..errors import UsageError
 from ..inference.answers import Answer, attach_question, request_question
@@ -91,6 +92,7 @@ def explain_stream(
         forwards=engine.counters.forwards,
         said=[result.answer_details for result in results],
         names=class_names,
+        gains=[result.gains for result in results],
     )
 
 
@@ -144,6 +146,7 @@ class _ImageResult(NamedTuple):
     regions_HW: np.ndarray
     attributions: Mapping[Objective, Attribution]
     curves: Mapping[Objective, Curve]
+    gains: Mapping[Objective, StepGains]
     # These two are class indices, or None for an answer that has no class.
     prediction: Any
     target: Any
@@ -195,12 +198,16 @@ class _TaskBuilder:
         scored_orders = yield from explainer.explain_and_score(session, games, method, objectives)
         attributions: dict[Objective, Attribution] = {}
         curves: dict[Objective, Curve] = {}
+        gains: dict[Objective, StepGains] = {}
         for objective, scored in scored_orders.items():
             if isinstance(scored, Exception):
                 raise scored
             evaluations = scored.columns["evaluations"]
             attributions[objective] = replace(scored.attribution, evaluations=evaluations)
             curves[objective] = _build_curve(scored.columns)
+            if (own_value_N := scored.columns["own_value"]) is not None:
+                order, interaction = scored.attribution.order, scored.columns["interaction"]
+                gains[objective] = split_step_gains(order, objective, own_value_N, interaction)
         regions_HW = compact_regions(session.regions_HW.numpy())
         return _ImageResult(
             image_index=index,
@@ -208,6 +215,7 @@ class _TaskBuilder:
             pixels_HWC=self.blocks.store(session.view.pixels_HWC),
             attributions=attributions,
             curves=curves,
+            gains=gains,
             prediction=answer_details.get("prediction", prediction),
             target=answer_details.get("target", game.target),
             answer_details=answer_details,

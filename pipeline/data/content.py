@@ -22,8 +22,10 @@ ANSWER_BOXES_INPUT = ":answer"
 """The same for the labelled box that is explained."""
 MASKS_INPUT = ":masks"
 """The name of the files outside the dataset that hold the masks of an image's object."""
+HEATMAP_INPUT_PREFIX = ":heatmap-"
+"""The start of the name of a stored heatmap. Only the rows of its own method record it."""
 ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT)
-"""The inputs on which an order depends. All other inputs matter only to the metric."""
+"""The inputs on which an order depends, besides a stored heatmap. Others matter to the metric."""
 
 
 def add_inputs(sample: Sample, inputs: Mapping[str, bytes]) -> Sample:
@@ -44,12 +46,21 @@ def split_content(content: str | None) -> dict[str, str]:
     return {name: value for name, _, value in entries}
 
 
+def keep_own_heatmap(content: str, own_name: str | None) -> str:
+    """Remove all stored heatmaps from a value of `content`, except the one with this name."""
+    return " ".join(
+        entry
+        for entry in content.split(" ")
+        if not entry.startswith(HEATMAP_INPUT_PREFIX) or entry.partition("=")[0] == own_name
+    )
+
+
 def have_different_inputs(
     first: str | None, second: str | None, names: Collection[str] | None = None
 ) -> bool:
     """Return whether an input that two values of `content` both record has different hashes.
 
-    `names` limits the comparison to these inputs.
+    `names` limits the comparison to these inputs and the stored heatmaps.
     """
     if first == second:
         return False
@@ -57,5 +68,5 @@ def have_different_inputs(
     return any(
         first_hashes[name] != second_hashes[name]
         for name in first_hashes.keys() & second_hashes.keys()
-        if names is None or name in names
+        if names is None or name in names or name.startswith(HEATMAP_INPUT_PREFIX)
     )

@@ -10,7 +10,7 @@ from jobs.__main__ import main
 from jobs._groups import GROUPS
 from tests.support.processes import ROOT
 
-MAIN_COMMANDS = "quickstart audit findings repair reevaluate run show recommend".split()
+MAIN_COMMANDS = "quickstart run show recommend audit findings repair reevaluate".split()
 RELEASED_JOBS = """aggregate answers audit check compact compare decide demo evaluate evidential
 export fig5 figures findings pack plan prototypes quickstart recommend reevaluate repair run select
 setsum show submit sync undesirable verify""".split()

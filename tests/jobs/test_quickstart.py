@@ -13,6 +13,7 @@ from pipeline.core.storage import RunDir
 from pipeline.core.system.csv_text import parse_csv
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.studies.audit.rows import AUDIT
+from pipeline.studies.evaluate.rows import CURVES
 from tests.support.processes import JobProcess, run_job
 
 
@@ -27,7 +28,13 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     output = process.wait()
     assert process.returncode == 0, output
     assert f"a first picture: {out}/first.png" in output
-    assert process.stdout.rstrip().endswith(f"report: {out}/report/index.html")
+    assert process.stdout.splitlines()[-2:] == [
+        f"curves report: {out}/curves/report/index.html",
+        f"audit report: {out}/report/index.html",
+    ]
+    curves = RunDir(f"{out}/curves", CURVES).read().to_pylist()
+    assert [len(row["interaction"]) for row in curves if row["method"] == "moxi_fast"] == [49, 49]
+    assert list(out.glob("curves/wandb/offline-run-*")) and "insertion AUC" in output
     assert (out / "first.png").is_file() and (out / "report" / "index.html").is_file()
     (row,) = RunDir(str(out), AUDIT).read().to_pylist()
     assert row["prediction"] == row["label"] and 0 < len(row["evidence"]) < 15

@@ -155,7 +155,7 @@ def use_fake_gpu(model: Model) -> Iterator[Model]:
     object.__setattr__(model, "device", FAKE_DEVICE)
     with (
         gpu,
-        patch("pipeline.inference.engine.batching.FlopCounterMode", NullFlopCounter),
+        patch("pipeline.inference.engine.batching.TotalFlopCounter", NullFlopCounter),
         patch("torch.accelerator.synchronize"),  # The engine's own wait after a batch is intended.
         patch(
             "torch.Generator",

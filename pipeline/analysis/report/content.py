@@ -113,7 +113,7 @@ class Section:
         datasets: The datasets that the page's heading lists.
         run: The section's rows. The page lists their failures and their provenance.
         curves: The lines of the interactive chart.
-        roles: "best" or "control" by method title. A role fixes a method's colour in all charts.
+        methods: The `name` to display and the `colour` of each method, by its title.
         n_images: The number of images in the run, including images that the gallery omits.
         n_mistakes: The number of misclassified images in the run.
         gallery_entries: The first images of the run. They may be built lazily.
@@ -126,7 +126,7 @@ class Section:
     datasets: Sequence[str]
     run: RunDir | None = None
     curves: Sequence[MeanCurve] = ()
-    roles: Mapping[str, str] = field(default_factory=dict)
+    methods: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     n_images: int = 0
     n_mistakes: int = 0
     gallery_entries: Iterable[GalleryEntry] = field(default=())

@@ -30,6 +30,8 @@ SIGNED_COLORMAP = "RdBu_r"
 DASHES = ("-", "--", ":", "-.")
 MARKERS = ("", "o", "s", "^", "D", "v", "P", "X")
 FIGURE_WIDTH_INCHES = 9.5
+SHOWN_STEPS = 12
+"""The number of first steps of an order whose gains a figure shows."""
 LEGEND_WIDTH_CHARACTERS = 130
 LEGEND_ROW_HEIGHT_INCHES = 0.19
 
@@ -107,6 +109,25 @@ def render_svg(figure: "Figure", salt: str, title: str) -> Markup:
     document = buffer.getvalue()
     after_tag_name = document[document.index("<svg") + len("<svg ") :]
     return Markup(f'<svg role="img" aria-label="{escape(title)}" {after_tag_name}')
+
+
+def escape_math(text: str) -> str:
+    """Keep Matplotlib from reading the dollar signs in a user's text as a formula."""
+    return text.replace("$", r"\$")
+
+
+def plot_step_gains(
+    axes: "Axes", own_S: np.ndarray, interaction_S: np.ndarray, players: Sequence[int]
+) -> None:
+    """Draw the gain of each step of an order as a dot, and its two parts as bars."""
+    step_S = np.arange(len(own_S))
+    axes.bar(step_S - 0.2, own_S, 0.4, color="#8a93a1", label="own value")
+    axes.bar(step_S + 0.2, interaction_S, 0.4, color=COLOURS[4], label="interaction")
+    axes.plot(step_S, own_S + interaction_S, "k.", label="gain")
+    axes.axhline(0, color="black", lw=0.6)
+    axes.set_xticks(step_S, list(map(str, players[: len(own_S)])), fontsize=7)
+    axes.set(xlabel="player, in the order of the steps", ylabel="log-odds")
+    axes.legend(fontsize=7, frameon=False)
 
 
 def highlight_image(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:

@@ -165,7 +165,9 @@ def _build_page_data(
         "curves": [_curve_to_dict(curve) for section in sections for curve in section.curves],
         "index": index,
         "colours": figures.COLOURS,
-        "roles": {title: role for section in sections for title, role in section.roles.items()},
+        "methods": {
+            title: style for section in sections for title, style in section.methods.items()
+        },
         "groups": {
             title: images for section in sections for title, images in section.image_groups.items()
         },

@@ -5,6 +5,7 @@ The figures are one or two columns wide, use a paper's font size, and do not rel
 
 import io
 import math
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,6 +23,7 @@ from ..statistics import LABEL_COLUMNS, Band
 from . import figures
 from .content import GroupName, MeanCurve
 from .file_names import slugify_distinctly
+from .method_styles import MethodStyles
 
 CURVES_FILE = "curves.parquet"
 POINT_COLUMNS = ("fraction", "mean", "low", "high")
@@ -51,7 +53,13 @@ Y_LABELS = {
     "log_odds": "log-odds of the target",
 }
 PIXEL_ACTIONS = {"insertion": "inserted", "deletion": "deleted"}
-METADATA_WITHOUT_DATE = {"pdf": {"CreationDate": None}, "svg": {"Date": None}, "png": {}}
+METADATA_WITHOUT_DATE = {
+    "pdf": {"CreationDate": None},
+    "svg": {"Date": None},
+    "png": {},
+    "jpg": None,
+    "jpeg": None,
+}
 LEGEND_CHARACTERS_PER_INCH = 14
 LEGEND_ROW_HEIGHT_INCHES = 0.15
 
@@ -120,7 +128,10 @@ def _build_curve(points: Sequence[dict[str, Any]]) -> MeanCurve:
 
 
 def draw_paper_figures(
-    curves: Sequence[MeanCurve], single: float, double: float
+    curves: Sequence[MeanCurve],
+    single: float,
+    double: float,
+    method_styles: MethodStyles | None = None,
 ) -> Iterator[tuple[str, Figure]]:
     """Draw figures for each quantity and each combination of `FIGURE_LABELS`.
 
@@ -128,6 +139,7 @@ def draw_paper_figures(
         curves: The curves to draw.
         single: The width in inches of a one-column figure, which shows one objective.
         double: The width in inches of a two-column figure, which shows both objectives.
+        method_styles: The names and the colours of the methods.
 
     Yields:
         The file name, without an extension, and the figure. A two-column figure is yielded only if
@@ -140,7 +152,11 @@ def draw_paper_figures(
     label_sets = list(dict.fromkeys(labels for labels, _ in groups))
     slugs = slugify_distinctly(" ".join(labels) for labels in label_sets)
     names = list(dict.fromkeys(curve.name for curve in curves))
-    styles = dict(zip(names, figures.assign_line_styles(names), strict=True))
+    method_styles = method_styles or MethodStyles()
+    styles = {
+        name: style | {"label": figures.escape_math(method_styles.format_title(name.title))}
+        for name, style in zip(names, method_styles.assign_line_styles(names), strict=True)
+    }
     for (labels, quantity), group in groups.items():
         prefix = f"{slugs[label_sets.index(labels)]}_" if len(slugs) > 1 else ""
         curves_by_objective = _group_by_objective(group)
@@ -158,7 +174,9 @@ def render_figure_files(
     """Yield the extension and the bytes of a figure in each format. The bytes are reproducible."""
     for extension in formats:
         buffer = io.BytesIO()
-        with matplotlib.rc_context(PAPER_STYLE):
+        with matplotlib.rc_context(PAPER_STYLE), warnings.catch_warnings():
+            # A character that the font lacks is drawn as a box, which needs no further warning.
+            warnings.filterwarnings("ignore", "Glyph .* missing")
             metadata = METADATA_WITHOUT_DATE[extension]
             figure.savefig(buffer, format=extension, dpi=dpi, metadata=metadata)
         yield extension, buffer.getvalue()
@@ -212,14 +230,15 @@ def _draw_panel(
 
 def _add_legend(figure: Figure, lines: Mapping[str, Artist], width_inches: float) -> None:
     """Add a legend with as many columns as fit, and enlarge the figure by its height."""
-    column_width = max(map(len, lines)) + 6
+    labels = [str(line.get_label()) for line in lines.values()]
+    column_width = max(map(len, labels)) + 6
     max_columns = int(width_inches * LEGEND_CHARACTERS_PER_INCH / column_width)
     n_columns = max(1, min(len(lines), max_columns))
     n_rows = math.ceil(len(lines) / n_columns)
     figure.set_figheight(figure.get_figheight() + LEGEND_ROW_HEIGHT_INCHES * n_rows)
     figure.legend(
         list(lines.values()),
-        list(lines),
+        labels,
         loc="outside lower center",
         ncols=n_columns,
         frameon=False,

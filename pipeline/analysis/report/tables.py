@@ -1,7 +1,7 @@
 """Format numbers for table cells, and tables as plain text, CSV, Markdown and LaTeX."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -13,6 +13,8 @@ LATEX_ESCAPES = {
     "\\": r"\textbackslash{}",
     "~": r"\textasciitilde{}",
     "^": r"\textasciicircum{}",
+    "<": r"\textless{}",
+    ">": r"\textgreater{}",
     "↓": r"$\downarrow$",
     "↑": r"$\uparrow$",
     **{character: f"\\{character}" for character in "&%$#_{}"},
@@ -86,12 +88,16 @@ class Table:
         title: An optional caption.
         records: Optional unformatted values for programs, one mapping for each row. If they are
             given, the CSV contains them instead of `heads` and `rows`.
+        bold_cells: The (row, column) of the cells that Markdown and LaTeX set in bold.
+        for_paper: Another layout of the same results, which Markdown and LaTeX use instead.
     """
 
     heads: Sequence[str]
     rows: Sequence[Sequence[str]]
     title: str = ""
     records: Sequence[Mapping[str, Any]] = field(default_factory=tuple)
+    bold_cells: Collection[tuple[int, int]] = ()
+    for_paper: "Table | None" = None
 
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
@@ -106,8 +112,9 @@ class Table:
 
     def to_markdown(self) -> str:
         """Return the table in GitHub's Markdown, below its title in bold."""
-        rows = [self.heads, ["---"] * len(self.heads), *self.rows]
-        body = "".join(map(_format_markdown_row, rows))
+        heads = list(map(escape_markdown, self.heads))
+        rows = [heads, ["---"] * len(heads), *self._mark_up_rows(escape_markdown, "**{}**")]
+        body = "".join(f"| {' | '.join(cells)} |\n" for cells in rows)
         return f"**{escape_markdown(self.title)}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
@@ -120,9 +127,9 @@ class Table:
             *caption,
             rf"\begin{{tabular}}{{{alignment}}}",
             r"\toprule",
-            _format_latex_row(self.heads),
+            _format_latex_row(list(map(_escape_latex, self.heads))),
             r"\midrule",
-            *map(_format_latex_row, self.rows),
+            *map(_format_latex_row, self._mark_up_rows(_escape_latex, r"\textbf{{{}}}")),
             r"\bottomrule",
             r"\end{tabular}",
             r"\end{table}",
@@ -134,19 +141,24 @@ class Table:
         return {
             "txt": f"{self.to_text()}\n",
             "csv": self.to_csv(),
-            "md": self.to_markdown(),
-            "tex": self.to_latex(),
+            "md": (self.for_paper or self).to_markdown(),
+            "tex": (self.for_paper or self).to_latex(),
         }
 
-
-def _format_markdown_row(cells: Sequence[str]) -> str:
-    """Return one line of a Markdown table, including its line break."""
-    return "| " + " | ".join(map(escape_markdown, cells)) + " |\n"
+    def _mark_up_rows(self, escape: Callable[[str], str], bold_format: str) -> list[list[str]]:
+        """Escape all cells, and put the `bold_cells` into a format string."""
+        return [
+            [
+                bold_format.format(escape(cell)) if (i, j) in self.bold_cells else escape(cell)
+                for j, cell in enumerate(row)
+            ]
+            for i, row in enumerate(self.rows)
+        ]
 
 
 def _format_latex_row(cells: Sequence[str]) -> str:
-    """Return one row of a LaTeX `tabular` environment."""
-    return " & ".join(map(_escape_latex, cells)) + r" \\"
+    """Join escaped cells into one row of a LaTeX `tabular` environment."""
+    return " & ".join(cells) + r" \\"
 
 
 def _escape_latex(text: str) -> str:

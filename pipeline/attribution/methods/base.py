@@ -63,12 +63,17 @@ MethodCoroutine = Generator[Query, Any, Explanation]
 class Method(Protocol):
     """An attribution method. It is a frozen dataclass whose fields are its settings.
 
-    A method may have two optional members:
+    A method may have these optional members:
 
     - `scored`: False if its attributions have no `scores_N`. The default is True.
     - `usual_forwards(n_players)`: the typical number of forward passes. A run then plans with this
       number instead of the upper bound from `most_forwards`.
     - `compares_many_candidates`: False if a search gains nothing from a fast copy of the model.
+    - `has_separate_orders`: True if it computes an order for each objective, so that the costs of
+      its rows add up. The default is False, which means that one order serves both.
+    - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
+    - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
+      not evaluate every single player itself. The default is False.
     """
 
     @property

@@ -42,6 +42,8 @@ MaskingKind = Literal["tokens", "flat", "detailed"]
 - `detailed`: the hidden pixels still show something, for example a blurred image.
 """
 
+FLAT_MASKINGS = (Zero, Black, Mean)
+
 GameSize = Literal["some", "many"]
 """The number of players that a search was tuned for: about 49 (`some`) or about 196 (`many`)."""
 
@@ -86,7 +88,7 @@ def _classify_masking(game: Game) -> MaskingKind:
     """
     if game.tokens:
         return "tokens"
-    if game.masking is None or isinstance(game.masking, Zero | Black | Mean):
+    if game.masking is None or isinstance(game.masking, FLAT_MASKINGS):
         return "flat"
     return "detailed"
 
@@ -216,6 +218,8 @@ class Fast(Component):
 
     searches = True
     scored = False
+    has_interactions = True
+    has_separate_orders = True
     objectives = OBJECTIVES
     # draft (for a first look) | good (aims at the AUC of exact search) | exact (greedy search)
     quality: Quality = "good"

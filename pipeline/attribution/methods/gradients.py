@@ -83,8 +83,7 @@ def compute_input_gradients(
         x_BCHW = x_BCHW.detach().to(model.dtype).requires_grad_(True)
         logits_BK = require_gradient(model.module(x_BCHW))
         outputs_B = select_target_outputs(model, logits_BK, targets, read)
-        # `autograd.grad` does not work with the engine's FLOP counter. The weights require no
-        # gradients, so `backward` computes only the gradient of the input.
+        # The weights require no gradients, so `backward` computes only the gradient of the input.
         outputs_B.sum().backward()
     assert x_BCHW.grad is not None
     return x_BCHW.grad.float()

@@ -13,6 +13,7 @@ from .base import (
     ScoringMethod,
     rank_players,
 )
+from .interaction import compute_own_values
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,6 +27,8 @@ class MoxiMinus(ScoringMethod):
 
     component_id: ClassVar[str] = "pipeline.methods.moxi_minus.MoxiMinus"
 
+    has_separate_orders = True
+
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: one per player and objective."""
         return 2 * n_players
@@ -33,13 +36,12 @@ class MoxiMinus(ScoringMethod):
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by the effect of showing (insertion) or hiding (deletion) each alone."""
         explanation: Explanation = {}
-        empty, full = game.ends.value_C
         for objective in self.objectives:
             is_insertion = objective == "insertion"
             singles_NN = torch.eye(game.n_players, dtype=torch.bool)
             outputs = yield Coalitions(singles_NN if is_insertion else ~singles_NN)
             singles_N = outputs.value_C
-            scores_N = singles_N - empty if is_insertion else full - singles_N
+            scores_N = compute_own_values(objective, singles_N, game.ends)
             explanation[objective] = Attribution(
                 order=rank_players(scores_N),
                 evaluations=game.n_players,

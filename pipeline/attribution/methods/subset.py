@@ -14,6 +14,7 @@ from ...inference.game import Game, Objective, Outputs, Query, count_coalitions
 from ...inference.game.cache import cache_coalitions
 from ...inference.players import compute_assigned_values, compute_two_sided_values
 from ..scores import Score, SetValues
+from ..scores.target import Target
 from ..searches import Search, SearchResult, Stop
 from ..searches.verified import run_verified_search
 from .base import Attribution, Explanation, MethodCoroutine
@@ -62,6 +63,11 @@ class Subset(Component):
     def scored(self) -> bool:
         """Whether players get scores. Scores need both the insertion and the deletion curve."""
         return len(self.objectives) > 1
+
+    @property
+    def has_interactions(self) -> bool:
+        """Whether this is a search of MoXI, whose rows always have interactions."""
+        return isinstance(self.score, Target)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: the score's set-up plus the search."""

@@ -99,6 +99,7 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "dataset.label_separator": [None],
     "dataset.only_with_boxes": [False],
     "dataset.path_column": [None],
+    "display_names": [{}],
     "engine.ranking": [None, "auto"],
     "evidence.log_odds_share": [0.5],
     "findings.detector": ["google/owlvit-base-patch32"],

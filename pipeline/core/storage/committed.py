@@ -21,6 +21,7 @@ import pyarrow.compute as pc
 from ..compat.old_rows import MIGRATED_KEY
 from . import parts
 from .directory import RunDir
+from .incomplete import RequiredColumn
 from .row_kind import RowKind
 
 WantedRows = Sequence[tuple[str, Any]]
@@ -46,6 +47,7 @@ class PartChunk:
         order_for_R: The index of the wanted row that can reuse each row's order, or -1. It is -1
             for every failed row.
         ok_R: Whether each row succeeded.
+        is_incomplete_R: Whether each row lacks a required column. It then does not count as stored.
         is_legacy: Whether the part comes from an earlier release. Its rows then count only where
             no current row has succeeded.
     """
@@ -56,6 +58,7 @@ class PartChunk:
     wanted_R: np.ndarray
     order_for_R: np.ndarray
     ok_R: np.ndarray
+    is_incomplete_R: np.ndarray
     is_legacy: bool = False
 
 
@@ -69,12 +72,14 @@ class ShardRowStatus:
         order_part_nW: For a missing row, the index in `parts` of a part with a row whose order can
             be reused. Otherwise -1.
         parts: The parts that hold rows of the shard.
+        incomplete_nW: Whether the row is missing only because it lacks a required column.
     """
 
     row_counts_nW: np.ndarray
     failed_nW: np.ndarray
     order_part_nW: np.ndarray
     parts: Sequence[PartRef]
+    incomplete_nW: np.ndarray
 
 
 @dataclass(frozen=True)
@@ -97,11 +102,13 @@ class CommittedIndex:
         wanted: WantedRows,
         order_fingerprints: Sequence[str] = (),
         part_names: Sequence[str] | None = None,
+        required: RequiredColumn | None = None,
     ) -> "CommittedIndex":
         """Build the index by reading only the identity and status columns of the Parquet files.
 
         With the order fingerprint of each wanted row, the index also records stored rows whose
-        order a missing row can reuse. Without `part_names`, all files are read.
+        order a missing row can reuse. Without `part_names`, all files are read. A row that lacks
+        the `required` column counts as missing, and offers its order.
         """
         variants = [variant for _, variant in wanted]
         wanted_orders = list(zip(order_fingerprints, variants, strict=False))
@@ -110,12 +117,18 @@ class CommittedIndex:
         columns = [*run.kind.identity_columns, "status"]
         if wanted_orders:
             columns.append("order_fingerprint")
+        if required:
+            columns = list(dict.fromkeys([*columns, *required.needed_columns]))
 
         def index_part(name: str, table: pa.Table) -> tuple[bool, dict[str, PartChunk]]:
             """Return whether a Parquet file holds unwanted rows, and its relevant rows by shard."""
             wanted_R = row_lookup.find_indices(table)
             order_for_R = order_lookup.find_indices(table)
-            part_chunks = _split_by_shard(PartRef(run.out, name), table, wanted_R, order_for_R)
+            is_incomplete_R = np.zeros(len(table), bool)
+            if required:
+                is_incomplete_R = required.mark_incomplete_rows(table) & (order_for_R >= 0)
+            part = PartRef(run.out, name)
+            part_chunks = _split_by_shard(part, table, wanted_R, order_for_R, is_incomplete_R)
             return bool((wanted_R < 0).any()), dict(part_chunks)
 
         chunks: dict[str, list[PartChunk]] = defaultdict(list)
@@ -156,6 +169,7 @@ class CommittedIndex:
         n_ok_nW = np.zeros(shape, np.int32)
         n_failed_nW = np.zeros(shape, np.int32)
         order_part_nW = np.full(shape, no_part, np.int32)
+        incomplete_part_nW = np.full(shape, -1, np.int32)
         for chunk in chunks:
             sample_K = np.asarray(pc.fill_null(pc.index_in(chunk.keys, value_set=key_array), -1))
             sample_R = sample_K[chunk.key_R]
@@ -163,10 +177,16 @@ class CommittedIndex:
             has_order_R = (sample_R >= 0) & (chunk.order_for_R >= 0)
             cells = (sample_R[has_order_R], chunk.order_for_R[has_order_R])
             np.minimum.at(order_part_nW, cells, part_refs.index(chunk.part))
+            is_incomplete_R = (sample_R >= 0) & chunk.is_incomplete_R
+            cells = (sample_R[is_incomplete_R], chunk.wanted_R[is_incomplete_R])
+            incomplete_part_nW[cells] = part_refs.index(chunk.part)
         row_counts_nW = n_ok_nW + n_failed_nW
+        # An incomplete row is completed from itself, not from another row with the same order.
+        incomplete_nW = (incomplete_part_nW >= 0) & (row_counts_nW == 0)
+        order_part_nW[incomplete_nW] = incomplete_part_nW[incomplete_nW]
         order_part_nW[(row_counts_nW > 0) | (order_part_nW == no_part)] = -1
         failed_nW = (row_counts_nW > 0) & (n_ok_nW == 0)
-        return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs)
+        return ShardRowStatus(row_counts_nW, failed_nW, order_part_nW, part_refs, incomplete_nW)
 
 
 class _PairLookup:
@@ -201,7 +221,11 @@ def _find_value_indices(column: pa.ChunkedArray, values: Sequence[Any]) -> np.nd
 
 
 def _split_by_shard(
-    part: PartRef, table: pa.Table, wanted_R: np.ndarray, order_for_R: np.ndarray
+    part: PartRef,
+    table: pa.Table,
+    wanted_R: np.ndarray,
+    order_for_R: np.ndarray,
+    is_incomplete_R: np.ndarray,
 ) -> Iterator[tuple[str, PartChunk]]:
     """Yield, for each shard, the rows of a part that are wanted or have a reusable order.
 
@@ -219,17 +243,15 @@ def _split_by_shard(
     rows_by_shard = np.split(relevant[np.argsort(shard_codes, kind="stable")], shard_ends)
     for shard, rows in zip(shards.to_pylist(), rows_by_shard, strict=True):
         keys, key_R = parts.dictionary_encode(table["key"].take(pa.array(rows)))
-        chunk = PartChunk(
-            part, keys, key_R, wanted_R[rows], order_for_R[rows], ok_R[rows], is_legacy
-        )
-        yield shard, chunk
+        columns = (array_R[rows] for array_R in (wanted_R, order_for_R, ok_R, is_incomplete_R))
+        yield shard, PartChunk(part, keys, key_R, *columns, is_legacy=is_legacy)
 
 
 def _add_row_counts(
     chunk: PartChunk, sample_R: np.ndarray, n_ok_nW: np.ndarray, n_failed_nW: np.ndarray
 ) -> None:
     """Add a chunk's wanted rows to the counts. `sample_R` is each row's sample index, or -1."""
-    is_wanted_R = (sample_R >= 0) & (chunk.wanted_R >= 0)
+    is_wanted_R = (sample_R >= 0) & (chunk.wanted_R >= 0) & ~chunk.is_incomplete_R
     for counts_nW, has_status_R in ((n_ok_nW, chunk.ok_R), (n_failed_nW, ~chunk.ok_R)):
         rows = np.flatnonzero(is_wanted_R & has_status_R)
         if chunk.is_legacy:  # A legacy row gives way to a successful row that is already counted.

@@ -3,7 +3,7 @@
 The caller must hold the lock of the run directory. `replacement` makes each step safe to interrupt.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import numpy as np
 import pyarrow as pa
@@ -15,15 +15,18 @@ from .directory import RunDir
 from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
-def discard_rows(run: RunDir, drop: Callable[[pa.Table], np.ndarray]) -> int:
+def discard_rows(
+    run: RunDir, drop: Callable[[pa.Table], np.ndarray], further_columns: Sequence[str] = ()
+) -> int:
     """Remove the rows that a function selects from all parts (finished Parquet files of rows).
 
     The Parquet files are rewritten, so the caller must hold the lock of the run directory. `drop`
-    takes a part's identity columns, `status` and, if the kind has it, `content`, which is null in
-    older parts. Several threads call it. The result is the number of removed rows.
+    takes a part's identity columns, `status`, the `further_columns` and, if the kind has it,
+    `content`, which is null in older parts. Several threads call it. The result is the number of
+    removed rows.
     """
     recover_rewrite(run)
-    columns = [*run.kind.identity_columns, "status"]
+    columns = [*run.kind.identity_columns, "status", *further_columns]
     if "content" in run.kind.schema.names:
         columns.append("content")
     masks = run.map_part_tables(columns, lambda name, table: (name, np.asarray(drop(table), bool)))

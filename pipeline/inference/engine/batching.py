@@ -16,14 +16,13 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from torch.utils.flop_counter import FlopCounterMode
 
 from ...core.counters import Counters
 from ...core.system.devices import is_out_of_memory, release_cached_memory
 from ...models import Model
-from ...models.cpu_passes.conv_fusion import FUSED_FLOP_FORMULAS
 from .budget import TokenBudget
 from .device import measure_elapsed_seconds, record_timestamp
+from .flops import TotalFlopCounter
 from .memory import keep_freed_memory
 from .programs import BatchRows, Program
 from .tasks import PooledTask, Reply, Request, Task
@@ -309,7 +308,7 @@ class Engine:
         flop_counter = None
         # Counting slows a batch down, so only a program's first few lengths are counted.
         if length not in flops_by_length and len(flops_by_length) < COUNTED_LENGTHS:
-            flop_counter = FlopCounterMode(display=False, custom_mapping=FUSED_FLOP_FORMULAS)
+            flop_counter = TotalFlopCounter()
         # Programs may rely on gradients, even if the engine's caller has turned them off.
         with torch.inference_mode(False), torch.enable_grad(), flop_counter or nullcontext():
             outputs = program.launch(self.model, pieces, self._count_forwards)

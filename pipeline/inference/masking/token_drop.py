@@ -23,6 +23,7 @@ from ...models.tokens import PlainTransformer
 from ...models.tokens.timm import TimmVit
 from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from ..engine.device import to_device
+from ..players import Players, build_blank_view
 from .batch_budget import count_image_tokens
 from .protocol import ImageCoalitions
 
@@ -171,6 +172,19 @@ def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> T
             f"{grid_advice} masking=zero, mean, blur or black."
         )
     return players_LP[:, 0]
+
+
+def can_drop_tokens(model: Model, players: Players) -> bool:
+    """Return whether the model can drop the tokens of each player, in every image."""
+    if not getattr(players, "alike", False):
+        return False
+    view = build_blank_view(model.preprocessing)
+    regions_HW = players(view)
+    try:
+        TokenDrop().begin(model, view.image_CHW, regions_HW)
+    except UsageError:
+        return False
+    return True
 
 
 def supports_frozen_tokens(model: Model) -> bool:

@@ -1,6 +1,5 @@
 """Use the label maps of any segmenter as players. The maps are in the tars or in a directory."""
 
-import hashlib
 import io
 import os
 import zipfile
@@ -20,6 +19,7 @@ from ...data import Sample
 from ...data.byte_ranges import read_with_retries
 from ...data.decoding.image_limits import check_image_size
 from ...data.decoding.images import orient_label_map, read_image_size
+from ...data.keyed_files import read_optional_file, stamp_folder
 from ...data.locations import to_local_path, translate_storage_errors
 from ...errors import UsageError
 from .disjoint_masks import convert_masks_to_regions
@@ -137,7 +137,7 @@ class LabelMaps:
             return member, _get_member(sample, member, "players.member")
         stem = f"{str(self.folder).rstrip('/')}/{sample.key}"
         for url in (f"{stem}.png", f"{stem}.npz"):
-            content = read_with_retries(partial(_read_optional_file, url), url)
+            content = read_with_retries(partial(read_optional_file, url), url)
             if content is not None:
                 return url, content
         raise ValueError(
@@ -162,15 +162,6 @@ def read_class_map(member: str, view: View) -> Tensor:
 def align_class_map(name: str, classes_HW: Tensor, view: View) -> Tensor:
     """Rotate, resize and crop a map like its image. Padding is -1, and a misfit is a ValueError."""
     return _align_with_input(name, classes_HW, view, lambda labels: labels, _transform_classes)
-
-
-def stamp_folder(setting: str, url: str) -> str:
-    """Return a text that changes when any file below a directory does."""
-    with translate_storage_errors(setting, url):
-        fs, root = fsspec.core.url_to_fs(url)
-        fs.invalidate_cache()
-        files = fs.find(root, detail=True)
-    return hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()[:16]
 
 
 def _transform_classes(classes_HW: Tensor, preprocessing: Mapping[str, Any]) -> Tensor:
@@ -220,15 +211,6 @@ def _align_with_input(
         f"{name} has {map_size} pixels, which is neither the image's own {image_size} nor the "
         f"model's {input_size}. Save the map in one of these two sizes."
     )
-
-
-def _read_optional_file(url: str) -> bytes | None:
-    """Return the content of a file, or None if it does not exist."""
-    fs, path = fsspec.core.url_to_fs(url)
-    try:
-        return bytes(fs.cat_file(path))  # type: ignore[arg-type]
-    except FileNotFoundError:
-        return None
 
 
 def parse_label_map(name: str, content: bytes) -> Tensor:

@@ -43,6 +43,7 @@ _NUMBER_LIKE_TEXT = re.compile(
     r"^((?:out|baseline|against)\s*:\s+)(\d[\w.+-]*)(?=\s*(?:#|$))", re.MULTILINE
 )
 """A text setting whose value YAML would read as a number, turning 1.10 into 1.1."""
+_RENAMED_METHOD = re.compile(r"(methods/\w+)\.([A-Za-z]\w*)\.yaml")
 _ADVICE_BY_YAML_PROBLEM = {
     r"character '\\t'": "YAML does not allow tabs here. Indent with spaces.",
     r"character '(.)' that cannot start": r"Put text that begins with \1 in quotes.",
@@ -83,10 +84,12 @@ class YamlSource(ConfigSource):
 
     def load_config(self, config_path: str) -> ConfigResult:
         """Read one YAML file and its `# @package` header."""
-        file = self._root.joinpath(self._normalize_file_name(config_path))
+        file, alias = self._find_file(config_path)
         if not file.is_file():
             raise ConfigLoadError(f"Config not found : {file}")
         text = _NUMBER_LIKE_TEXT.sub(r'\1"\2"', decode_text(file.read_bytes(), str(file)))
+        if alias:
+            text = _rename_method(text, file.name.removesuffix(".yaml"), alias)
         if SearchPath.use_old_defaults and file.parent == CONF_DIR:
             text = restore_old_defaults(file.stem, text)
         no_settings = f"{file}: The file holds no settings. Write each one as `name: value`."
@@ -114,8 +117,17 @@ class YamlSource(ConfigSource):
         return self._root.joinpath(config_path).is_dir()
 
     def is_config(self, config_path: str) -> bool:
-        """Return whether the path is a YAML file below the root."""
-        return self._root.joinpath(self._normalize_file_name(config_path)).is_file()
+        """Return whether the path is a YAML file below the root, or a method under a new name."""
+        return self._find_file(config_path)[0].is_file()
+
+    def _find_file(self, config_path: str) -> tuple[Any, str]:
+        """Return the file of a preset, and the name that `methods/<preset>.<name>` gives it."""
+        file_name = self._normalize_file_name(config_path)
+        file = self._root.joinpath(file_name)
+        match = _RENAMED_METHOD.fullmatch(file_name)
+        if match is None or file.is_file():
+            return file, ""
+        return self._root.joinpath(f"{match[1]}.yaml"), match[2]
 
     def list(self, config_path: str, results_filter: ObjectType | None) -> list[str]:
         """Return the sorted names of the files and subdirectories in a directory."""
@@ -123,6 +135,12 @@ class YamlSource(ConfigSource):
         for entry in self._root.joinpath(config_path).iterdir():
             self._list_add_result(names, f"{config_path}/{entry.name}", entry.name, results_filter)
         return sorted(names)
+
+
+def _rename_method(text: str, preset: str, name: str) -> str:
+    """Give the method in a preset's YAML another name, which also becomes its setting `name`."""
+    text = re.sub(rf"^{preset}:", f'"{name}":', text, flags=re.MULTILINE)
+    return re.sub(r"^  name: \w+", f"  name: {name}", text, flags=re.MULTILINE)
 
 
 class SearchPath(SearchPathPlugin):

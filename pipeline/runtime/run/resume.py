@@ -1,7 +1,7 @@
 """Drop stored rows that a run must not build on.
 
-These are failed rows that are to be retried, and rows that a newer version of the code has
-replaced. `staleness` deals with rows whose sample has changed.
+These are failed rows that are to be retried, and rows that a newer version of the code has replaced
+or completed. `staleness` deals with rows whose sample has changed.
 """
 
 import json
@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 
 from ...core.compat.old_settings import upgrade_settings
 from ...core.storage import RunDir, rewrite
+from ...core.storage.incomplete import RequiredColumn, discard_completed_rows
 from ...errors import UsageError
 from ...studies.base import registry
 
@@ -35,6 +36,20 @@ def drop_failed_rows(run: RunDir, work: "Work") -> int:
         return np.asarray(pc.and_(has_failed, is_of_work))
 
     return rewrite.discard_rows(run, mark_failed)
+
+
+def get_required_column(work: "Work") -> RequiredColumn | None:
+    """Return the column that a work adds to the rows of earlier releases, if there is one."""
+    fingerprints = [work.fingerprints[method] for method in work.completed_methods]
+    if work.added_column is None or not fingerprints:
+        return None
+    return RequiredColumn(work.added_column, fingerprints)
+
+
+def drop_completed_rows(run: RunDir, work: "Work") -> None:
+    """Remove the rows of earlier releases of which a work has stored a completed copy."""
+    if required := get_required_column(work):
+        discard_completed_rows(run, required)
 
 
 def drop_outdated_rows(

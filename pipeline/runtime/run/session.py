@@ -32,7 +32,7 @@ from .fingerprint_cache import (
 from .lock import Lock
 from .outcome import Outcome, merge_outcomes
 from .progress import Progress
-from .resume import drop_outdated_rows
+from .resume import drop_completed_rows, drop_outdated_rows
 from .row_counts import RowCounts, RowRequest, count_rows
 from .settings import ClusterSettings
 from .staleness import record_removed_shards
@@ -624,10 +624,15 @@ class RunSession(ExitStack):
         selections = [(shard.index, shard.positions) for shard in worklist.shards]
         is_decided = early_stopping is not None and early_stopping.is_decided
         with translate_write_errors(run.directory.out):
+            if worklist.counts.incomplete_rows:
+                drop_completed_rows(run.directory, work)
             counts = count_rows(run.directory, (work, selections))
             if worklist.committed.has_other_rows and (is_decided or computed.error is None):
                 self._drop_outdated_rows(run, work)
-        is_complete = is_decided or (is_fully_scanned and counts.present == counts.expected)
+        # A row that was to be completed is present even if the run was stopped before its turn.
+        is_stopped = computed.error is not None and worklist.counts.incomplete_rows > 0
+        has_all_rows = is_fully_scanned and counts.present == counts.expected and not is_stopped
+        is_complete = is_decided or has_all_rows
         remarks = list(computed.remarks)
         if early_stopping is not None:
             remarks.append(early_stopping.finish().format_text())
@@ -747,9 +752,13 @@ def _build_scope(
 def _announce_work(out: str, worklist: Worklist, unit: str) -> None:
     """Print how many rows are stored and how many will be computed."""
     counts = worklist.counts
-    stored = f"{counts.rows - counts.missing_rows} of {counts.rows} rows are there"
-    rows = format_count(counts.missing_rows, "rows")
+    n_new_rows = counts.missing_rows - counts.incomplete_rows
+    stored = f"{counts.rows - n_new_rows} of {counts.rows} rows are there"
+    rows = format_count(n_new_rows, "rows")
     missing = f"computing {rows} of {format_count(counts.missing_images, unit)}"
+    if counts.incomplete_rows:
+        missing = f"computing {rows}, and" if n_new_rows else "nothing to compute but"
+        missing += f" the interactions of {format_count(counts.incomplete_rows, 'stored rows')}"
     note = "" if worklist.is_scanned else " (shards are still being indexed)"
     _log(f"{out}: {stored}; {missing}{note}")
 

@@ -26,6 +26,7 @@ from ...data.classes.class_matching import remap_sample_label
 from ...data.content import (
     ANSWER_BOXES_INPUT,
     CLASSES_INPUT,
+    HEATMAP_INPUT_PREFIX,
     IMAGE_INPUT,
     METRIC_BOXES_INPUT,
     ORDER_INPUTS,
@@ -238,6 +239,7 @@ class _Comparison:
             return "annotations"
         unmatched = split_content(row.content).keys() ^ split_content(sample.content).keys()
         unmatched = {name for name in unmatched if names is None or name in names}
+        unmatched = {name for name in unmatched if not name.startswith(HEATMAP_INPUT_PREFIX)}
         if unmatched & {METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT}:
             return "annotations"  # The row has read these boxes as plain pixels.
         if unmatched:
@@ -296,8 +298,11 @@ def _read_without_bytes(read: Callable[[], Sample], members: Iterable[str] = ())
 def _list_members(row: _StoredRow) -> list[str]:
     """Return the extensions of the sample's members that a row's metric has read."""
     names = split_content(row.content)
+    other_inputs = (*ORDER_INPUTS, CLASSES_INPUT, METRIC_BOXES_INPUT)
     return [
-        name for name in names if name not in (*ORDER_INPUTS, CLASSES_INPUT, METRIC_BOXES_INPUT)
+        name
+        for name in names
+        if name not in other_inputs and not name.startswith(HEATMAP_INPUT_PREFIX)
     ]
 
 

@@ -19,7 +19,7 @@ from ...core.storage import CommittedIndex, PartRef, RunDir
 from ...core.storage.writer import RowIdentity, recover_staging
 from ...data.shard_index import ShardIndex
 from ...errors import UsageError
-from .resume import drop_failed_rows
+from .resume import drop_completed_rows, drop_failed_rows, get_required_column
 from .schedule import Image, Lease, Span, merge_into_spans
 from .staleness import discard_stale_rows
 from .stamps import ShardStamps
@@ -60,6 +60,8 @@ class ScanCounts:
         rows: The number of requested rows.
         missing_images: The number of images with at least one missing row.
         missing_rows: The number of missing rows.
+        incomplete_rows: The number of missing rows that are stored, but lack the work's
+            `added_column`.
         forwards: The estimated number of forward passes that the missing rows need.
     """
 
@@ -67,6 +69,7 @@ class ScanCounts:
     rows: int = 0
     missing_images: int = 0
     missing_rows: int = 0
+    incomplete_rows: int = 0
     forwards: int = 0
 
 
@@ -204,6 +207,7 @@ class Worklist:
             self.counts.rows += len(positions) * len(self.work.expected_rows)
             self.counts.missing_images += len(incomplete)
             self.counts.missing_rows += int(missing_nW.sum())
+            self.counts.incomplete_rows += int(stored.incomplete_nW[positions].sum())
             self.counts.forwards += forwards
             self._changed.notify_all()
 
@@ -279,12 +283,18 @@ def prepare_worklist(
     has_orders_in_own_rows = work.source_kind in (None, run.kind)
     committed = CommittedIndex(len(row_types), {})
     if run.list_parts():
+        drop_completed_rows(run, work)  # An interrupted run may have left some.
         if retry and (n_dropped := drop_failed_rows(run, work)):
             log(f"{run.out}: {n_dropped} failed rows will be computed again.")
         selections = list(selections)
         discard_stale_rows(run, work, [index for index, _ in selections], stamps, log)
         reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
-        committed = CommittedIndex.read(run, row_types, order_fingerprints if reuses_orders else ())
+        committed = CommittedIndex.read(
+            run,
+            row_types,
+            order_fingerprints if reuses_orders else (),
+            required=get_required_column(work),
+        )
     else:
         stamps.forget_row_stamps()
     source_run = RunDir(work.source_run, work.source_kind or run.kind)

@@ -86,7 +86,7 @@ def build_custom_chart(chart: Chart, entity: str | None) -> Any:
     for title, band in chart.lines.items():
         for index in indices:
             values = [float(values_G[index]) for values_G in (band.mean_G, band.low_G, band.high_G)]
-            rows.append([float(chart.x_G[index]), title, *values])
+            rows.append([float(chart.x_G[index]), chart.legend.get(title, title), *values])
     return wandb.plot_table(
         vega_spec_name=f"{entity}/{PRESET_NAME}" if entity else FALLBACK_PRESET,
         data_table=wandb.Table(columns=list[Any](COLUMNS), data=rows),

@@ -16,9 +16,9 @@ from ...core.storage import RunDir
 from ...errors import UsageError
 from ...inference.masking.black import Black
 from ...inference.masking.mean import Mean
-from ...inference.masking.token_drop import TokenDrop
+from ...inference.masking.token_drop import TokenDrop, can_drop_tokens
 from ...inference.masking.zero import Zero
-from ...inference.players import Players, build_blank_view
+from ...inference.players import Players
 from ...models import Model
 from ..base.work import load_configured_model, open_dataset_for_model
 from ..base.work.donor_pool import build_donor_pool, describe_donors
@@ -93,7 +93,7 @@ def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
     """
     chosen = dict(settings)
     if not settings.get("masking"):
-        masking = TokenDrop if _can_drop_tokens(model, _build_players(settings)) else Zero
+        masking = TokenDrop if can_drop_tokens(model, _build_players(settings)) else Zero
         chosen["masking"] = {"_target_": masking.component_id}
     if not settings.get("second_masking") and chosen["masking"]["_target_"].endswith(".Donors"):
         chosen["second_masking"] = chosen["masking"]
@@ -120,19 +120,6 @@ def keep_stored_definition(settings: Mapping[str, Any]) -> dict[str, Any]:
         "that definition of evidence. Use a new directory for today's stricter definition."
     )
     return {**settings, "evidence": settings["evidence"] | {"share": DEFAULT_PROBABILITY_SHARE}}
-
-
-def _can_drop_tokens(model: Model, players: Players) -> bool:
-    """Return whether the model can drop the tokens of each player, in every image."""
-    if not getattr(players, "alike", False):
-        return False
-    view = build_blank_view(model.preprocessing)
-    regions_HW = players(view)
-    try:
-        TokenDrop().begin(model, view.image_CHW, regions_HW)
-    except UsageError:
-        return False
-    return True
 
 
 def _build_players(settings: Mapping[str, Any]) -> Players:

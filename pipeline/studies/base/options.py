@@ -1,7 +1,7 @@
 """The typed options with which the stored rows of a run are aggregated."""
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 
 from ...errors import UsageError
 
@@ -29,6 +29,7 @@ class AggregationOptions:
         confidence: The confidence level of all intervals and comparisons.
         seed: The seed of the bootstrap.
         plugins: The packages whose classes may be imported if the stored settings name them.
+        display_names: The names under which methods are shown, by their names in the settings.
 
     Raises:
         UsageError: If `subset` has no valid form, or if only one of `cheap` and `exact` is set.
@@ -47,6 +48,7 @@ class AggregationOptions:
     confidence: float = 0.95
     seed: int = 0
     plugins: Sequence[str] = ()
+    display_names: Mapping[str, str | None] = field(default_factory=dict)
 
     def __post_init__(self):
         if self.subset not in ("all", "correct", "wrong") and ":" not in self.subset:

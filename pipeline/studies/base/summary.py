@@ -25,6 +25,7 @@ class Chart:
         axis: The quantity on the x axis.
         x_G: The x values, which all lines share.
         lines: The mean curve of each method, by the method's title.
+        legend: The names to display instead of some titles. The names of metrics keep the titles.
     """
 
     name: str
@@ -32,6 +33,7 @@ class Chart:
     axis: str
     x_G: np.ndarray
     lines: "Mapping[str, Band]"
+    legend: Mapping[str, str] = field(default_factory=dict)
 
 
 class Panel(NamedTuple):
@@ -75,6 +77,7 @@ class StudySummary:
         name: The stem of the summary files `<out>/<name>.parquet` and `<out>/<name>.csv`.
         rows: The rows of the summary files.
         terminal_text: The tables and conclusions as plain text.
+        main_result: A shorter text for the command that has just computed the rows.
         build_section: Builds the study's section of the HTML report. Its arguments are the number
             of gallery images and the `linked_images` of all studies.
         tables: The tables to write to `<out>/tables`, by file stem.
@@ -100,6 +103,7 @@ class StudySummary:
     rows: Sequence[Mapping[str, Any]]
     terminal_text: str
     build_section: "Callable[..., Section]"
+    main_result: str = ""
     tables: "Mapping[str, Table]" = field(default_factory=dict)
     charts: Sequence[Chart] = ()
     numbers: Mapping[str, float] = field(default_factory=dict)

@@ -16,6 +16,7 @@ import torch
 
 from ...attribution.methods import Attribution, HeatmapProgram, Method
 from ...attribution.metrics import Judge
+from ...core.components.plugin_errors import locate_plugin_error
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UnusableMethodError, UsageError
 from ...inference.engine import Engine, ForwardCounter, ProgramWrapper
@@ -173,6 +174,10 @@ def _run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Re
         raise UsageError(message if names_setting else f"{setting}: {message}") from None
     except Exception as error:
         cause = end_sentence(format_one_line(error)[:MAX_CAUSE_LENGTH])
+        if location := locate_plugin_error(error):
+            raise UsageError(
+                f"{setting}: The plugin raised {type(error).__name__} in {location}: {cause}"
+            ) from error
         raise UsageError(
             f"{setting}: It cannot work with this model: {cause} Change this setting or the model."
         ) from error

@@ -40,6 +40,7 @@ SCHEMA = pa.schema(
         ("span", pa.list_(pa.int32())),
         ("region", pa.binary()),
         ("ranking_precision", pa.string()),
+        ("own_value", pa.list_(pa.float32())),
     ]
 )
 CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum evaluate")
@@ -49,6 +50,7 @@ ORDER_COLUMNS = (
     "order",
     "scores",
     "interaction",
+    "own_value",
     "pairs",
     "details",
     "evaluations",

@@ -6,6 +6,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from ...analysis.report.method_styles import STYLES_FILE_STEM
 from ...analysis.statistics import LABEL_COLUMNS, build_typed_table
 from ...attribution.metrics.direction import (
     get_declared_directions,
@@ -28,8 +29,15 @@ from .analysis.aggregate import (
 from .analysis.curve_sums import DEFAULT_MEASURE
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .report.image_figure import build_tracker_samples
+from .report.interactions import (
+    build_interaction_charts,
+    build_interaction_panels,
+    build_interaction_rows,
+    collect_interaction_numbers,
+)
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text
+from .report.terminal import format_main_result
 from .rows import CURVES
 
 GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
@@ -44,7 +52,9 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     tables = build_all_tables(aggregate)
     numbers, directions = _collect_tracked_numbers(aggregate)
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
-    for name, rows in vars(aggregate.comparisons).items():
+    extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
+    rows_by_file = vars(aggregate.comparisons) | {"interactions": build_interaction_rows(aggregate)}
+    for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
     texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
@@ -53,11 +63,13 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         name="summary",
         rows=[group.summary for group in aggregate.groups],
         terminal_text=format_terminal_text(aggregate, tables),
+        main_result=format_main_result(aggregate),
         tables=tables,
         build_section=partial(build_section, run, aggregate, options),
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
-        charts=build_charts(aggregate),
-        numbers=numbers,
+        build_panels=partial(build_interaction_panels, aggregate, options.plugins),
+        charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
+        numbers=numbers | collect_interaction_numbers(aggregate),
         extra_files=extra_files,
         directions=directions,
         cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
@@ -76,11 +88,14 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     result = aggregate.sufficiency[0]
     if not result.n:
         return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
+    format_title = aggregate.styles.format_title
     basis = (
-        f"median of {format_count(result.n, 'images')}, in the order of {result.best.name}; "
-        f"{result.whole_probability:.2f} for the whole image"
+        f"median of {format_count(result.n, 'images')}, in the order of "
+        f"{format_title(result.best.name)}; {result.whole_probability:.2f} for the whole image"
     )
-    means = ", ".join(f"{method.name} {method.players_needed:.1f}" for method in result.methods)
+    means = ", ".join(
+        f"{format_title(method.name)} {method.players_needed:.1f}" for method in result.methods
+    )
     headline = f"{result.text} ({basis}); mean number of {result.players_noun} needed: {means}"
     return f"{headline}. {result.blank_note}" if result.n_blank else headline
 
@@ -146,6 +161,10 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
                 axis="fraction",
                 x_G=groups[0].fraction_G,
                 lines={group.name.title: group.curves[quantity] for group in groups},
+                legend={
+                    group.name.title: aggregate.styles.format_title(group.name.title)
+                    for group in groups
+                },
             )
             charts.append(chart)
     return charts

@@ -30,13 +30,22 @@ from torch import Tensor
 
 from ...attribution.methods import Attribution, Method, compute_interactions
 from ...attribution.methods.base import use_for_all_objectives
+from ...attribution.methods.interaction import SinglePlayerValues, compute_own_values
+from ...attribution.methods.stored_heatmaps import StoredHeatmaps
 from ...attribution.metrics import Judge
+from ...attribution.metrics.curves import play_curve
 from ...attribution.metrics.direction import get_declared_directions
 from ...core.components import get_component_name
 from ...core.storage import RowKind
 from ...data import Sample, SampleRef
 from ...data.annotations.frames import has_interpreted_boxes
-from ...data.content import ANSWER_BOXES_INPUT, METRIC_BOXES_INPUT, PLAYERS_INPUT, add_inputs
+from ...data.content import (
+    ANSWER_BOXES_INPUT,
+    METRIC_BOXES_INPUT,
+    PLAYERS_INPUT,
+    add_inputs,
+    keep_own_heatmap,
+)
 from ...inference.answers import attach_question, request_question
 from ...inference.engine import Engine, Task
 from ...inference.game import Game, Objective
@@ -85,6 +94,11 @@ class OrderResult(NamedTuple):
     attribution: Attribution
     columns: Row
 
+    @property
+    def is_scored(self) -> bool:
+        """Whether `columns` is a whole stored row, to which only interactions have to be added."""
+        return "status" in self.columns
+
 
 @dataclass(frozen=True, kw_only=True)
 class Explainer:
@@ -124,7 +138,8 @@ class Explainer:
         """Run one method on an image, and score its order for each objective.
 
         The session's target must be selected. `games` holds the game under `curve_masking`, and
-        under `masking` if the method runs. It runs only if an objective has no order in `known`.
+        under `masking` if the method runs or a known order lacks its interactions. The method runs
+        only if an objective has no order in `known`.
 
         Returns:
             A coroutine that returns the scored order of each objective. If the method or the metric
@@ -132,9 +147,11 @@ class Explainer:
         """
         results: dict[Objective, OrderResult | Exception] = {}
         orders = dict(known)
+        singles = SinglePlayerValues(len(session.share_N))
         if len(orders) < len(objectives):
             try:
-                new_orders = yield from self._run_method(session, games[self.masking], method)
+                game = games[self.masking]
+                new_orders = yield from self._run_method(session, game, method, singles)
                 orders = new_orders | orders
             except Exception as error:
                 results = {objective: error for objective in objectives if objective not in orders}
@@ -143,15 +160,17 @@ class Explainer:
             if objective not in objectives:
                 continue
             try:
-                results[objective] = yield from self._score_order(
-                    session, games, method, objective, order
+                if not order.is_scored:
+                    order = yield from self._score_order(session, games, method, objective, order)
+                results[objective] = yield from self._add_interactions(
+                    session, games, method, objective, order, singles
                 )
             except Exception as error:
                 results[objective] = error
         return results
 
     def _run_method(
-        self, session: ImageSession, game: Game, method: Method
+        self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
         prior_forwards = self.prior.most_forwards(1) if self.prior else 0
@@ -161,7 +180,10 @@ class Explainer:
             ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
             explanation = use_for_all_objectives(ranked, method.objectives)
         else:
-            explanation, cost = yield from session.play(method.explain(game), self.masking)
+            explaining = method.explain(game)
+            if has_interactions(method):
+                explaining = singles.observe(explaining)
+            explanation, cost = yield from session.play(explaining, self.masking)
         orders = {}
         for objective, attribution in explanation.items():
             own_forwards = 0 if is_prior else attribution.evaluations
@@ -186,33 +208,58 @@ class Explainer:
         objective: Objective,
         order: OrderResult,
     ) -> EngineCoroutine[OrderResult]:
-        """Run the metric on an order, and return the order with the metric's columns added.
-
-        The column `interaction` is filled in too, if the values of the single players and the
-        values along the order are known.
-        """
+        """Run the metric on an order, and return the order with the metric's columns added."""
         attribution = order.attribution
-        is_fixed_heatmap = hasattr(method, "heatmap_HW")  # See pipeline/api/heatmaps.py.
         metric_input = replace(
             attribution,
             # The outputs that the search saw along its order are only valid under its own masking.
             path=attribution.path if self.uses_one_masking else None,
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
-            method=None if is_fixed_heatmap else method,
+            method=None if getattr(method, "is_stored", False) else method,
             masking=self.masking,
         )
         scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
-        columns = order.columns | metric_columns
+        return OrderResult(attribution, order.columns | metric_columns)
 
-        # MoXI's interactions need each player's value alone and the values along the order.
-        path_values_C = self._get_path_values(attribution, objective, metric_columns)
-        if attribution.order and attribution.singles_N is not None and path_values_C is not None:
-            ends = games[self.masking].ends
-            columns["interaction"] = compute_interactions(
-                attribution.order, objective, path_values_C, attribution.singles_N, ends
-            ).numpy()
-        return OrderResult(attribution, columns)
+    def _add_interactions(
+        self,
+        session: ImageSession,
+        games: Mapping[Masking, Game],
+        method: Method,
+        objective: Objective,
+        order: OrderResult,
+        singles: SinglePlayerValues,
+    ) -> EngineCoroutine[OrderResult]:
+        """Return a scored order with the columns `own_value` and `interaction`, under `masking`.
+
+        They need each player's value alone and the values along the order. For a search of MoXI,
+        whatever is unknown is evaluated. Other methods get the columns only if they cost nothing.
+        """
+        attribution = order.attribution
+        if order.columns["own_value"] is not None:
+            return order
+        singles_N = attribution.singles_N
+        path_values_C = self._get_path_values(attribution, objective, order.columns)
+        if has_interactions(method):
+            game = games[self.masking]
+            if singles_N is None:
+                singles_N, _ = yield from session.play(singles.complete(objective), self.masking)
+            if path_values_C is None:
+                curve = play_curve(attribution.order, game.n_players, objective, game.ends)
+                outputs, _ = yield from session.play(curve, self.masking)
+                path_values_C = outputs.value_C[1 : 1 + len(attribution.order)]
+        if singles_N is None or path_values_C is None:
+            return order
+        ends = games[self.masking].ends
+        interactions = compute_interactions(
+            attribution.order, objective, path_values_C, singles_N, ends
+        )
+        columns = {
+            "own_value": compute_own_values(objective, singles_N, ends).numpy(),
+            "interaction": interactions.numpy(),
+        }
+        return OrderResult(attribution, order.columns | columns)
 
     def _get_path_values(
         self, attribution: Attribution, objective: Objective, metric_columns: Row
@@ -225,7 +272,7 @@ class Explainer:
         n_steps = len(attribution.order)
         if attribution.path is not None:
             return attribution.path.value_C[:n_steps]
-        if not self.uses_one_masking or "log_odds" not in metric_columns:
+        if not self.uses_one_masking or metric_columns.get("log_odds") is None:
             return None
         if metric_columns.get("curve_masking") not in (None, get_component_name(self.masking)):
             return None  # The metric has a masking of its own.
@@ -245,6 +292,7 @@ class CurvesWork(Explainer, Work):
 
     kind: ClassVar[RowKind] = CURVES
     has_large_steps: ClassVar[bool] = True
+    added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
 
     # The steps for one image, in the order in which they run.
@@ -268,6 +316,12 @@ class CurvesWork(Explainer, Work):
             box_field = getattr(component, "field", None)
             if box_field and has_interpreted_boxes(sample, box_field):
                 sample = add_inputs(sample, {name: self._class_names_hash.encode()})
+        heatmaps = {
+            method.input_name: method.read_external_file(sample)
+            for method in self._stored_heatmaps.values()
+        }
+        if heatmaps:
+            sample = add_inputs(replace(sample, members={**sample.members, **heatmaps}), heatmaps)
         read_external_file = getattr(self.players, "read_external_file", None)
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
@@ -275,9 +329,22 @@ class CurvesWork(Explainer, Work):
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
     def _describe_reading(self) -> list[Any]:
-        """Return the class names, and the stamp of any files from which the players are read."""
+        """Return the class names, and the stamps of any files of the players and the methods."""
         stamp_external_files = getattr(self.players, "stamp_external_files", None)
-        return [*super()._describe_reading(), stamp_external_files and stamp_external_files()]
+        return [
+            *super()._describe_reading(),
+            stamp_external_files and stamp_external_files(),
+            *(method.files.compute_stamp() for method in self._stored_heatmaps.values()),
+        ]
+
+    @cached_property
+    def _stored_heatmaps(self) -> dict[str, StoredHeatmaps]:
+        """The methods that read their heatmaps from files, by name."""
+        return {
+            name: method
+            for name, method in self.methods.items()
+            if isinstance(method, StoredHeatmaps)
+        }
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -289,8 +356,11 @@ class CurvesWork(Explainer, Work):
         """
         view = self.read_view(ref)
         assert view.sample is not None
-        needs_search = any(row_id not in known for row_id in requested)
-        maskings = [self.masking, self.curve_masking] if needs_search else [self.curve_masking]
+        needs_masking = any(row_id not in known for row_id in requested)
+        needs_masking |= any(
+            self._lacks_interactions(name, row) for (name, _), row in known.items()
+        )
+        maskings = [self.masking, self.curve_masking] if needs_masking else [self.curve_masking]
         masking_states: dict[Masking, Any] = dict.fromkeys(maskings)
 
         regions_HW = self._segment_without_model(view, known)
@@ -349,7 +419,7 @@ class CurvesWork(Explainer, Work):
         rows: list[Row] = []
         for method_name, objectives in _group_by_method(requested).items():
             known_orders: dict[Objective, OrderResult] = {
-                objective: restore_order(known[method_name, objective])
+                objective: self._restore_row(method_name, known[method_name, objective])
                 for objective in objectives
                 if (method_name, objective) in known
             }
@@ -360,7 +430,26 @@ class CurvesWork(Explainer, Work):
                 self._build_result_row(sample, method_name, objective, results.get(objective))
                 for objective in objectives
             ]
-        return [row | image_columns for row in rows]
+        return [self._keep_own_inputs(row | image_columns) for row in rows]
+
+    def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
+        """Check whether an earlier release has stored a search's order without its own values."""
+        return method_name in self.completed_methods and stored_row["own_value"] is None
+
+    def _restore_row(self, method_name: str, stored_row: Row) -> OrderResult:
+        """Rebuild a stored order. If the row only lacks its interactions, keep its score too."""
+        order = restore_order(stored_row)
+        is_own_row = stored_row["fingerprint"] == self.fingerprints[method_name]
+        if is_own_row and self._lacks_interactions(method_name, stored_row):
+            return order._replace(columns=stored_row)
+        return order
+
+    def _keep_own_inputs(self, row: Row) -> Row:
+        """Remove the heatmaps of other methods from a row's `content`, which it does not use."""
+        if not self._stored_heatmaps:
+            return row
+        method = self._stored_heatmaps.get(row["method"])
+        return row | {"content": keep_own_heatmap(row["content"], method and method.input_name)}
 
     def predict_and_select_target(
         self, image: PreparedImage, row: Row
@@ -450,6 +539,11 @@ class CurvesWork(Explainer, Work):
             for name, method in self.methods.items()
             for objective in method.objectives
         ]
+
+    @cached_property
+    def completed_methods(self) -> list[str]:
+        """The names of the methods whose rows must have own values and interactions."""
+        return [name for name, method in self.methods.items() if has_interactions(method)]
 
     @property
     def metric_directions(self) -> dict[str, bool]:
@@ -591,6 +685,11 @@ def get_sample_columns(sample: Sample) -> Row:
     return {"label": sample.label, "content": sample.content}
 
 
+def has_interactions(method: Method) -> bool:
+    """Check whether a method's rows must have own values and interactions."""
+    return getattr(method, "has_interactions", False)
+
+
 def restore_order(row: Row) -> OrderResult:
     """Rebuild an order from a stored row, so that it can be scored without running its method."""
     attribution = Attribution(
@@ -605,12 +704,14 @@ def restore_order(row: Row) -> OrderResult:
 def _encode_attribution(attribution: Attribution) -> Row:
     """Convert an attribution to the types in which a row stores it.
 
-    Missing values are None. `interaction` is always None here, because it is computed later.
+    Missing values are None.
     """
     return {
         "order": np.asarray(attribution.order, dtype=np.uint16),
         "scores": _to_float32_array(attribution.scores_N),
-        "interaction": None,  # This is filled in after scoring, which may supply the needed curve.
+        # These two are filled in after scoring, which may supply the needed curve.
+        "interaction": None,
+        "own_value": None,
         "pairs": _to_float32_array(attribution.pairs),
         "details": None if attribution.details is None else json.dumps(attribution.details),
         "heat": None if attribution.heat_hw is None else encode_heatmap(attribution.heat_hw),

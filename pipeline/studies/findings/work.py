@@ -9,9 +9,9 @@ from torch import Tensor
 from ...core.storage import RowKind
 from ...data import Sample, SampleRef
 from ...data.content import MASKS_INPUT, add_inputs
+from ...data.keyed_files import stamp_folder
 from ...inference.masking import count_image_tokens
 from ...inference.players import View
-from ...inference.players.label_maps import stamp_folder
 from ..base.work import Row, Work
 from .cells import pool_to_cells
 from .edits import AnnotatedImage

@@ -200,13 +200,13 @@ def test_overview_states_how_many_patches_suffice_for_the_decision(tmp_path):
     assert summary.texts["answer"] == (
         "1 of 4 patches is enough for the model's decision, with a probability of 0.11 (median of "
         "3 images, in the order of moxi; 0.90 for the whole image); mean number of patches "
-        "needed: moxi 1.7, random 3.7, short 4.0"
+        "needed: moxi 1.7, Random 3.7, short 4.0"
     )
     assert "1 of 4 patches is enough for the model&#39;s decision, with a prob" in section.html
     assert "median of 3 images" in section.html and (section.n_images, section.n_mistakes) == (4, 1)
     bars = re.findall(r'data-method="(\w+)".*?">([\d.]+)</span><td>(\d+)', section.html)
     assert bars == [("moxi", "1.7", "10"), ("random", "3.7", "10"), ("short", "4.0", "10")]
-    assert section.roles == {"moxi": "best", "random": "control"}
+    assert section.methods["moxi"] == {"name": "moxi", "colour": "#0072b2"}
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ def test_a_verb_agrees_with_its_count():
 
 
 def test_a_run_announces_a_single_row_in_the_singular(capsys):
-    counts = SimpleNamespace(rows=3, missing_rows=1, missing_images=1)
+    counts = SimpleNamespace(rows=3, missing_rows=1, missing_images=1, incomplete_rows=0)
     worklist: Any = SimpleNamespace(counts=counts, is_scanned=True)
     _announce_work("out", worklist, "findings")
     assert capsys.readouterr().out == "out: 2 of 3 rows are there; computing 1 row of 1 finding\n"

@@ -182,7 +182,9 @@ def test_failing_method_does_not_affect_other_methods(tiny_model):
         build_curves_work(tiny_model, methods=CONTROL | {"broken": Broken()}), make_image_sample()
     )
     assert [row["status"] for row in rows.values()] == ["ok", "ok", "failed", "failed"]
-    assert rows["broken", "deletion"]["error"] == "RuntimeError: no order"
+    line = Broken.explain.__code__.co_firstlineno + 2
+    message = f"RuntimeError: no order (in {__file__}, line {line})"
+    assert rows["broken", "deletion"]["error"] == message
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -48,6 +48,8 @@ def make_work(shards: list[str], **methods: str) -> SimpleNamespace:
     data = Shards(name="toy", shards=shards)
     return SimpleNamespace(
         source_kind=None,
+        added_column=None,
+        completed_methods=(),
         data=data,
         read_sample=data.read,
         kind=CURVES,

@@ -105,7 +105,7 @@ def test_single_method_has_no_verdict(tmp_path):
     run = write_run(tmp_path, {"a": [0.5, 0.6]})
     assert find_best_methods(run) == []
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
-    assert 'id="verdicts"' not in study.build_section(0).html
+    assert "Best method" not in study.build_section(0).html
 
 
 def test_equal_means_are_reported_without_a_lead(tmp_path):

@@ -230,7 +230,7 @@ def test_fully_failed_group_has_a_table_row_without_numbers(tmp_path):
     study = summarize(write_parts(tmp_path, *parts))
     assert re.search(r"gradcam +- +- +- +0 \(\+1 failed\)", study.terminal_text)
     assert all(list(chart.lines) == ["moxi"] for chart in study.charts)
-    assert "gradcam" in study.build_section(0).html
+    assert "Grad-CAM" in study.build_section(0).html
 
 
 def test_rows_without_newer_columns_can_be_grouped(tmp_path):

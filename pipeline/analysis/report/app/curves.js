@@ -1,9 +1,9 @@
-// The chart of mean curves, with controls for the objective, the quantity, the subset of images
-// and every label that differs between curves.
+// The charts of mean curves, one for each objective, with controls for the quantity, the subset of
+// images and every label that differs between curves.
 import { drawChart } from "./chart.js";
 import { pageData } from "./data.js";
 import { createElement, createSelect, formatNumber, removeDuplicates, toOptions } from "./dom.js";
-import { getLineStyle } from "./styles.js";
+import { getDisplayName, getLineStyle } from "./styles.js";
 
 export const QUANTITY_NAMES = {
   probability: "probability of the target",
@@ -20,7 +20,8 @@ const LABEL_NAMES = {
   judge: "metric",
   order_model: "order from model",
 };
-const PIXEL_ACTIONS = { insertion: "inserted", deletion: "deleted" };
+export const PIXEL_ACTIONS = { insertion: "inserted", deletion: "deleted" };
+const CHART_HEIGHT_PX = 250;
 const TABLE_FRACTIONS = [0, 0.1, 0.25, 0.5, 0.75, 1];
 
 /** Return uPlot's y range for a quantity. Log-odds are unbounded, so their range follows the data. */
@@ -29,18 +30,18 @@ export function getYRange(quantity) {
   return (_, low, high) => [low - 0.05 * (high - low), high + 0.05 * (high - low)];
 }
 
-/** Fill `host` with the controls, the chart of mean curves and a table of the same values. */
+/** Fill `host` with the charts of mean curves side by side, their controls and a table of the same values. */
 export function showMeanCurves(host) {
   if (!pageData.curves.length) {
     host.replaceChildren(createElement("p", {}, "No row has a curve."));
     return;
   }
-  const [firstCurve] = pageData.curves;
-  const selection = { objective: firstCurve.objective, quantity: "probability", subset: firstCurve.subset, labels: {} };
+  const selection = { quantity: "probability", subset: pageData.curves[0].subset, labels: {} };
+  const objectives = removeDuplicates(pageData.curves.map((curve) => curve.objective));
   const controls = createElement("form", { class: "controls", "aria-label": "curve selection" });
-  const chartHost = createElement("div", {});
+  const chartHosts = objectives.map((objective) => createElement("div", { "data-objective": objective }));
   const details = createElement("details", {}, createElement("summary", {}, "Show the curves as a table"));
-  host.replaceChildren(controls, chartHost, details);
+  host.replaceChildren(createElement("div", { class: "side-by-side" }, ...chartHosts), controls, details);
 
   const onSelectionChange = () => {
     fallBackToExistingCurves(selection);
@@ -48,15 +49,21 @@ export function showMeanCurves(host) {
   };
   const render = () => {
     replaceKeepingFocus(controls, createControls(selection, onSelectionChange));
-    const curves = selectCurves(selection);
-    drawChart(chartHost, {
-      lines: curves.map((curve) => ({ ...curve, style: getLineStyle(curve.title) })),
-      xLabel: `fraction of pixels ${PIXEL_ACTIONS[selection.objective] ?? ""}`,
-      yLabel: QUANTITY_NAMES[selection.quantity],
-      yRange: getYRange(selection.quantity),
-      description: describeCurves(curves, selection),
+    const curvesByObjective = objectives.map((objective) => selectCurves(selection, objective));
+    objectives.forEach((objective, i) => {
+      const curves = curvesByObjective[i];
+      chartHosts[i].hidden = !curves.length;
+      if (!curves.length) return;
+      drawChart(chartHosts[i], {
+        lines: curves.map((curve) => ({ ...curve, title: getDisplayName(curve.title), style: getLineStyle(curve.title) })),
+        xLabel: `fraction of pixels ${PIXEL_ACTIONS[objective] ?? ""}`,
+        yLabel: QUANTITY_NAMES[selection.quantity],
+        yRange: getYRange(selection.quantity),
+        description: describeCurves(curves, objective, selection),
+        height: CHART_HEIGHT_PX,
+      });
     });
-    details.replaceChildren(details.firstChild, createCurveTable(curves));
+    details.replaceChildren(details.firstChild, createCurveTable(curvesByObjective.flat()));
   };
   document.addEventListener("theme", render);
   render();
@@ -64,7 +71,7 @@ export function showMeanCurves(host) {
 
 /** Return whether a curve matches the selection in every field except `ignoredField`. */
 function isSelected(curve, selection, ignoredField = "") {
-  const fields = ["objective", "quantity", "subset"].filter((field) => field !== ignoredField);
+  const fields = ["quantity", "subset"].filter((field) => field !== ignoredField);
   return fields.every((field) => curve[field] === selection[field])
     && Object.entries(selection.labels).every(([label, value]) => value === "" || curve.labels[label] === value);
 }
@@ -77,10 +84,10 @@ function fallBackToExistingCurves(selection) {
   if (fallback) Object.assign(selection, { subset: fallback.subset, quantity: fallback.quantity });
 }
 
-/** Return the selected curves, the best curve first. For deletion, a lower curve is better. */
-function selectCurves(selection) {
-  const direction = selection.objective === "deletion" ? 1 : -1;
-  const curves = pageData.curves.filter((curve) => isSelected(curve, selection));
+/** Return the selected curves of an objective, the best first. For deletion, a lower curve is better. */
+function selectCurves(selection, objective) {
+  const direction = objective === "deletion" ? 1 : -1;
+  const curves = pageData.curves.filter((curve) => curve.objective === objective && isSelected(curve, selection));
   return curves.sort((a, b) => direction * (computeAverage(a) - computeAverage(b)));
 }
 
@@ -95,10 +102,7 @@ function createControls(selection, onChange) {
     return values.map((value) => [value, names[value] ?? value]);
   };
 
-  const controls = [
-    createControl("objective", listOptions("objective", {}), selection, "objective"),
-    createControl("quantity", listOptions("quantity", QUANTITY_NAMES), selection, "quantity"),
-  ];
+  const controls = [createControl("quantity", listOptions("quantity", QUANTITY_NAMES), selection, "quantity")];
   const subsets = listOptions("subset", SUBSET_NAMES);
   if (subsets.length > 1) controls.push(createControl("images", subsets, selection, "subset"));
   for (const [label, title] of Object.entries(LABEL_NAMES)) {
@@ -119,8 +123,8 @@ function replaceKeepingFocus(form, controls) {
 }
 
 /** Summarise the chart in one sentence for screen readers. */
-function describeCurves(curves, { quantity, objective, subset }) {
-  const averages = curves.map((curve) => `${curve.title} ${formatNumber(computeAverage(curve))} on average`);
+function describeCurves(curves, objective, { quantity, subset }) {
+  const averages = curves.map((curve) => `${getDisplayName(curve.title)} ${formatNumber(computeAverage(curve))} on average`);
   return `${QUANTITY_NAMES[quantity]} along ${objective}, ${SUBSET_NAMES[subset]}: ${averages.join("; ")}`;
 }
 
@@ -137,10 +141,10 @@ function createCurveTable(curves) {
   };
   const createRow = (cellTag, cells) => createElement("tr", {}, ...cells.map((cell) => createElement(cellTag, {}, cell)));
 
-  const header = createRow("th", ["method", ...TABLE_FRACTIONS.map((fraction) => `at ${100 * fraction}%`), "images"]);
+  const header = createRow("th", ["method", "objective", ...TABLE_FRACTIONS.map((fraction) => `at ${100 * fraction}%`), "images"]);
   const rows = curves.map((curve) => {
     const points = TABLE_FRACTIONS.map((fraction) => formatPoint(curve, fraction));
-    return createRow("td", [curve.title, ...points, String(curve.n)]);
+    return createRow("td", [getDisplayName(curve.title), curve.objective, ...points, String(curve.n)]);
   });
   const table = createElement("table", {}, createElement("thead", {}, header), createElement("tbody", {}, ...rows));
   return createElement("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": "table of mean curves" }, table);

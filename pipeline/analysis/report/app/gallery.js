@@ -3,6 +3,7 @@ import { entriesById, loadImage, pageData } from "./data.js";
 import { createCanvas, createElement, createSelect, isMissing, removeDuplicates, toOptions } from "./dom.js";
 import { paintImage, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
 import { buildHash, replaceHash } from "./route.js";
+import { getDisplayName, toMethodOptions } from "./styles.js";
 
 const CARDS_PER_PAGE = 24;
 const OVERVIEW_CARDS = 8;
@@ -98,7 +99,7 @@ function createFilterControls(query, setFilter) {
     ...(findings.length ? [createFilter("finding", "finding", [ALL_OPTION, ...toOptions(findings)])] : []),
     createFilter("target class", "class", [ALL_OPTION, ...toOptions(targets)]),
     createFilter("prediction", "right", CORRECTNESS_OPTIONS),
-    createFilter("method", "method", [ALL_OPTION, ...toOptions(methods)]),
+    createFilter("method", "method", [ALL_OPTION, ...toMethodOptions(methods)]),
     createFilter("sort by", "order", SORT_OPTIONS),
     createElement("label", {}, "name", searchField),
   ];
@@ -109,6 +110,16 @@ export function showOverviewCards(host) {
   const method = host.dataset.front;
   const entries = pageData.index.filter((entry) => !entry.mistaken && entry.titles.includes(method));
   host.append(...entries.slice(0, OVERVIEW_CARDS).map((entry) => createCard(entry, new URLSearchParams(), method)));
+}
+
+/** Fill `host` with the cards that `data-listed` describes as {method, objective, images: [[id, text]]}. */
+export function showListedCards(host) {
+  const { method, objective, images } = JSON.parse(host.dataset.listed);
+  for (const [id, text] of images.filter(([id]) => entriesById.has(id))) {
+    const card = createCard(entriesById.get(id), new URLSearchParams(), method, objective);
+    card.firstChild.append(text);
+    host.append(card);
+  }
 }
 
 /** Show the view of the images whose prediction differs from their label or their target. */
@@ -153,10 +164,10 @@ function formatImageCount(listName, entries) {
 
 /**
  * Return the [view, item] that a card shows: an item of the given method, or of any method.
- * Insertion is preferred to deletion, and then the largest AUC. The item is null if none exists.
+ * The objective is preferred, and then the largest AUC. The item is null if none exists.
  */
-function chooseCardItem(image, method) {
-  const compareItems = (a, b) => (a.objective !== "insertion") - (b.objective !== "insertion") || (b.area ?? 0) - (a.area ?? 0);
+function chooseCardItem(image, method, objective) {
+  const compareItems = (a, b) => (a.objective !== objective) - (b.objective !== objective) || (b.area ?? 0) - (a.area ?? 0);
   for (const view of image.views) {
     const [item] = view.items.filter((candidate) => !method || candidate.title === method).sort(compareItems);
     if (item) return [view, item];
@@ -168,7 +179,7 @@ function chooseCardItem(image, method) {
 const removeClassIndex = (className) => className.replace(/ \(\d+\)$/, "");
 
 /** Create a card that shows an image with the result of `method`, and links to the image's view. */
-function createCard(entry, query, method) {
+function createCard(entry, query, method, objective = "insertion") {
   const prediction = removeClassIndex(entry.said || entry.predicted || entry.errors[0] || "");
   const canvas = createCanvas({ "aria-label": `${entry.key}: ${prediction}` });
   const caption = createElement("span", {});
@@ -181,7 +192,7 @@ function createCard(entry, query, method) {
   link.append(createElement("span", { class: "quiet" }, entry.key));
 
   paintWhenVisible(canvas, async () => {
-    const [view, item] = chooseCardItem(await loadImage(entry), method);
+    const [view, item] = chooseCardItem(await loadImage(entry), method, objective);
     if (item) {
       caption.textContent = item.summary ?? (isMissing(item.flip) ? item.caption : `${item.flip} of ${item.n}`);
       await paintThumbnail(canvas, view, item);
@@ -218,7 +229,7 @@ function createMistakeCard(entry) {
     const chosen = chooseMistakeItem(await loadImage(entry));
     if (!chosen) return;
     const [view, item] = chosen;
-    caption.textContent = `${item.title}: ${item.region?.caption ?? item.caption}`;
+    caption.textContent = `${getDisplayName(item.title)}: ${item.region?.caption ?? item.caption}`;
     canvas.setAttribute("aria-label", `${entry.key}: ${caption.textContent}`);
     await (item.region ? paintRegion(canvas, view, item) : paintThumbnail(canvas, view, item));
   });

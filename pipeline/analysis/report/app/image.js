@@ -6,6 +6,7 @@ import { findNeighbours, getFilters } from "./gallery.js";
 import { paintImage, paintInteractions, paintPlayerValues, paintRegion, paintThumbnail, paintWhenVisible } from "./paint.js";
 import { createReplay, stopPlayback } from "./replay.js";
 import { buildHash } from "./route.js";
+import { getDisplayName } from "./styles.js";
 
 const TILES_HELP = "Each order is shown at its flip: the bright players are visible at that step. "
   + "In the tile of a search's values, a player is brighter the more its pick changes the output. "
@@ -91,20 +92,21 @@ function createTile(title, caption, paint) {
 
 /** Create an item's thumbnail, and tiles for its interactions, values and region if it has them. */
 function createItemTiles(view, item) {
-  const title = item.heading ?? (item.objective === "mask" ? item.title : `${item.title}, ${item.objective}`);
+  const method = getDisplayName(item.title);
+  const title = item.heading ?? (item.objective === "mask" ? method : `${method}, ${item.objective}`);
   const tiles = [createTile(title, item.caption, (canvas) => paintThumbnail(canvas, view, item))];
   if (item.pairs) {
     const largest = item.pairs.largest.toPrecision(2);
     const caption = `pairwise interactions, from -${largest} (blue) to ${largest} (red)`;
-    tiles.push(createTile(`${item.title}, pairs`, caption, (canvas) => paintInteractions(canvas, item)));
+    tiles.push(createTile(`${method}, pairs`, caption, (canvas) => paintInteractions(canvas, item)));
   }
   if (item.values) {
     const caption = `brighter where a pick changes the output more${item.both ? ", in insertion and deletion" : ""}`;
-    tiles.push(createTile(`${item.title}, values`, caption, (canvas) => paintPlayerValues(canvas, view, item, item.values)));
+    tiles.push(createTile(`${method}, values`, caption, (canvas) => paintPlayerValues(canvas, view, item, item.values)));
   }
   if (item.region) {
     const name = item.region.cured ? "dark regions" : "searched region";
-    tiles.push(createTile(`${item.title}, ${name}`, item.region.caption, (canvas) => paintRegion(canvas, view, item)));
+    tiles.push(createTile(`${method}, ${name}`, item.region.caption, (canvas) => paintRegion(canvas, view, item)));
   }
   return tiles;
 }

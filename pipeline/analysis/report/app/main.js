@@ -1,7 +1,8 @@
 // The entry point of the report: set up the theme, the tables, the views and the charts.
 import { showMeanCurves } from "./curves.js";
-import { showImages, showMistakes, showOverviewCards } from "./gallery.js";
+import { showImages, showListedCards, showMistakes, showOverviewCards } from "./gallery.js";
 import { showImage } from "./image.js";
+import { showInteractionChart } from "./interactions.js";
 import { handleArrowKeys } from "./replay.js";
 import { registerView, startRouter } from "./route.js";
 import { applyBarColour } from "./styles.js";
@@ -25,3 +26,5 @@ document.querySelectorAll("[data-method]").forEach(applyBarColour);
 document.querySelectorAll("[data-front]").forEach(showOverviewCards);
 document.querySelectorAll("[data-verdict-charts]").forEach(showVerdictCharts);
 document.querySelectorAll("[data-chart]").forEach(showMeanCurves);
+document.querySelectorAll("[data-interactions]").forEach(showInteractionChart);
+document.querySelectorAll("[data-listed]").forEach(showListedCards);

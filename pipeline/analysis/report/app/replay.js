@@ -6,7 +6,7 @@ import { createCanvas, createElement, createSelect, formatNumber, removeDuplicat
 import { getFilters } from "./gallery.js";
 import { paintCoalition } from "./paint.js";
 import { replaceHash } from "./route.js";
-import { getLineStyle } from "./styles.js";
+import { getDisplayName, getLineStyle, toMethodOptions } from "./styles.js";
 
 const STEP_INTERVAL_MS = 350;
 const CHART_HEIGHT_PX = 260;
@@ -81,7 +81,7 @@ function renderReplay(host, view, allItems, state, { objectives, setState, saveS
   if (!quantities.includes(state.quantity)) [state.quantity] = quantities;
 
   const createControl = (label, name, options) => createSelect(label, options, state[name], (value) => setState(name, value));
-  const methodOptions = toOptions(availableItems.map((item) => item.title));
+  const methodOptions = toMethodOptions(availableItems.map((item) => item.title));
   const canvases = items.map((item) => createCanvas({ "data-canvas": item.title }));
   const captions = items.map(() => createElement("p", {}));
   const panels = SIDES.map((side, i) => createElement("div", {}, createControl(SIDE_LABELS[side], side, methodOptions), canvases[i], captions[i]));
@@ -110,7 +110,7 @@ function renderReplay(host, view, allItems, state, { objectives, setState, saveS
     const steps = curves.map((curve) => Math.min(state.step, curve.fraction.length - 1));
     items.forEach((item, i) => {
       captions[i].textContent = describeStep(view, item, curves[i], steps[i]);
-      canvases[i].setAttribute("aria-label", `${item.title}: ${captions[i].textContent}`);
+      canvases[i].setAttribute("aria-label", `${getDisplayName(item.title)}: ${captions[i].textContent}`);
       canvases[i].dataset.k = steps[i];
       paintCoalition(canvases[i], view, item, steps[i]);
     });
@@ -131,7 +131,7 @@ function renderReplay(host, view, allItems, state, { objectives, setState, saveS
 function drawReplayChart(host, items, curves, { left, right, objective, quantity, step }) {
   const lines = items.map((item, i) => ({
     // A trailing space keeps the labels distinct when both sides show the same method.
-    title: i && left === right ? `${item.title} ` : item.title,
+    title: getDisplayName(item.title) + (i && left === right ? " " : ""),
     style: { ...getLineStyle(item.title), dash: i ? [7, 4] : [] },
     x: curves[i].fraction,
     mean: curves[i][quantity],

@@ -1,18 +1,14 @@
-// Give each method the same line style in every chart. The best method has the accent colour,
-// controls are grey, and the other methods take their colours from the palette.
+// Give each method the same name and line style in every chart. Its colour is that of the run's
+// figures, and the variants of a method differ by their dashes.
 import { pageData } from "./data.js";
 import { removeDuplicates } from "./dom.js";
-import { getThemeColour, isDarkTheme } from "./theme.js";
+import { isDarkTheme } from "./theme.js";
 
 const DASH_PATTERNS = [[], [7, 4], [2, 3], [9, 3, 2, 3]];
 const WHITE_FRACTION_IN_DARK_THEME = 0.35;
 
-// The first colour of the palette resembles the accent, so it is skipped if methods have roles.
-const palette = pageData.colours.slice(Object.keys(pageData.roles).length ? 1 : 0);
-const curvesWithoutRole = pageData.curves.filter((curve) => !pageData.roles[curve.title]);
-const methods = removeDuplicates(curvesWithoutRole.map((curve) => curve.method));
-const variants = removeDuplicates(curvesWithoutRole.map((curve) => curve.variant));
-const controlTitles = Object.keys(pageData.roles).filter((title) => pageData.roles[title] === "control");
+const stylesByTitle = new Map(Object.entries(pageData.methods));
+const variants = removeDuplicates(pageData.curves.map((curve) => curve.variant));
 
 /** Mix a colour like "#0072b2" with white in the dark theme, so that it stays visible. */
 function adaptToTheme(hexColour) {
@@ -21,23 +17,23 @@ function adaptToTheme(hexColour) {
   return `#${channels.map((value) => value.toString(16).padStart(2, "0")).join("")}`;
 }
 
+/** Return the name under which the method with this title is shown. */
+export const getDisplayName = (title) => stylesByTitle.get(title)?.name ?? title;
+
+/** Turn the titles of methods into options for `createSelect`. */
+export const toMethodOptions = (titles) => titles.map((title) => [title, getDisplayName(title)]);
+
+const getColour = (title) => stylesByTitle.get(title)?.colour ?? pageData.colours[0];
+
 /** Return the {colour, dash} of the method with this title. */
 export function getLineStyle(title) {
-  const role = pageData.roles[title];
-  if (role === "best") return { colour: getThemeColour("accent"), dash: [] };
-  if (role) {
-    const dash = DASH_PATTERNS[(1 + controlTitles.indexOf(title)) % DASH_PATTERNS.length];
-    return { colour: getThemeColour("control"), dash };
-  }
-  const curve = curvesWithoutRole.find((candidate) => candidate.title === title);
-  const methodIndex = Math.max(0, methods.indexOf(curve?.method));
-  const variantIndex = Math.max(0, variants.indexOf(curve?.variant));
+  const colour = getColour(title);
+  const curve = pageData.curves.find((candidate) => candidate.title === title);
   // When the palette is used up, the colours repeat with the next dash pattern.
-  const paletteRound = Math.floor(methodIndex / palette.length);
-  return {
-    colour: adaptToTheme(palette[methodIndex % palette.length]),
-    dash: DASH_PATTERNS[(variantIndex + paletteRound) % DASH_PATTERNS.length],
-  };
+  const curvesOfColour = pageData.curves.filter((other) => getColour(other.title) === colour);
+  const paletteRound = Math.max(0, removeDuplicates(curvesOfColour.map((other) => other.method)).indexOf(curve?.method));
+  const variantIndex = Math.max(0, variants.indexOf(curve?.variant));
+  return { colour: adaptToTheme(colour), dash: DASH_PATTERNS[(variantIndex + paletteRound) % DASH_PATTERNS.length] };
 }
 
 /** Give the bar in a table row the colour of the row's `data-method`, in either theme. */

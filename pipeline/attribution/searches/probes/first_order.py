@@ -205,7 +205,7 @@ def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
         prefix_BPD = _run_block(vit.blocks[-1], x_BSD, records, n_queries=vit.num_prefix_tokens)
         logits_BK = model.classify(vit.forward_head(vit.norm(prefix_BPD))).float()
         _, value_B, prediction_B, _ = compute_readout(logits_BK, targets_B1, output=model.output).T
-        value_B.sum().backward()  # `autograd.grad` does not work with the engine's FLOP counter.
+        value_B.sum().backward()
         change_BC = sum(_estimate_block_effect(record, removed_BCS) for record in records)
         value_BC = value_B[:, None] + change_BC
     return RemovalValues(

@@ -15,6 +15,7 @@ import torch
 from torch import Tensor
 
 from ....core.components import compute_fingerprint
+from ....core.components.plugin_errors import locate_plugin_error
 from ....core.storage import RowKind
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
@@ -65,6 +66,8 @@ class Work:
             share most of their fp32 arithmetic in a CNN.
         has_heavy_host_steps: Whether `compute_rows` edits or encodes images between its requests.
             It then runs on a pool of threads, and may use the model only through requests.
+        added_column: A column that earlier releases did not compute. A stored row of one of the
+            `completed_methods` that lacks it is passed in as a known row, and is then replaced.
         forwards_per_row: A rough number of forward passes for one row, for the progress display.
         data: The dataset.
         model: The model that is explained.
@@ -84,6 +87,7 @@ class Work:
     source_kind: ClassVar[RowKind | None] = None
     has_large_steps: ClassVar[bool] = False
     has_heavy_host_steps: ClassVar[bool] = False
+    added_column: ClassVar[str | None] = None
     forwards_per_row: ClassVar[int] = 1
     data: Shards
     model: Model
@@ -122,6 +126,11 @@ class Work:
     def expected_rows(self) -> list[tuple[str, Any]]:
         """The (method name, facet) of every row that a finished image has."""
         return [(method_name, "image") for method_name in self.fingerprints]
+
+    @property
+    def completed_methods(self) -> Sequence[str]:
+        """The names of the methods whose rows must have a value in `added_column`."""
+        return ()
 
     @property
     def metric_directions(self) -> dict[str, bool]:
@@ -367,10 +376,13 @@ class Work:
     ) -> list[Row]:
         """Build the rows that record a failure.
 
-        The message of an unexpected exception is prefixed with its type. `columns` are the values
-        that were determined before the failure, such as `label` and `content`.
+        The message of an unexpected exception is prefixed with its type, and an error in a plugin
+        names its line. `columns` are the values that were determined before the failure, such as
+        `label` and `content`.
         """
         is_expected = isinstance(error, str) or type(error) in (ValueError, UsageError)
         message = str(error) if is_expected else f"{type(error).__name__}: {error}"
+        if isinstance(error, Exception) and (location := locate_plugin_error(error)):
+            message += f" (in {location})"
         failure = columns | {"status": "failed", "error": message}
         return [self.build_row(shard, key, name, facet) | failure for name, facet in requested]

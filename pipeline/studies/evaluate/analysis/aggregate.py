@@ -14,6 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ....analysis.report import GroupName
+from ....analysis.report.method_styles import MethodStyles
 from ....analysis.report.tables import Table
 from ....analysis.statistics import Band, group_rows
 from ....analysis.statistics.attributes import read_attribute, read_units, select_subset
@@ -28,7 +29,7 @@ from ....core.system.name_hashes import hash_names
 from ...base import AggregationOptions
 from ...base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
-from .comparison_groups import ScoredRows
+from .comparison_groups import ScoredRows, build_stored_method
 from .comparisons import Comparisons, compare_methods
 from .curve_sums import (
     CORRECTNESS_NAMES,
@@ -42,6 +43,7 @@ from .curve_sums import (
     GroupSums,
     accumulate_sums,
 )
+from .interactions import InteractionSummary, summarize_interactions
 from .paper_tables import (
     build_paper_tables,
     build_published_columns,
@@ -100,6 +102,9 @@ class CurvesAggregate:
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
         verdicts: The best method of each set of comparable methods.
         sufficiency: How many players are enough, for each set of comparable methods.
+        interactions: The share of interactions, for each group that has them.
+        styles: The display name and the colour of each method.
+        confidence: The confidence level of all intervals.
     """
 
     groups: list[GroupSummary]
@@ -111,6 +116,9 @@ class CurvesAggregate:
     comparisons: Comparisons
     verdicts: list[BestMethod]
     sufficiency: list[Sufficiency]
+    interactions: list[InteractionSummary]
+    styles: MethodStyles
+    confidence: float
 
     @property
     def pooled_groups(self) -> list[GroupSummary]:
@@ -152,6 +160,9 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         published = build_published_columns(published_entries.get(fingerprint, {}), objective)
         group = summarizer.summarize_group(index, names[fingerprint], published)
         groups[fingerprint, objective] = group
+    for fingerprint in names:
+        summaries = [group.summary for (other, _), group in groups.items() if other == fingerprint]
+        _add_total_cost(summaries, build_stored_method(provenance, fingerprint, options.plugins))
 
     scored_rows = ScoredRows(
         stored_rows=stored_rows,
@@ -174,6 +185,9 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         for (fingerprint, objective), group in groups.items()
         if objective == "insertion"
     }
+    methods = [
+        name.method for name in (*names.values(), *(pool.name for pool in scored_rows.pools))
+    ]
     return CurvesAggregate(
         groups=list(groups.values()),
         names=names,
@@ -184,7 +198,24 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         comparisons=comparisons,
         verdicts=find_best_methods(comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
+        interactions=summarize_interactions(scored_rows, options),
+        styles=MethodStyles.load(run, methods, options.display_names),
+        confidence=options.confidence,
     )
+
+
+def _add_total_cost(summaries: Sequence[dict[str, Any]], method: Any) -> None:
+    """Add `evaluations_total`, the passes for all objectives together, to a method's summaries.
+
+    A plugin that does not declare `has_separate_orders` is taken to have them if its objectives
+    differ in their cost on equally many images.
+    """
+    costs = [summary["evaluations"] for summary in summaries if summary["n"]]
+    costs_differ = len({summary["n"] for summary in summaries}) == 1 and len(set(costs)) > 1
+    is_separate = getattr(method, "has_separate_orders", costs_differ)
+    total = (sum(costs) if is_separate else costs[0]) if costs else math.nan
+    for summary in summaries:
+        summary["evaluations_total"] = total
 
 
 @dataclass(frozen=True)

@@ -3,8 +3,8 @@
 The statements are built from the rows of comparisons.parquet, so they always agree with the tables.
 """
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ....analysis.report.tables import choose_number_format, format_interval, format_number
@@ -111,7 +111,8 @@ class BestMethod:
         runner_up = self.rivals[0]
         if not (runner_up.tied and runner_up.difference and runner_up.more_images):
             return ""
-        return f"About {round_to_two_digits(runner_up.more_images):,} more images would settle it."
+        count = round_to_two_digits(runner_up.more_images)
+        return f"About {count:,} more {'image' if count == 1 else 'images'} would settle it."
 
     @property
     def lead_text(self) -> str:
@@ -142,6 +143,11 @@ class BestMethod:
         if self.more_images_text:
             line += f". {self.more_images_text}"
         return line
+
+    def rename(self, format_title: Callable[[str], str]) -> "BestMethod":
+        """Return a copy whose sentences use other titles for the methods."""
+        rivals = [replace(rival, title=format_title(rival.title)) for rival in self.rivals]
+        return replace(self, title=format_title(self.title), rivals=rivals)
 
     def _describe_equal_means(self) -> str:
         """Return the outcome for the case that other methods have exactly the same mean."""

@@ -227,14 +227,19 @@ def _inspect_method(scored_rows: ScoredRows, fingerprint: str) -> tuple[bool, bo
     A control is a method that does not use the model, such as a random order. Both results are
     False if the method can no longer be built.
     """
-    searches = False
-    is_control = False
-    with suppress(UsageError, AttributeError):  # The method's class may no longer exist.
-        method_settings = _find_method_settings(scored_rows.provenance, fingerprint)
-        method = build_component(method_settings, allowed=scored_rows.plugins)
-        searches = bool(getattr(method, "searches", False))
-        is_control = method.most_forwards(2) == 0
-    return searches, is_control
+    method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
+    is_free = hasattr(method, "most_forwards") and method.most_forwards(2) == 0
+    is_control = is_free and not getattr(method, "is_stored", False)
+    return bool(getattr(method, "searches", False)), is_control
+
+
+def build_stored_method(
+    provenance: Sequence[Mapping[str, Any]], fingerprint: str, plugins: Sequence[str]
+) -> Any:
+    """Build the method of some stored rows, or return None if its class no longer exists."""
+    with suppress(UsageError, AttributeError):
+        return build_component(_find_method_settings(provenance, fingerprint), allowed=plugins)
+    return None
 
 
 def _find_method_settings(provenance: Sequence[Mapping[str, Any]], fingerprint: str) -> Any:

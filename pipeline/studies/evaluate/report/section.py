@@ -1,10 +1,10 @@
 """Build the main evaluation's section of the HTML report.
 
-The section has the headline, the best methods, the mean curves, the tables and the gallery.
+The section has the best methods with their table and curves, the interactions, and the gallery.
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -23,13 +23,17 @@ from ...base.titles import LABEL_HEADINGS
 from ..analysis.aggregate import CurvesAggregate, GroupSummary
 from ..analysis.curve_sums import CURVE_COLUMNS
 from .gallery_tiles import build_tiles
+from .interactions import build_interaction_views, list_example_images
 from .tables import (
     Summary,
     build_auc_table,
     build_changes_table,
     build_confidence_table,
+    build_result_table,
     build_two_phase_table,
+    format_constant_labels,
     format_published_sources,
+    group_by_measure,
 )
 
 AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
@@ -44,23 +48,26 @@ def build_section(
 ) -> Section:
     """Render the section and collect the data for its charts and its gallery.
 
-    The gallery shows the first images of the run and the `linked_images`, which are the (dataset,
-    shard, key) that other sections link to. Its entries are built when they are iterated.
+    The gallery shows the first images of the run, the examples of interactions, and the
+    `linked_images`, which are the (dataset, shard, key) that other sections link to. Its entries
+    are built when they are iterated.
     """
     stored_rows = aggregate.stored_rows
     summaries = [group.summary for group in aggregate.groups]
     summaries.sort(key=partial(_get_sort_key, aggregate))
     n_images = len(np.unique(stored_rows.image_N))
-    images = list(dict.fromkeys([*stored_rows.get_first_images(n_gallery_images), *linked_images]))
+    examples = list_example_images(aggregate) if n_gallery_images else []
+    first_images = stored_rows.get_first_images(n_gallery_images)
+    images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
     gallery_rows = stored_rows.read_full_rows(images).drop_columns(["heat"])
     gallery = Gallery(run, aggregate.names, options.plugins)
     return Section(
-        html=_render_html(aggregate, summaries, options, n_images),
+        html=_render_html(aggregate, summaries, options, n_images, gallery),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
         run=run,
         curves=collect_mean_curves(aggregate),
-        roles=_assign_chart_roles(aggregate),
+        methods=_describe_method_styles(aggregate),
         n_images=n_images,
         n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
         gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
@@ -116,6 +123,7 @@ def _render_html(
     summaries: Sequence[Summary],
     options: AggregationOptions,
     n_images: int,
+    gallery: Gallery,
 ) -> Any:
     """Fill the template section.html. `summaries` are in the order of the AUC table."""
     auc_table = build_auc_table(summaries)
@@ -129,9 +137,15 @@ def _render_html(
         n_images=n_images,
         subset=options.subset,
         accuracies=_format_accuracies(aggregate.groups),
-        constant_labels=_format_constant_labels(summaries),
+        constant_labels=format_constant_labels(summaries),
         sufficiency=aggregate.sufficiency,
-        verdicts=aggregate.verdicts,
+        format_title=aggregate.styles.format_title,
+        verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
+        result_tables=[
+            build_result_table(aggregate, summaries_of_measure)
+            for summaries_of_measure in group_by_measure(aggregate).values()
+        ],
+        interactions=build_interaction_views(aggregate, gallery),
         confidence_percent=100 * options.confidence,
         least_first_titles=_list_least_first_titles(aggregate, summaries),
         auc_table=auc_table,
@@ -164,17 +178,14 @@ def _get_compared_heading(auc_table: Table, quantity: str) -> str:
     return "value" if "value" in auc_table.heads else AUC_HEADINGS["auc_probability"]
 
 
-def _assign_chart_roles(aggregate: CurvesAggregate) -> dict[str, str]:
-    """Map the titles of controls and their seeds to `control`, and the best method to `best`."""
-    controls = [
-        method for result in aggregate.sufficiency for method in result.methods if method.is_control
-    ]
-    roles = {control.title: "control" for control in controls}
-    for control in controls:
-        roles |= {aggregate.names[seed].title: "control" for seed in control.fingerprints}
-    if aggregate.sufficiency:
-        roles[aggregate.sufficiency[0].best.title] = "best"
-    return roles
+def _describe_method_styles(aggregate: CurvesAggregate) -> dict[str, dict[str, str]]:
+    """Return the display name and the colour of each group and each pool of seeds, by title."""
+    styles = aggregate.styles
+    names = [group.name for group in (*aggregate.groups, *aggregate.pooled_groups)]
+    return {
+        name.title: {"name": styles.format_title(name.title), "colour": styles.colours[name.method]}
+        for name in names
+    }
 
 
 def _list_least_first_titles(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> list[str]:
@@ -185,15 +196,6 @@ def _list_least_first_titles(aggregate: CurvesAggregate, summaries: Sequence[Sum
         if not is_most_important_first(summary["measure"], summary["objective"], directions):
             titles.append(f"{summary['title']} ({summary['objective']})")
     return list(dict.fromkeys(titles))
-
-
-def _format_constant_labels(summaries: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Return `<heading> <value>` for each label that has the same value in all groups."""
-    return [
-        f"{heading} {summaries[0][label]}"
-        for label, heading in LABEL_HEADINGS.items()
-        if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
-    ]
 
 
 def _format_accuracies(groups: Sequence[GroupSummary]) -> list[str]:

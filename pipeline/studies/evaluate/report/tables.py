@@ -5,6 +5,7 @@ The headings become the column names of CSV files, which users' scripts may read
 
 import math
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import pyarrow.compute as pc
@@ -28,12 +29,11 @@ Summary = Mapping[str, Any]
 
 def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
     """Build every table that is printed and written to `<out>/tables`, by its file stem."""
-    summaries_by_measure: dict[str, list[Summary]] = {}
-    for group in aggregate.groups:
-        summaries_by_measure.setdefault(group.summary["measure"], []).append(group.summary)
     tables = {
-        measure: build_measure_table(summaries)
-        for measure, summaries in summaries_by_measure.items()
+        measure: replace(
+            build_measure_table(summaries), for_paper=build_result_table(aggregate, summaries)
+        )
+        for measure, summaries in group_by_measure(aggregate).items()
     }
     optional_tables = {
         "highest_confidence": build_confidence_table(aggregate),
@@ -47,11 +47,23 @@ def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
     return tables | dict(zip(names, aggregate.paper_tables, strict=True))
 
 
+def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
+    """Return the summaries of all groups by the quantity that they measure."""
+    summaries_by_measure: dict[str, list[Summary]] = {}
+    for group in aggregate.groups:
+        summaries_by_measure.setdefault(group.summary["measure"], []).append(group.summary)
+    return summaries_by_measure
+
+
 def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
     paragraphs = [table.to_text() for table in tables.values()]
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
+    if aggregate.interactions:
+        paragraphs.append(
+            "\n".join(f"{summary.name.title}: {summary.text}" for summary in aggregate.interactions)
+        )
     if sources := format_published_sources([group.summary for group in aggregate.groups]):
         paragraphs.append(f"published: {sources}")
     return "\n\n".join(paragraphs)
@@ -96,7 +108,8 @@ def build_auc_table(summaries: Sequence[Summary]) -> Table:
 def build_measure_table(summaries: Sequence[Summary]) -> Table:
     """Build a table with one row per method, and insertion and deletion side by side.
 
-    All summaries must have the same measure.
+    All summaries must have the same measure. The text splits a cost by objective, and the CSV file
+    has the total.
     """
     measure = summaries[0]["measure"]
     measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
@@ -109,7 +122,10 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
         if objective in published_objectives:
             headings.append("published")
 
+    headings += ["forwards/image", "images"]
+
     rows = []
+    records = []
     for by_objective in _pair_objectives(summaries):
         first = next(iter(by_objective.values()))
         cells = [first["title"]]
@@ -118,9 +134,115 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
             cells.append(format_interval(summary, "value") if summary else "-")
             if objective in published_objectives:
                 cells.append(_format_published(summary, "auc_probability") if summary else "-")
-        cells += [format_number(first["evaluations"], ",.0f"), format_image_count(first)]
-        rows.append(cells)
-    return Table([*headings, "forwards/image", "images"], rows)
+        total_cost = format_number(first["evaluations_total"], ",.0f")
+        rows.append([*cells, _format_split_cost(by_objective), format_image_count(first)])
+        records.append(dict(zip(headings, rows[-1], strict=True)) | {"forwards/image": total_cost})
+    return Table(headings, rows, records=records)
+
+
+def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
+    """Build the table for a paper from summaries of one measure, with the best method first.
+
+    It has display names, the direction of each column and a caption. The best value of each set of
+    comparable methods is bold.
+    """
+    measure = summaries[0]["measure"]
+    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    first_by_objective = {
+        objective: summary
+        for objective in OBJECTIVES
+        for summary in summaries[::-1]
+        if summary["objective"] == objective
+    }
+    published = {summary["objective"] for summary in summaries if _has_published_auc([summary])}
+    headings = ["method"]
+    for objective, summary in first_by_objective.items():
+        arrow = "↑" if aggregate.get_sign(summary) > 0 else "↓"
+        headings += [
+            f"{objective} {measure_name} {arrow}",
+            *["published"] * (objective in published),
+        ]
+
+    rows: list[list[str]] = []
+    bold_cells = set()
+    best_groups = _find_best_groups(aggregate, summaries)
+    for by_objective in rank_methods(aggregate, summaries):
+        first = next(iter(by_objective.values()))
+        cells = [aggregate.styles.format_title(first["title"])]
+        for objective in first_by_objective:
+            summary = by_objective.get(objective, {})
+            if (first["fingerprint"], objective) in best_groups:
+                bold_cells.add((len(rows), len(cells)))
+            cells.append(_format_optional_interval(summary, "value"))
+            if objective in published:
+                cells.append(_format_published(summary, "auc_probability"))
+        cost = format_number(first["evaluations_total"], ",.0f")
+        rows.append([*cells, cost, format_image_count(first)])
+    caption = _format_caption(aggregate, summaries, measure_name)
+    return Table([*headings, "forwards/image", "images"], rows, caption, bold_cells=bold_cells)
+
+
+def rank_methods(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary]
+) -> list[dict[str, Summary]]:
+    """Return each method's summaries by objective, sorted by its result for insertion."""
+
+    def get_sort_key(by_objective: Mapping[str, Summary]) -> tuple[bool, bool, float]:
+        """Put methods without insertion after the others, and failed methods last."""
+        summary = by_objective.get("insertion") or by_objective["deletion"]
+        signed_value = aggregate.get_sign(summary) * summary["value"]
+        return math.isnan(signed_value), "insertion" not in by_objective, -signed_value
+
+    return sorted(_pair_objectives(summaries), key=get_sort_key)
+
+
+def _find_best_groups(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary]
+) -> set[tuple[str, str]]:
+    """Return the fingerprint and objective of the best mean in each set of comparable methods."""
+    rivals_by_labels: dict[tuple[Any, ...], list[Summary]] = {}
+    for summary in summaries:
+        if not math.isnan(summary["value"]):
+            rivals_by_labels.setdefault(tuple(map(summary.get, GROUP_LABELS)), []).append(summary)
+    best_groups = set()
+    for rivals in (rivals for rivals in rivals_by_labels.values() if len(rivals) > 1):
+        values = [aggregate.get_sign(summary) * summary["value"] for summary in rivals]
+        best_groups |= {
+            (summary["fingerprint"], summary["objective"])
+            for summary, value in zip(rivals, values, strict=True)
+            if value == max(values)
+        }
+    return best_groups
+
+
+def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
+    """Return `<heading> <value>` for each label that has the same value in all groups."""
+    return [
+        f"{heading} {summaries[0][label]}"
+        for label, heading in LABEL_HEADINGS.items()
+        if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
+    ]
+
+
+def _format_caption(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary], measure_name: str
+) -> str:
+    """Describe a result table's protocol, its intervals and its cost."""
+    labels = [*format_constant_labels(summaries), f"{summaries[0]['subset']} images"]
+    return (
+        f"Mean {measure_name} with {100 * aggregate.confidence:g}% confidence intervals "
+        f"({', '.join(labels)}). The best mean is bold. The forward passes are those of all "
+        "orders of a method together, without its curves."
+    )
+
+
+def _format_split_cost(by_objective: Mapping[str, Summary]) -> str:
+    """Format the passes of a method's first order, followed by those of a separate second order."""
+    first, *others = by_objective.values()
+    text = format_number(first["evaluations"], ",.0f")
+    if others and first["evaluations_total"] > first["evaluations"]:
+        text += f" (+{others[0]['evaluations']:,.0f} for {others[0]['objective']})"
+    return text
 
 
 def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:

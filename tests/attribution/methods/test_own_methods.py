@@ -1,0 +1,228 @@
+"""Users' own methods: gradient code in plugins, Captum's classes by name, and stored heatmaps."""
+
+import io
+import tarfile
+import zlib
+from dataclasses import dataclass
+from pathlib import Path
+
+import fsspec
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+import torch
+from captum import attr
+from PIL import Image
+from torch import nn
+
+from pipeline.api import explain
+from pipeline.attribution.methods import HeatMap
+from pipeline.attribution.methods.captum import Captum
+from pipeline.errors import UsageError
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.one_image import build_curves_work
+from tests.support.processes import ROOT, run_job
+
+pytestmark = pytest.mark.filterwarnings("ignore:images. The normalisation")
+SETTINGS = ("pets", *pets.SETTINGS, "players.grid=4", "target=label", "label_check=skip")
+KEYS = {"dog/001": 1, "cat/000": 0, "cat/002": 0}
+CLASSES = ("Saliency", "DeepLift", "GradientShap")
+
+
+@pytest.fixture
+def network():
+    layers = [nn.Conv2d(3, 4, 3, padding=1), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten()]
+    return nn.Sequential(*layers, nn.Linear(4, 3)).eval()
+
+
+def compute_with_grad(function, x):
+    x = x.clone().requires_grad_()
+    return torch.autograd.grad(function(x), x)[0]
+
+
+def compute_with_second_graph(function, x):
+    x = x.clone().requires_grad_()
+    (gradient,) = torch.autograd.grad(function(x), x, create_graph=True)
+    return torch.autograd.grad((gradient * x).sum(), x)[0]
+
+
+@pytest.mark.parametrize(
+    "differentiate",
+    [
+        compute_with_grad,
+        compute_with_second_graph,
+        lambda function, x: torch.func.grad(function)(x),
+        lambda function, x: torch.func.jacrev(function)(x),
+        lambda function, x: torch.autograd.functional.jacobian(function, x, vectorize=True),
+    ],
+)
+def test_any_gradient_code_works_in_a_plugin(network, differentiate):
+    @dataclass(frozen=True)
+    class Gradient(HeatMap):
+        def heatmaps(self, model, images_BCHW, targets):
+            return differentiate(lambda x: model.module(x)[:, 0].sum(), images_BCHW).sum(1).detach()
+
+    image_1CHW = torch.randn(1, 3, 8, 8)
+    expected_1HW = compute_with_grad(lambda x: network(x)[:, 0].sum(), image_1CHW).sum(1)
+    result = explain(network, image_1CHW, target=0, method=Gradient(), grid=4)
+    expected_N = nn.functional.avg_pool2d(expected_1HW, 2).flatten()
+    np.testing.assert_allclose(result.scores[0], expected_N, atol=1e-6)
+
+
+def test_a_mistake_in_a_plugin_names_its_line_before_the_run(small_model):
+    @dataclass(frozen=True)
+    class Mistaken(HeatMap):
+        def heatmaps(self, model, images_BCHW, targets):
+            return nn.functional.linear(images_BCHW, images_BCHW)
+
+    line = Mistaken.heatmaps.__code__.co_firstlineno + 1
+    with pytest.raises(UsageError, match=f"methods.mine: The plugin .* {__file__}, line {line}: "):
+        build_curves_work(small_model, methods={"mine": Mistaken()}).check_settings()
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        *((name, {}) for name in (*CLASSES, "DeepLiftShap", "InputXGradient", "GuidedBackprop")),
+        *((name, {}) for name in ("Deconvolution", "FeatureAblation", "KernelShap", "NoiseTunnel")),
+        *((name, {}) for name in ("LayerGradCam", "GuidedGradCam", "LayerActivation")),
+        ("IntegratedGradients", {"n_steps": 4}),
+        ("Occlusion", {"sliding_window_shapes": [3, 4, 4], "strides": 4}),
+        ("NeuronGradient", {"neuron_selector": [1, 3, 3]}),
+    ],
+)
+def test_a_class_of_captum_runs_reproducibly_and_leaves_the_generators_alone(
+    network, name, arguments
+):
+    method = Captum(name=name, arguments=arguments, layer="0")
+    image_1CHW = torch.randn(1, 3, 8, 8)
+    first = explain(network, image_1CHW, method=method, grid=2)
+    states = (np.random.get_state()[1].tolist(), torch.get_rng_state().tolist())
+    second = explain(network, image_1CHW, method=method, grid=2)
+    np.testing.assert_array_equal(first.scores, second.scores)
+    assert states == (np.random.get_state()[1].tolist(), torch.get_rng_state().tolist())
+
+
+def test_captum_counts_its_passes_and_suggests_names(network):
+    image_1CHW = torch.randn(1, 3, 8, 8)
+    result = explain(network, image_1CHW, method="captum.IntegratedGradients", grid=2)
+    assert result.attributions[0]["insertion"].evaluations == 50
+    with pytest.raises(UsageError, match=r"no class Deeplift.*DeepLift"):
+        explain(network, image_1CHW, method="captum.Deeplift", grid=2)
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    animals = [{"name": key.partition("/")[0]} for key in sorted(KEYS, key=lambda key: key[-1])]
+    pets.save_pets(Path("pets"), animals, with_boxes=False)
+    torch.save(pets.network(grass=3).state_dict(), "pets.pth")
+
+
+def encode_array(array) -> bytes:
+    buffer = io.BytesIO()
+    np.save(buffer, array)
+    return buffer.getvalue()
+
+
+def compute_captum_files(name):
+    """Run Captum in a plain loop, and return the content of a file for each image."""
+    files = {}
+    for key, label in KEYS.items():
+        pixels_CHW = torch.tensor(np.array(Image.open(f"pets/{key}.png"))).permute(2, 0, 1)
+        image_1CHW = ((pixels_CHW / 255 - 0.5) / 0.5)[None].requires_grad_()
+        seed = int(np.random.default_rng([0, zlib.crc32(key.encode())]).integers(2**32))
+        explainer = getattr(attr, name)(pets.network(grass=3))
+        np.random.seed(seed)
+        torch.manual_seed(seed)
+        options = {"baselines": torch.zeros(2, 3, 32, 32)} if name == "GradientShap" else {}
+        values = explainer.attribute(image_1CHW, target=label, **options)
+        files[f"{key}.npy"] = encode_array(values[0].detach().numpy())
+    return files
+
+
+def write_files(location, files):
+    if location.endswith(".tar"):
+        with fsspec.open(location, "wb") as stream, tarfile.open(fileobj=stream, mode="w") as tar:
+            for name, content in files.items():
+                member = tarfile.TarInfo(name)
+                member.size = len(content)
+                tar.addfile(member, io.BytesIO(content))
+        return
+    for name, content in files.items():
+        with fsspec.open(f"{location}/{name}", "wb") as file:
+            file.write(content)
+
+
+def read_rows(out="run"):
+    rows = pq.read_table(f"{out}/results").to_pylist()
+    by_id = {(row["method"], row["key"], row["objective"]): row for row in rows}
+    assert len(by_id) == len(rows)
+    return by_id
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("workers", [1, 2])
+def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers):
+    methods, paths = [], []
+    for name, location in zip(CLASSES, ("a", "b.tar", "c/0.tar"), strict=True):
+        write_files(location, compute_captum_files(name))
+        methods += [f"captum.{name}", f"heatmaps.Stored{name}"]
+        paths.append(f"methods.Stored{name}.path={location.removesuffix('/0.tar')}")
+    cluster = ("cluster.threads=1", f"cluster.actors={workers}", "engine.images_in_flight=1")
+    arguments = ("model.weights=pets.pth", f"methods=[{','.join(methods)}]", "tracking=disabled")
+    place = {"cwd": Path.cwd(), "env": {"PYTHONPATH": str(ROOT)}}
+    run_job("evaluate", *SETTINGS, *cluster, *arguments, *paths, "out=run", **place)
+    rows = read_rows()
+    for name in CLASSES:
+        for key in KEYS:
+            for objective in ("insertion", "deletion"):
+                by_name, stored = rows[name, key, objective], rows[f"Stored{name}", key, objective]
+                assert by_name["status"] == "ok" and by_name["order"] == stored["order"]
+                np.testing.assert_allclose(by_name["scores"], stored["scores"], atol=1e-6)
+                assert by_name["auc_probability"] == pytest.approx(stored["auc_probability"])
+
+
+def score_heatmaps(path, *arguments):
+    methods = ("methods=[heatmaps,random_0]", f"methods.heatmaps.path={path}", "max_failed=1")
+    settings = (*SETTINGS, "model.weights=pets.pth", *methods, *arguments, "out=run")
+    assert run_job_inline("evaluate", *settings) == 0
+    return read_rows()
+
+
+@pytest.mark.parametrize("location", ["maps", "maps.tar", "memory://maps", "memory://m/0.tar"])
+def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, monkeypatch, location):
+    use_inline_workers(monkeypatch)
+    ramp_HW = np.arange(32 * 32).reshape(32, 32)
+    files = {"cat/000.npy": encode_array(ramp_HW), "cat/002.npy": encode_array(ramp_HW[:7, :7])}
+    write_files(location, files)
+    path = location.removesuffix("/0.tar")
+    before = score_heatmaps(path)
+    assert before["heatmaps", "cat/000", "insertion"]["order"] == list(range(15, -1, -1))
+    assert "has 7x7 pixels" in before["heatmaps", "cat/002", "insertion"]["error"]
+    assert "has no file 'dog/001.npy'" in before["heatmaps", "dog/001", "deletion"]["error"]
+
+    write_files(location, {f"{key}.npy": encode_array(-ramp_HW[..., None]) for key in KEYS})
+    for (method, key, objective), row in score_heatmaps(path).items():
+        if method == "heatmaps":
+            assert row["order"] == list(range(16))
+        else:
+            assert row == before[method, key, objective]
+
+
+def test_a_heatmap_of_the_images_own_size_is_resized_like_the_image(project, monkeypatch):
+    use_inline_workers(monkeypatch)
+    ramp = Image.fromarray(np.arange(256, dtype=np.uint8).reshape(16, 16).repeat(2, 0).repeat(2, 1))
+    for key in KEYS:
+        Path(f"maps/{key}").parent.mkdir(parents=True, exist_ok=True)
+        ramp.save(f"maps/{key}.png")
+    smaller_input = "model.preprocessing.input_size=[3,16,16]"
+    rows = score_heatmaps("maps", "methods.heatmaps.extension=png", smaller_input)
+    assert rows["heatmaps", "dog/001", "insertion"]["order"] == list(range(15, -1, -1))
+
+
+def test_a_missing_folder_of_heatmaps_stops_the_run_at_once(project, monkeypatch):
+    use_inline_workers(monkeypatch)
+    with pytest.raises(UsageError, match=r"methods\.heatmaps.*absent"):
+        score_heatmaps("absent")

@@ -1,0 +1,110 @@
+"""What `run` prints and logs, and the tables and figures that a paper takes from it."""
+
+import re
+from contextlib import chdir, redirect_stdout
+from io import StringIO
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+import torch
+
+from jobs import figures, run, show
+from pipeline.analysis.report import paper
+from pipeline.analysis.report.method_styles import MethodStyles
+from pipeline.core.storage import Storage
+from pipeline.core.system.csv_text import parse_csv
+from pipeline.errors import UsageError
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.wandb_files import read_wandb_run
+
+pytestmark = pytest.mark.thorough
+NAME = "<Ours> $1_$"
+
+
+def capture(job, *arguments):
+    with redirect_stdout(StringIO()) as output:
+        job.main.job(job.main.settings(list(arguments)))
+    return output.getvalue()
+
+
+@pytest.fixture(scope="module")
+def output(tmp_path_factory):
+    """Run the default methods in a new working directory, and yield what the command printed."""
+    with chdir(tmp_path_factory.mktemp("project")), pytest.MonkeyPatch.context() as patch:
+        use_inline_workers(patch)
+        pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 3, with_boxes=False)
+        torch.save(pets.network().state_dict(), "pets.pth")
+        settings = (*pets.SETTINGS, "model.weights=pets.pth", "players.grid=8", "out=out")
+        methods = "methods=[moxi_fast,saliency,random_0]"
+        yield capture(run, "pets", *settings, methods, f"display_names.moxi_fast={NAME}")
+
+
+def compute_total_cost():
+    rows = pq.read_table("out/results").to_pylist()
+    return round(sum(row["evaluations"] for row in rows if row["method"] == "moxi_fast") / 6)
+
+
+def test_the_terminal_gives_the_table_the_curves_and_the_best_method(output):
+    table_row, curve_row = (line for line in output.splitlines() if line.startswith(NAME))
+    assert table_row.split()[-2:] == [str(compute_total_cost()), "6"] and table_row.count("[") == 2
+    assert re.search(r" [▁-▇][▁-█]{19}█  █[▁-█]{19}[▁-▇]$", curve_row)
+    assert f"Best method\n  insertion, 6 images: {NAME} is" in output
+    assert "interactions carry" in output and "token_drop" not in output
+
+
+def test_the_results_are_logged_offline_by_default(output):
+    assert "To upload it, run: pixel-quorum sync out=out" in output
+    keys = " ".join(
+        read_wandb_run(max(Path("out/wandb").glob("offline-run-*")))["state"]["summary"]
+    )
+    for name in ("moxi_fast/interaction_share", "deletion_interactions", "interactions/images"):
+        assert name in keys
+
+
+def test_the_table_for_a_paper_has_a_caption_arrows_bold_values_and_the_whole_cost(output):
+    latex = Path("out/tables/auc_probability.tex").read_text()
+    assert r"\caption{Mean AUC" in latex and r"$\uparrow$" in latex and r"$\downarrow$" in latex
+    first_row = latex.partition("\\midrule\n")[2].splitlines()[0]
+    assert first_row.startswith(r"\textless{}Ours\textgreater{} \$1\_\$ & \textbf{")
+    assert f"& {compute_total_cost()} &" in first_row
+    records = parse_csv(Path("out/tables/auc_probability.csv").read_text())
+    costs = {record["method"]: record["forwards/image"] for record in records}
+    assert costs == {"moxi_fast": str(compute_total_cost()), "saliency": "1", "random_0": "0"}
+
+
+def test_a_method_has_one_name_and_one_colour_in_the_report_and_in_later_figures(output):
+    page = Path("out/report/index.html").read_text()
+    assert NAME not in page and "&lt;Ours&gt;" in page
+    styles = MethodStyles.load(Storage("out"), ["saliency"])
+    curves = [curve for curve in paper.load_mean_curves(Storage("out")) if curve.subset == "all"]
+    for method, name in (("saliency", "Saliency"), ("moxi_fast", r"<Ours> \$1_\$")):
+        of_method = [curve for curve in curves if curve.name.method == method]
+        (_, figure), *_ = paper.draw_paper_figures(of_method, 3, 6, styles)
+        (line,) = figure.axes[0].get_lines()
+        assert line.get_label() == name
+        assert f'"colour":"{line.get_color()}"' in page.partition(f'"{method}":{{"name"')[2][:80]
+
+
+def test_figures_draws_a_grid_of_the_chosen_images(output):
+    paths = capture(figures, "out=out", "formats=[svg]", "keys=[dog/001]", "quantities=[top1]")
+    assert "insertion_grid.svg" in paths
+    grid = Path("out/figures/deletion_grid.svg").read_text()
+    assert all(text in grid for text in ("dog (1)", "Saliency", "$1_$")) and "cat (0)" not in grid
+
+
+def test_show_prints_the_gains_and_writes_the_format_of_its_file(output):
+    printed = capture(show, "out=out", "key=cat/000", "file=one.PDF")
+    assert Path("one.PDF").read_bytes().startswith(b"%PDF")
+    assert printed.count("step  player  gain") == 2
+    with pytest.raises(UsageError, match=r"ends in one of \.pdf"):
+        capture(show, "out=out", "key=cat/000", "file=one.docx")
+
+
+def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(output, capsys):
+    model = ("model=test_vit", "model.weights=random", "label_check=skip", "dataset.limit=1")
+    settings = ("pets", *model, "players.grid=5", "methods=[random_0]", "out=vit")
+    for masking, is_named in (("zero", True), ("blur", False)):
+        run_job_inline("run", *settings, f"masking={masking}")
+        assert ("masking=token_drop" in capsys.readouterr().out) == is_named
