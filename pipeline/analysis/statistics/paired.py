@@ -22,6 +22,9 @@ from .intervals import (
 POWER = 0.8
 """The probability with which a planned sample detects a true difference."""
 
+MAX_MORE_IMAGES = 10**12
+"""A difference that would need more images is a rounding error, and gets no estimate."""
+
 
 @dataclass(frozen=True, kw_only=True)
 class PairedComparison:
@@ -96,7 +99,7 @@ def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
 
     Returns:
         The number of additional images. It is 0 if the difference is already significant, and None
-        if the difference is 0 or its standard error is unknown.
+        if the difference is practically 0 or its standard error is unknown.
     """
     if not math.isfinite(difference.error):
         return None
@@ -110,6 +113,8 @@ def estimate_more_images(difference: Estimate, confidence: float) -> int | None:
         return None
     sd = difference.error * math.sqrt(n)
     images_for_power = estimate_sample_size(difference.mean, sd, sd, confidence)
+    if images_for_power > MAX_MORE_IMAGES:
+        return None
     return max(1, images_to_minimum, math.ceil(images_for_power - n))
 
 

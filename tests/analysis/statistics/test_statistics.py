@@ -144,6 +144,11 @@ def test_estimated_additional_images_give_80_percent_power():
     assert compare_paired(rng.normal(1, 1, 60)).more_images == 0
 
 
+def test_a_difference_of_a_rounding_error_has_no_estimate_of_additional_images():
+    comparison = compare_paired(np.tile([-0.1, 0.1], 20) + 1e-15)
+    assert comparison.mean.mean != 0 and comparison.more_images is None
+
+
 def test_p_value_accounts_for_clusters():
     rng = np.random.default_rng(8)
     p_values = [compare_paired(*draw_centred_clusters(rng)).p for _ in range(200)]
