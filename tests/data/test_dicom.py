@@ -51,6 +51,13 @@ def save(path: Path, content: bytes) -> None:
 
 
 TABLE = build_item(LUTDescriptor=[2, 1000, 12], LUTData=np.array([819, 4095], "<u2").tobytes())
+BYTES = np.arange(4096) // 16
+TABLES_OF_A_RAMP = [
+    build_item(LUTDescriptor=[4096, 0, 8], LUTData=BYTES.astype("<u2").tobytes()),
+    build_item(LUTDescriptor=[4096, 0, 8], LUTData=BYTES.astype("u1").tobytes()),
+    build_item(LUTDescriptor=[4096, 0, 16], LUTData=(BYTES * 4095 // 255).astype("<u2").tobytes()),
+]
+PADDED = np.array([[-2000, -1990, 100, 120, 200]], np.int16)
 FRAME = build_item(
     PixelValueTransformationSequence=[build_item(**RESCALING)],
     FrameVOILUTSequence=[build_item(**WINDOW)],
@@ -67,6 +74,12 @@ FRAME = build_item(
         (RESCALING | WINDOW | {"VOILUTFunction": "SIGMOID"}, [1, 30, 59, 224, 255]),
         ({"SharedFunctionalGroupsSequence": [FRAME]}, [0, 0, 51, 255, 255]),
         ({"VOILUTSequence": [TABLE]}, [51, 51, 255, 255, 255]),
+        *(({"VOILUTSequence": [table]}, [56, 62, 63, 68, 93]) for table in TABLES_OF_A_RAMP),
+        ({"PixelPaddingValue": 900}, [0, 0, 10, 51, 255]),
+        (
+            {"pixels": PADDED, "PixelPaddingValue": -2000, "PixelPaddingRangeLimit": -1900},
+            [0, 0, 0, 51, 255],
+        ),
         ({"pixels": np.array([[70, 90]], np.uint8)}, [70, 90]),
     ],
 )
@@ -130,9 +143,9 @@ def test_a_converted_copy_replaces_its_original_but_a_mask_does_not(folder, exte
 def test_only_equal_patients_share_a_pseudonym():
     first, same, other, *unknown = (
         read_dicom_columns(encode(PatientID=patient)).get("patient_id")
-        for patient in ("A17", " A17", "A18", "", "ANONYMOUS")
+        for patient in ("A17", " A17", "A18", "", "ANONYMOUS", "REDACTED")
     )
-    assert first == same != other and unknown == [None, None]
+    assert first == same != other and unknown == [None] * 3
 
 
 def test_the_patient_is_the_identity_even_after_a_long_header(tmp_path):

@@ -99,19 +99,19 @@ class DicomImage:
 
     def _apply_window(self, stored_HW: np.ndarray, window: Sequence[float] | None) -> np.ndarray:
         """Rescale grey values, and map the range that `describe_window` names onto 0 to 1."""
-        from pydicom.pixels import apply_modality_lut, apply_voi, apply_windowing
+        from pydicom.pixels import apply_modality_lut, apply_windowing
 
         dataset = self.dataset
         values_HW = apply_modality_lut(stored_HW, dataset)
         if window is not None:
             return scale_to_unit_range(values_HW, window)
         if dataset.get("VOILUTSequence"):
-            n_bits = dataset.VOILUTSequence[0].LUTDescriptor[2]
-            return _stretch(apply_voi(values_HW.round().astype(int), dataset), 0, 2**n_bits - 1)
+            return _apply_lookup_table(values_HW, dataset)
         if self._own_window:
             black, white = apply_windowing(np.array([-np.inf, np.inf]), dataset)
             return _stretch(apply_windowing(values_HW, dataset), black, white)
-        ends = apply_modality_lut(np.array([0, 255]), dataset) if self._has_bytes else values_HW
+        shown = np.array([0, 255]) if self._has_bytes else _remove_padding(stored_HW, dataset)
+        ends = apply_modality_lut(shown, dataset)
         return _stretch(values_HW, float(ends.min()), float(ends.max()))
 
     def _decode(self) -> np.ndarray:
@@ -191,6 +191,36 @@ def _read_first_window(dataset: Any) -> tuple[float, float] | None:
     level, width = (np.ravel(dataset.get(name) or 0)[0] for name in ("WindowCenter", "WindowWidth"))
     is_set = dataset.get("WindowCenter") is not None and width > 0
     return (float(level), float(width)) if is_set else None
+
+
+def _apply_lookup_table(values_HW: np.ndarray, dataset: Any) -> np.ndarray:
+    """Map values onto 0 to 1 with the file's first lookup table.
+
+    pydicom's `apply_voi` wraps around in tables of 8 bits with more than 256 entries. White is the
+    highest value of the depth that the entries use, because some devices declare more bits.
+    """
+    item = dataset.VOILUTSequence[0]
+    n_entries, first_value = item.LUTDescriptor[0] or 2**16, item.LUTDescriptor[1]
+    entries = item.LUTData
+    if isinstance(entries, bytes):
+        byte_order = "<" if dataset.file_meta.TransferSyntaxUID.is_little_endian else ">"
+        entry_type = "u2" if len(entries) >= 2 * n_entries else "u1"
+        entries = np.frombuffer(entries, byte_order + entry_type, n_entries)
+    table = np.ravel(entries).astype(int)
+    index_HW = (values_HW.round().astype(int) - first_value).clip(0, len(table) - 1)
+    n_bits = max(8, int(table.max()).bit_length())
+    return _stretch(table[index_HW], 0, 2**n_bits - 1)
+
+
+def _remove_padding(stored_HW: np.ndarray, dataset: Any) -> np.ndarray:
+    """Return the stored values that are not padding around the image, or all if none is left."""
+    limits = [dataset.get(name) for name in ("PixelPaddingValue", "PixelPaddingRangeLimit")]
+    if limits[0] is None:
+        return stored_HW
+    # Some files declare a negative limit as unsigned, which the conversion undoes.
+    padding = np.array([limit for limit in limits if limit is not None]).astype(stored_HW.dtype)
+    inside = stored_HW[(stored_HW < padding.min()) | (stored_HW > padding.max())]
+    return inside if inside.size else stored_HW
 
 
 def _stretch(values: np.ndarray, black: float, white: float) -> np.ndarray:

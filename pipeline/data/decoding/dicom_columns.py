@@ -9,7 +9,8 @@ from .dicom import DicomError, read_dicom_header
 
 ELEMENTS_BY_COLUMN = {"manufacturer": "Manufacturer", "view": "ViewPosition"}
 _PLACEHOLDER_ID = re.compile(
-    rb"[-_*?x0 ]*|anon(ymous|ymi[sz]ed)?|de-?identified|removed|unknown|none|n/?a", re.IGNORECASE
+    rb"[-_*?x0 ]*|anon(ymous|ymi[sz]ed)?|de-?identified|removed|redacted|unknown|none|n/?a",
+    re.IGNORECASE,
 )
 """Matches what anonymisers write for every patient."""
 _HASH_ITERATIONS = 20_000
