@@ -4,6 +4,7 @@ from pathlib import Path
 
 import fsspec
 import pytest
+from fsspec.implementations.memory import MemoryFileSystem
 
 from pipeline.errors import UsageError
 from pipeline.models.weight_files.remote_files import fetch_checkpoint, localise_model_files
@@ -27,6 +28,28 @@ def test_a_replaced_file_is_fetched_again(folder):
     first = fetch_checkpoint(f"{folder}/best.pth")
     assert fetch_checkpoint(f"{folder}/best.pth") == first
     fsspec.filesystem("memory").pipe(f"{folder}/best.pth", b"BEST.PTH")
+    assert Path(fetch_checkpoint(f"{folder}/best.pth")).read_bytes() == b"BEST.PTH"
+
+
+@pytest.mark.parametrize("listed", [(), ("size",), ("size", "blob_id")])
+def test_a_file_of_the_same_size_is_fetched_again_whatever_the_store_lists(
+    folder, monkeypatch, listed
+):
+    store = fsspec.filesystem("memory")
+    list_folder = MemoryFileSystem.ls
+
+    def list_like_a_web_server_or_the_hub(self, path, **options):
+        return [
+            {"name": entry["name"], "type": entry["type"], "size": None}
+            | {key: entry.get(key) or store.cat_file(entry["name"]) for key in listed}
+            for entry in list_folder(self, path, **options)
+            if entry["type"] == "file"
+        ]
+
+    monkeypatch.setattr(MemoryFileSystem, "ls", list_like_a_web_server_or_the_hub)
+    first = fetch_checkpoint(f"{folder}/best.pth")
+    assert fetch_checkpoint(f"{folder}/best.pth") == first
+    store.pipe(f"{folder}/best.pth", b"BEST.PTH")
     assert Path(fetch_checkpoint(f"{folder}/best.pth")).read_bytes() == b"BEST.PTH"
 
 

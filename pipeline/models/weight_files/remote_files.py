@@ -22,7 +22,11 @@ COMPANION_SUFFIXES = (".json", ".yaml", ".txt")
 """Small files of these types beside a checkpoint may record its classes and its preprocessing."""
 MAX_COMPANION_BYTES = 1 << 22
 MAX_CACHED_CHECKPOINTS = 8
-VERSION_KEYS = ("size", "ETag", "etag", "generation", "created", "mtime", "LastModified")
+VERSION_KEYS = (
+    *("ETag", "etag", "generation", "created", "mtime", "LastModified", "last_modified"),
+    *("blob_id", "xet_hash"),  # The Hugging Face hub lists these.
+)
+"""The entries of a listing that change with a file. The size is not enough: training keeps it."""
 
 _Files = Mapping[str, Mapping[str, Any]]
 
@@ -81,13 +85,25 @@ def _list_companions(storage: Storage, name: str, entries: _Files) -> list[str]:
         for other, entry in entries.items()
         if other != name and entry["type"] == "file"
         if other in parts
-        or (other.endswith(COMPANION_SUFFIXES) and entry["size"] <= MAX_COMPANION_BYTES)
+        or (other.endswith(COMPANION_SUFFIXES) and (entry.get("size") or 0) <= MAX_COMPANION_BYTES)
     ]
+
+
+def _read_version(storage: Storage, name: str, entry: Mapping[str, Any]) -> list[Any]:
+    """Return what changes with a file. If its listing tells nothing, the file is hashed."""
+    if any(versions := [entry.get(key) for key in VERSION_KEYS]):
+        return [entry.get("size"), *versions]
+
+    def hash_file() -> str:
+        with storage.fs.open(storage.path(name), "rb") as file:
+            return hashlib.file_digest(file, "sha256").hexdigest()
+
+    return [call_with_retries(hash_file)]
 
 
 def _download(storage: Storage, names: Sequence[str], entries: _Files) -> Path:
     """Return a folder with the files. It is named by their versions, and is never half written."""
-    versions = [[name, *map(entries[name].get, VERSION_KEYS)] for name in sorted(names)]
+    versions = [[name, *_read_version(storage, name, entries[name])] for name in sorted(names)]
     digest = hashlib.sha256(repr([storage.out, versions]).encode()).hexdigest()[:24]
     cache = get_cache_directory("checkpoints")
     if not (copy := cache / digest).is_dir():
