@@ -25,13 +25,16 @@ _USUAL_COLUMNS = (
     "studyinstanceuid",
 )
 """The recognised columns without case or punctuation. The coarser grouping comes first."""
+_ROUNDED_NUMBER = re.compile(r"\d([.,]\d+)?E\+\d+", re.IGNORECASE)
+"""Matches a long ID of which a spreadsheet has kept only the first digits."""
 
 
 class Identities(NamedTuple):
     """The subjects of a dataset's images.
 
     Attributes:
-        values: The subject by shard and key, for the images that have one.
+        values: The subject by shard and key, for the images that have one. Numbers have no leading
+            zeros, so that they match those of a list that a spreadsheet has saved.
         setting: The value of `dataset.identity` that gives them, even if it was only recognised.
         source: Where they come from, such as "the column patient_id".
         warning: A sentence on images that are treated as independent after all.
@@ -50,8 +53,15 @@ def read_identities(data: Shards) -> Identities:
     refs = list(data.index())
     setting, columns = _choose_setting(data, refs[:: max(1, len(refs) // N_PROBED_SAMPLES)])
     if setting is None:
-        return Identities({})
+        placeholders = _recognise_columns(columns)
+        warning = (
+            f"The images have the same value in the column {join_examples(placeholders, 3)}, so it "
+            "is taken for a placeholder, and they count as independent. If subjects have several "
+            "images, the intervals are too narrow: set dataset.identity."
+        )
+        return Identities({}, warning=warning if placeholders else "")
     source, subjects = _read_subjects(setting, refs, columns)
+    subjects = list(map(_normalise_number, subjects))
     values = {(ref.shard, ref.key): name for ref, name in zip(refs, subjects, strict=True) if name}
     if data.identity is None and _are_classes(data, subjects):
         warning = (
@@ -108,9 +118,19 @@ def build_path_reader(setting: str) -> Callable[[str], str]:
 
 
 def _choose_setting(data: Shards, probed: Sequence[SampleRef]) -> tuple[str | None, list[str]]:
-    """Return the given or recognised value of `dataset.identity`, and the samples' columns."""
-    columns = sorted({name for record in read_columns(probed) for name in record})
-    return _recognise_column(columns) if data.identity is None else str(data.identity), columns
+    """Return the given or recognised value of `dataset.identity`, and the samples' columns.
+
+    A column in which all samples have one value is not recognised, because anonymisers write those.
+    """
+    records = list(read_columns(probed))
+    columns = sorted({name for record in records for name in record})
+    if data.identity is not None:
+        return str(data.identity), columns
+    for column in _recognise_columns(columns):
+        cells = [str(record[column]) for record in records if column in record]
+        if len(cells) == 1 or len(set(cells)) > 1:
+            return column, columns
+    return None, columns
 
 
 def _read_subjects(
@@ -131,15 +151,21 @@ def _read_subjects(
     return source, list(map(read_path, paths))
 
 
-def _recognise_column(columns: Sequence[str]) -> str | None:
-    """Return the first of `_USUAL_COLUMNS` that the dataset has."""
-    matches = (
+def _normalise_number(subject: str) -> str:
+    """Remove the leading zeros of a number. A number that has lost digits names no subject."""
+    if _ROUNDED_NUMBER.fullmatch(subject):
+        return ""
+    return (subject.lstrip("0") or "0") if subject.isdecimal() else subject
+
+
+def _recognise_columns(columns: Sequence[str]) -> list[str]:
+    """Return those of `_USUAL_COLUMNS` that the dataset has, in that order."""
+    return [
         column
         for pattern in _USUAL_COLUMNS
         for column in columns
         if re.fullmatch(pattern, _simplify(column))
-    )
-    return next(matches, None)
+    ]
 
 
 def _are_classes(data: Shards, subjects: Sequence[str]) -> bool:

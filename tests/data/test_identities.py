@@ -1,0 +1,37 @@
+"""Subjects are recognised in lists, however a spreadsheet or an anonymiser has written them."""
+
+from PIL import Image
+
+from pipeline.data.identities import read_identities
+from pipeline.data.unpacked import Images
+
+
+def read_list(folder, identity=None, **columns):
+    lines = [",".join(["path", *columns])]
+    for number, cells in enumerate(zip(*columns.values(), strict=True)):
+        Image.new("L", (4, 4)).save(folder / f"{number}.png")
+        lines.append(",".join([f"{number}.png", *cells]))
+    (folder / "images.csv").write_text("\n".join(lines))
+    return read_identities(Images(name="a", path=str(folder / "images.csv"), identity=identity))
+
+
+def test_numbers_match_with_and_without_their_zeros(tmp_path):
+    found = read_list(tmp_path, patient_id=["0007", "7", "7.0", "070", "000", "0A7"])
+    assert list(found.values.values()) == ["7", "7", "7", "70", "0", "0A7"]
+
+
+def test_a_number_that_has_lost_its_last_digits_is_no_subject(tmp_path):
+    found = read_list(tmp_path, patient_id=["1.23457E+11", "1.23457E+11", "12E3", "5"])
+    assert list(found.values.values()) == ["12E3", "5"] and "2 of 4 images" in found.warning
+
+
+def test_a_column_with_one_value_is_a_placeholder_unless_the_user_names_it(tmp_path):
+    found = read_list(tmp_path, patient_id=["ANON0000"] * 3)
+    assert not found.values and "same value in the column patient_id" in found.warning
+    named = read_list(tmp_path, identity="patient_id", patient_id=["ANON0000"] * 3)
+    assert list(named.values.values()) == ["ANON0000"] * 3
+
+
+def test_a_finer_column_takes_the_place_of_a_placeholder(tmp_path):
+    found = read_list(tmp_path, patient_id=["id"] * 3, study_id=["a", "a", "b"])
+    assert (found.setting, list(found.values.values())) == ("study_id", ["a", "a", "b"])
