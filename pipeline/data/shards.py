@@ -702,15 +702,17 @@ class Shards:
     def _match_split(
         self, index: ShardIndex, positions: np.ndarray, n_shared_directories: int
     ) -> np.ndarray:
-        """Return for each position whether its JSON, or else the shard's path, names `split`."""
+        """Return for each position whether its JSON, or else the shard's path, names `split`.
+
+        If some of these samples have exactly that name, similar names do not count.
+        """
         split = str(self.split)
         path = self._get_split_path(index.source or index.url)
         path_matches = bool(match_split_in_path(path, split, n_shared_directories))
-        matches = [
-            (match_split_in_name(str(value), split) or value == split) if value else path_matches
-            for value in _read_json_fields(index, positions, "split")
-        ]
-        return np.array(matches, dtype=bool)
+        names = [str(value or "") for value in _read_json_fields(index, positions, "split")]
+        chosen = {name for name in set(names) if name.casefold() == split.casefold()}
+        chosen = chosen or {name for name in set(names) if match_split_in_name(name, split)}
+        return np.array([name in chosen if name else path_matches for name in names], dtype=bool)
 
     def _get_split_path(self, url: str) -> str:
         """Return the path of a shard in which to look for the name of a split."""

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from .folders.path_conventions import match_split_in_name
+from .folders.path_conventions import is_training_split, match_split_in_name
 from .listings import SELECTION_SETTINGS
 from .sample_columns import read_columns
 from .shards import Shards
@@ -18,11 +18,6 @@ class Splits(NamedTuple):
 
     training: str | None
     held_out: list[str]
-
-
-def is_training_split(name: object) -> bool:
-    """Return whether a name is one such as `train`, `Training` or `seg_train`."""
-    return bool(match_split_in_name(str(name), "train"))
 
 
 def find_splits(data: Shards) -> Splits:

@@ -16,6 +16,8 @@ _SPLIT_SYNONYMS = {
     "test": ("test", "testing"),
 }
 _SPLIT_BY_WORD = {word: split for split, words in _SPLIT_SYNONYMS.items() for word in words}
+_TRAINING_WORD = re.compile(r"train|train(ing)?(and)?(val|valid|validation|dev)\d*")
+_HELD_OUT_WORDS = frozenset({"holdout", "heldout", "eval", "evaluation"})
 _GENERIC_DIRECTORY = re.compile(
     r"images?|imgs?|jpegimages|data|voc\d{4}|(.*[ _-])?images[ _-]?(part[ _-]?)?\d+", re.IGNORECASE
 )
@@ -57,6 +59,21 @@ def normalize_split_words(split: str) -> tuple[str, ...]:
 def is_same_split(name: object, other: str) -> bool:
     """Return whether two split names are equal or synonyms, such as `val` and `validation`."""
     return name == other or normalize_split_words(str(name)) == normalize_split_words(other)
+
+
+def is_training_split(name: object) -> bool:
+    """Return whether a name is one such as `train`, `Training`, `seg_train` or `trainval`."""
+    words = normalize_split_words(str(name))
+    return "test" not in words and any(map(_TRAINING_WORD.fullmatch, words))
+
+
+def are_split_values(values: Collection[str]) -> bool:
+    """Return whether the values of a column name a training split and others, and nothing else."""
+    held_out = [value for value in values if not is_training_split(value)]
+    return 0 < len(held_out) < len(values) and all(
+        any(word in _SPLIT_SYNONYMS or word in _HELD_OUT_WORDS for word in words)
+        for words in map(normalize_split_words, held_out)
+    )
 
 
 def match_split_in_name(name: str, split: str) -> bool | None:
@@ -148,6 +165,7 @@ def infer_directory_roles(image_counts: Mapping[Directory, int]) -> dict[Directo
         path: chain[:1] + [name for name in chain[1:] if name != splits[path]]
         for path, chain in chains.items()
     }
+    chains = _strip_dummy_classes(chains, splits)
     n_images: Counter[str] = Counter()
     n_loose: Counter[str] = Counter()
     for path, count in image_counts.items():
@@ -209,6 +227,25 @@ def _has_wrapper(parents: _Parents, image_counts: Mapping[Directory, int]) -> bo
         or bool(_GENERIC_DIRECTORY.fullmatch(wrapper))
         or all(is_split_name(names[1]) and len(names) > 2 for names in nested.values())
     )
+
+
+def _strip_dummy_classes(chains: _Parents, splits: Mapping[Directory, str]) -> _Parents:
+    """Drop the only class of a split if the training has several, and not that one.
+
+    `ImageFolder` and Keras need a class directory, so images without labels lie in `test/unknown/`.
+    """
+    classes: dict[str, set[tuple[str, ...]]] = {}
+    for path, chain in chains.items():
+        if chain:
+            classes.setdefault(splits[path], set()).add(tuple(chain))
+    trained = [chain for split in filter(is_training_split, classes) for chain in classes[split]]
+    names = {name.casefold() for chain in trained for name in chain}
+    dummy_splits = {
+        split
+        for split, (chain, *others) in classes.items()
+        if split and len(trained) > 1 and not others and names.isdisjoint(map(str.casefold, chain))
+    }
+    return {path: [] if splits[path] in dummy_splits else chain for path, chain in chains.items()}
 
 
 def _strip_initials(chains: _Parents, splits: Mapping[Directory, str]) -> _Parents:

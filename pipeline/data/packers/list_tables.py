@@ -1,8 +1,11 @@
 """Open a list of images, and find the columns that have a meaning."""
 
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
+from ..folders.path_conventions import are_split_values
+from ..parsing.number_parsing import is_missing_value
 from .column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
@@ -15,6 +18,8 @@ from .table import MissingHeaderError, SourceTable, parse_source_table
 
 OPTIONAL_COLUMNS = {"label": (), "class_name": CLASS_NAME_COLUMN_NAMES, "split": (), "identity": ()}
 """The columns besides `path` that have a meaning, each with its other accepted names."""
+MAX_SPLITS = 20
+"""A column with more different values is not examined further for splits."""
 
 
 def read_list_table(
@@ -24,7 +29,8 @@ def read_list_table(
 
     Returns:
         A table with the known column `path`. A column such as `target` stands in for a missing
-        `label`.
+        `label`, and one whose values are splits for a missing `split`. That one stays among the
+        other columns too.
     """
     text = read_as_csv_text(path, encoding, f"{group}.encoding")
     needed = path_column or "path"
@@ -46,4 +52,22 @@ def read_list_table(
     known_columns["path"] = known_columns.pop(needed)
     if "label" not in known_columns and (name := find_label_column(other_columns)):
         known_columns["label"] = other_columns.pop(name)
+    if "split" not in known_columns:
+        known_columns |= _find_split_column(table, other_columns.values())
     return replace(table, known_columns=known_columns, other_columns=other_columns)
+
+
+def _find_split_column(table: SourceTable, columns: Iterable[int]) -> dict[str, int]:
+    """Return `split` with the first of these columns whose values are splits, or nothing."""
+    values: dict[int, set[str]] = {column: set() for column in columns}
+    for _, fields in table:
+        if not values:
+            break
+        for column in list(values):
+            values[column].add(fields[column])
+            if len(values[column]) > MAX_SPLITS:
+                del values[column]
+    for column, cells in values.items():
+        if are_split_values([cell for cell in cells if not is_missing_value(cell)]):
+            return {"split": column}
+    return {}

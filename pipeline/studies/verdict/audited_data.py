@@ -10,9 +10,9 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...data import build_dataset
-from ...data.folders.path_conventions import is_split_name
+from ...data.folders.path_conventions import is_split_name, is_training_split
 from ...data.listings import SELECTION_SETTINGS
-from ...data.splits import find_splits, has_labels, is_training_split
+from ...data.splits import find_splits, has_labels
 from ...errors import UsageError
 from ..findings.rows import EVIDENCE
 
