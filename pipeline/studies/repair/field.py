@@ -134,12 +134,9 @@ def _match_classes(
     data = fit_class_level(build_dataset({**settings, "dataset": dataset}), model)
     names = data.names()
     if names and not classes.names:
-        if len(names) != model.n_classes and not all(map(str.isdecimal, names)):
-            raise UsageError(
-                f"field: The images have {len(names)} of {model.n_classes} classes, and nothing "
-                "says which outputs these are. Audit again with dataset.class_names=<file>."
-            )
-        return dict(dataset)
+        is_numbered_by_caller = is_written_by_api(dataset, settings.get("source", settings["out"]))
+        must_match_labels = not is_numbered_by_caller and bool((audited.read_labels() >= 0).any())
+        return {**dataset, **_match_unnamed_outputs(names, model.n_classes, must_match_labels)}
     if not names or names == replace(audited, class_names=None).names():
         inherited = ("class_names", "class_outputs")
         return {**dataset, **{name: settings["dataset"].get(name) for name in inherited}}
@@ -160,6 +157,25 @@ def _match_classes(
             f"as the audit does: {join_examples(list(audited_names or classes.names), 10)}."
         )
     return {**dataset, "class_outputs": [output[0] if output else -1 for output in outputs]}
+
+
+def _match_unnamed_outputs(
+    names: Sequence[str], n_outputs: int, must_match_labels: bool
+) -> dict[str, Any]:
+    """Return the dataset settings that give named classes the outputs of an audit without names.
+
+    Names are numbered by the alphabet. If the audit has labels, these need not follow that order.
+    """
+    if all(map(str.isdecimal, names)):
+        outputs = list(map(int, names))
+        return {"class_outputs": outputs} if must_match_labels and max(outputs) < n_outputs else {}
+    if len(names) != n_outputs or (must_match_labels and list(names) == sorted(names)):
+        raise UsageError(
+            f"field: The audit's classes have no names, so nothing says which of the {n_outputs} "
+            f"outputs {join_examples(names, 5)} are. Name these classes by the numbers of their "
+            "outputs, or audit again with dataset.class_names=<file>."
+        )
+    return {}
 
 
 def _find_copies(

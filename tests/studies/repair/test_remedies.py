@@ -129,6 +129,22 @@ def test_field_images_repair_an_audit_without_labels():
     assert "A random 28 of the 32 field images" in str(result)
 
 
+def test_named_field_folders_are_not_matched_to_numbered_labels_by_the_alphabet():
+    pets.save_pets(Path("pets"), [CAT, DOG] * 12, with_boxes=False)
+    lines = (f"{path},{int(path.parent.name == 'dog')}" for path in Path("pets").rglob("*.png"))
+    Path("list.csv").write_text("\n".join(["path,label", *lines]))
+    audit("list.csv", "model.kwargs.grass=20")
+    pets.save_pets(Path("field"), [CAT, DOG_ON_GRASS] * 16, with_boxes=False, seed=1)
+    Path("field/cat").rename("field/tabby")
+    with pytest.raises(UsageError, match=r"which of the 2 outputs dog.*tabby are"):
+        run_job_inline("repair", "out=run", "field=field", "plugins=[tests]")
+    Path("field/tabby").rename("field/0")
+    Path("field/dog").rename("field/1")
+    assert run_job_inline("repair", "out=run", "field=field", "plugins=[tests]") == 0
+    numbers = load_repair("run").numbers
+    assert (numbers["field/accuracy/before"], numbers["field/accuracy/after"]) == (0.5, 1)
+
+
 def test_copies_of_a_few_field_images_cannot_decide():
     pets.save_pets(Path("pets"), [CAT, DOG] * 20, with_boxes=False)
     audit("pets", "model.kwargs.grass=20", "findings.duplicates=true")
