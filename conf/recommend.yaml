@@ -6,7 +6,7 @@ defaults:
   - answer: null  # The output to explain if the model is not a classifier: box, mask, words, similarity or score.
   - players: patch7
   - masking: zero
-  - masking@curve_masking: ${masking}  # The masking of the curves. Choose another with masking@curve_masking=blur.
+  - masking@curve_masking: null  # The masking of the curves, as in masking@curve_masking=donors. null is one that no search has used: blur, or zero if masking is blur or token_drop.
   - judge: regions
   - methods: [random_0, gradcam, layercam, input_x_gradient, chefer, libragrad, libragrad_gradcam, attnlrp, integrated_gradients, occlusion, kernel_shap, rise_players, moxi_fast]
   - until: never

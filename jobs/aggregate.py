@@ -14,6 +14,7 @@ removed or changed. rows=last covers only the last command, and rows=all every s
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
@@ -66,7 +67,19 @@ class AggregateConfig:
 def main(settings: dict[str, Any]) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
     text, report_path, _ = aggregate_and_report(settings)
-    print(f"{text}\nreport: {report_path}")
+    print(text)
+    print_tracking_location(settings)
+    print(f"report: {report_path}")
+
+
+def print_tracking_location(settings: Mapping[str, Any]) -> None:
+    """Say where the offline W&B runs are and how to upload them, if there are any."""
+    from pixel_quorum.core.storage import Storage
+
+    storage = Storage(settings["out"])
+    if settings["tracking"]["mode"] == "offline" and storage.list_names("wandb"):
+        command = f"pixel-quorum sync {quote(f'out={storage.out}')}"
+        print(f"W&B: logged offline in {storage.location('wandb')}. To upload it, run: {command}")
 
 
 def aggregate_and_report(

@@ -12,7 +12,7 @@ the rows that are missing.
     pixel-quorum evaluate model=timm model.name=resnet50 orders=runs/resnet18 out=runs/on50 ...
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from shlex import quote
 from typing import TYPE_CHECKING, Any
@@ -85,6 +85,7 @@ def compute_missing_rows(
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: "Preview | None" = None,
     on_scope: "Callable[[RowScope], None] | None" = None,
+    curve_maskings: Sequence[Mapping[str, Any]] = (),
 ) -> "Outcome":
     """Compute the missing rows of a study, print a summary, and log the run to the tracker.
 
@@ -95,6 +96,7 @@ def compute_missing_rows(
         preview: Some of the images to compute before all others.
         on_scope: Called with the requested rows of the preview and of the run when each ends, even
             if it ends with an error.
+        curve_maskings: The settings of further maskings under which the orders are then scored.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -118,6 +120,7 @@ def compute_missing_rows(
             on_worklist=on_worklist,
             preview=preview,
             on_scope=on_scope,
+            further_runs=[settings | {"curve_masking": masking} for masking in curve_maskings],
         )
         if outcome.computed_images:
             print(outcome.format_summary())

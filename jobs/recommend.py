@@ -3,7 +3,9 @@
 The candidate methods are tried on random images and sorted by their cost in forward passes. A
 method is worth its cost if it beats the best cheaper method by more than a margin. More images are
 added only for undecided comparisons. Running the command again, also with more methods, computes
-only the missing rows. `pixel-quorum aggregate` turns the rows into a report.
+only the missing rows. The curves use another masking than the searches, which would otherwise be
+rewarded for the artefacts of their own masking. `pixel-quorum aggregate` turns the rows into a
+report.
 
     pixel-quorum recommend dataset=demo
     pixel-quorum recommend model=timm model.name=resnet50 dataset=images dataset.path=photos
@@ -11,6 +13,7 @@ only the missing rows. `pixel-quorum aggregate` turns the rows into a report.
     pixel-quorum recommend thorough=true dataset.limit=300 ...  # every method on every image
 """
 
+import sys
 from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -32,6 +35,10 @@ MIN_FIRST_ROUND_IMAGES = 8
 """Each further round doubles the total number of images."""
 METHODS_WITH_BUDGET = ("integrated_gradients", "occlusion", "kernel_shap", "rise_players")
 """`conf/recommend.yaml` sets a smaller budget for these methods, even if they are not selected."""
+OWN_MASKING_WARNING = (
+    "warning: The curves use the masking of the searches, which favours them. To check this "
+    "advice, give another masking, such as masking@curve_masking=blur."
+)
 RACE_SETTINGS = ("objective", "margin", "confidence", "thorough")
 """The settings that this command adds to the settings of an evaluation."""
 
@@ -40,6 +47,7 @@ RACE_SETTINGS = ("objective", "margin", "confidence", "thorough")
 class RecommendConfig(EvaluateConfig):
     """The settings of an evaluation and of the comparison. `conf/recommend.yaml` explains them."""
 
+    curve_masking: Any = None
     objective: str = setting("both", one_of("both", "insertion", "deletion"))
     margin: float = setting(0.02, between(0, 1))
     confidence: float = setting(0.95, inside(0, 1))
@@ -65,9 +73,11 @@ def main(settings: dict[str, Any]) -> None:
     # The evaluation settings are stored with the rows, so they must not contain anything else.
     evaluation = {name: value for name, value in settings.items() if name not in RACE_SETTINGS}
     evaluation["methods"] = _drop_unselected_budgets(config.methods)
+    evaluation["curve_masking"] = config.curve_masking or choose_curve_masking(settings)
     with (
         listen_for_stop(evaluation) as stop,
-        RunSession("evaluate", stop, record=record_command) as session,
+        # The advice needs no interactions, so it does not add them to stored rows.
+        RunSession("evaluate", stop, record=record_command, complete_rows=False) as session,
     ):
         recommendation, exhaustive_forwards = find_recommendation(
             evaluation,
@@ -79,6 +89,8 @@ def main(settings: dict[str, Any]) -> None:
         )
         total = replace(session.compute_total_outcome(), max_failed=config.max_failed)
     print(f"\n{recommendation.build_table().to_text()}\n\n{recommendation.format_advice()}\n")
+    if evaluation["curve_masking"] == evaluation["masking"]:
+        print(OWN_MASKING_WARNING, file=sys.stderr)
     print(
         f"forwards: {total.counters.forwards:,}; every method on every image would take about "
         f"{exhaustive_forwards:,}"
@@ -86,6 +98,27 @@ def main(settings: dict[str, Any]) -> None:
     save_recommendation(config.out, recommendation)
     if total.failure is not None:
         raise total.failure
+
+
+def choose_curve_masking(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings of a masking that differs from that of the searches.
+
+    A run directory that was started with the same `masking` keeps the masking of its curves.
+    """
+    from pixel_quorum.core.compat.old_settings import upgrade_settings
+    from pixel_quorum.core.storage import RunDir
+    from pixel_quorum.results.verification import read_last_accepted_settings
+    from pixel_quorum.runtime.config.composition import load_preset
+    from pixel_quorum.studies.evaluate.rows import CURVES
+
+    masking = settings["masking"]
+    for stored in map(
+        upgrade_settings, read_last_accepted_settings(RunDir(settings["out"], CURVES))
+    ):
+        if stored.get("masking") == masking and stored.get("curve_masking"):
+            return stored["curve_masking"]
+    name = "zero" if masking["_target_"].endswith((".Blur", ".TokenDrop")) else "blur"
+    return upgrade_settings(load_preset("masking", name))
 
 
 def _drop_unselected_budgets(methods: Mapping[str, Any]) -> dict[str, Any]:

@@ -16,17 +16,21 @@ from timm, torchvision or the Hugging Face hub, or a checkpoint.
 """
 
 import itertools
+import operator
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from shlex import quote
+from functools import reduce
 from typing import TYPE_CHECKING, Any
 
+from pixel_quorum.core.compat.old_settings import upgrade_settings
+from pixel_quorum.core.components import suggest_names
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count, format_subject
 from pixel_quorum.errors import RunError, UnusableMethodError, UsageError
 from pixel_quorum.runtime.config import entry_point, history
+from pixel_quorum.runtime.config.composition import list_presets, load_preset
 
 from . import aggregate, evaluate
 
@@ -43,6 +47,8 @@ PREVIEW_THRESHOLD_S = 120.0
 MAX_TIMED_PARAMETERS = 200_000_000
 """A larger model is not timed, because that is too slow on the driver's CPU."""
 PARTIAL_REPORT_PREFIX = "so far: "
+OWN_SETTINGS = ("curve_maskings", "display_names")
+"""The settings that are not stored with the rows, because `evaluate` lacks them."""
 TOKEN_DROP_HINT = (
     "This model is a Vision Transformer. masking=token_drop removes the hidden patches instead of "
     "filling them, as MoXI's paper does, and is faster."
@@ -53,8 +59,9 @@ OPTIONAL_METHOD = "gradcam"
 
 @dataclass
 class RunConfig(evaluate.EvaluateConfig):
-    """The settings of `run`, which are those of `evaluate` and the names for its report."""
+    """The settings of `run`, which are those of `evaluate` and `OWN_SETTINGS`."""
 
+    curve_maskings: list[str] = field(default_factory=list)
     display_names: dict[str, Any] = field(default_factory=dict)
 
 
@@ -83,7 +90,8 @@ def compute_and_report(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.evaluate.rows import CURVES
 
     report_settings = settings
-    settings = {name: value for name, value in settings.items() if name != "display_names"}
+    settings = {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
+    curve_maskings = load_maskings(report_settings.get("curve_maskings", ()), settings)
     config = read_options(evaluate.EvaluateConfig, settings)
     check_run_directory(settings)
     data = build_dataset(settings)
@@ -113,11 +121,12 @@ def compute_and_report(settings: dict[str, Any]) -> None:
     )
     try:
         outcome = evaluate.compute_missing_rows(
-            "evaluate", settings, announcer, preview, scopes.append
+            "evaluate", settings, announcer, preview, scopes.append, curve_maskings
         )
     except RunError:
-        if scopes and scopes[-1].open(config.out, CURVES).count_rows():
-            write_report(report_settings, PARTIAL_REPORT_PREFIX, scopes[-1])
+        scope = reduce(operator.or_, scopes) if scopes else None
+        if scope and scope.open(config.out, CURVES).count_rows():
+            write_report(report_settings, PARTIAL_REPORT_PREFIX, scope)
         raise
     if outcome.failure is None:
         evaluate.print_failed_rows(outcome)
@@ -126,6 +135,18 @@ def compute_and_report(settings: dict[str, Any]) -> None:
         write_report(report_settings, scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
+
+
+def load_maskings(names: Sequence[str], settings: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the settings of each preset of `masking` under which the run is not scored anyway."""
+    presets = list_presets("masking")
+    for name in names:
+        if name not in presets:
+            raise UsageError(
+                f"curve_maskings: There is no masking {name}. {suggest_names(name, presets)}"
+            )
+    maskings = [upgrade_settings(load_preset("masking", name)) for name in dict.fromkeys(names)]
+    return [masking for masking in maskings if masking != settings["curve_masking"]]
 
 
 def write_report(
@@ -144,18 +165,8 @@ def write_report(
     (summary,) = summaries
     lines = [f"\n{summary.main_result}\n", prefix + summary.texts.get("answer", "")]
     print(*filter(None, lines), sep="\n")
-    print_tracking_location(settings)
+    aggregate.print_tracking_location(settings)
     print(f"report: {report_path}", flush=True)
-
-
-def print_tracking_location(settings: Mapping[str, Any]) -> None:
-    """Say where the offline W&B runs are and how to upload them, if there are any."""
-    from pixel_quorum.core.storage import Storage
-
-    storage = Storage(settings["out"])
-    if settings["tracking"]["mode"] == "offline" and storage.list_names("wandb"):
-        command = f"pixel-quorum sync {quote(f'out={storage.out}')}"
-        print(f"W&B: logged offline in {storage.location('wandb')}. To upload it, run: {command}")
 
 
 def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:

@@ -124,6 +124,7 @@ def run_study(
     on_worklist: "Callable[[Worklist], None] | None" = None,
     preview: Preview | None = None,
     on_scope: Callable[[RowScope], None] | None = None,
+    further_runs: Sequence[Settings] = (),
 ) -> Outcome:
     """Compute the requested rows of a study that the run directory does not hold yet.
 
@@ -135,6 +136,7 @@ def run_study(
         preview: Some of the images to compute before all others.
         on_scope: Called with the requested rows of the preview and of the run when each ends, even
             if it ends with an error.
+        further_runs: The settings of runs that follow in the same directory, with the same workers.
 
     Returns:
         The outcome. The caller must check its `failure`, because too many failed rows do not raise.
@@ -150,7 +152,7 @@ def run_study(
             study, stop, record=record, on_worklist=on_worklist, images=images, on_scope=on_scope
         ) as session,
     ):
-        return session.complete_after_preview(settings, preview)
+        return session.complete_after_preview(settings, preview, further_runs)
 
 
 class RunSession(ExitStack):
@@ -168,6 +170,7 @@ class RunSession(ExitStack):
         images: The number of images of all runs together, if the first run has only some of them.
         on_scope: Called with the requested rows of each run when it ends, even with an error.
         record_scope: Whether the runs become the directory's last command, which `rows=last` shows.
+        complete_rows: Whether the rows of earlier releases get the columns that they lack.
 
     Attributes:
         outcomes: The outcomes of the runs that computed anything or ended early.
@@ -186,6 +189,7 @@ class RunSession(ExitStack):
         images: int = 0,
         on_scope: Callable[[RowScope], None] | None = None,
         record_scope: bool = True,
+        complete_rows: bool = True,
     ):
         super().__init__()
         self.study = study
@@ -196,6 +200,7 @@ class RunSession(ExitStack):
         self.images = images
         self.on_scope = on_scope
         self.record_scope = record_scope
+        self._complete_rows = complete_rows
         self._describes_directory = record_scope  # Unlike `record_scope`, helper studies keep this.
         self.outcomes: list[Outcome] = []
         self.first_images: Collection[tuple[str, str]] = ()
@@ -312,18 +317,23 @@ class RunSession(ExitStack):
             _log(outcome.failure_summary)
         return outcome
 
-    def complete_after_preview(self, settings: Settings, preview: Preview | None) -> Outcome:
-        """Complete the preview of a run, if there is one, and then the run.
+    def complete_after_preview(
+        self, settings: Settings, preview: Preview | None, further_runs: Sequence[Settings] = ()
+    ) -> Outcome:
+        """Complete the preview of a run, if there is one, then the run, and then further runs.
 
         The caller must check the `failure` of the combined outcome. An early end raises `RunError`.
         """
-        if preview is None:
+        if preview is None and not further_runs:
             return self._complete_or_raise(settings)
-        self._complete_or_raise(preview.settings)
-        preview.on_done()
+        if preview is not None:
+            self._complete_or_raise(preview.settings)
+            preview.on_done()
         outcome = self._complete_or_raise(settings)
-        total = self.compute_total_outcome()
-        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
+        scope = outcome.scope
+        for further_settings in further_runs:
+            scope |= self._complete_or_raise(further_settings).scope
+        return replace(self.compute_total_outcome(), max_failed=outcome.max_failed, scope=scope)
 
     def load_model(self, settings: Settings) -> "Model":
         """Load the model before the first run, for a caller whose other settings depend on it.
@@ -499,7 +509,13 @@ class RunSession(ExitStack):
             record_removed_shards(run.directory, work.data, run.settings["dataset"])
             retry = run.options.retries_failed_rows
             worklist = prepare_worklist(
-                run.directory, work, selections, stamps, retry=retry, log=_log
+                run.directory,
+                work,
+                selections,
+                stamps,
+                retry=retry,
+                log=_log,
+                complete_rows=self._complete_rows,
             )
         scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
         scan.start()

@@ -267,13 +267,14 @@ def prepare_worklist(
     *,
     retry: bool,
     log: Callable[[str], None],
+    complete_rows: bool = True,
 ) -> Worklist:
     """Recover the rows of an interrupted run, drop invalid rows, and create the worklist.
 
     The rows of samples that have changed are dropped, so that they are computed again. To find
     these samples, every shard with a changed stamp is read. With `retry`, the work's failed rows
-    are dropped too. The caller must hold the run directory's lock, and must still scan the
-    worklist.
+    are dropped too. With `complete_rows`, the rows that lack its `added_column` count as missing.
+    The caller must hold the run directory's lock, and must still scan the worklist.
     """
     recover_staging(run)
     row_types = [(work.fingerprints[method], variant) for method, variant in work.expected_rows]
@@ -293,7 +294,7 @@ def prepare_worklist(
             run,
             row_types,
             order_fingerprints if reuses_orders else (),
-            required=get_required_column(work),
+            required=get_required_column(work) if complete_rows else None,
         )
     else:
         stamps.forget_row_stamps()

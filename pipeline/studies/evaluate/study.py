@@ -19,6 +19,7 @@ from ...core.storage import RunDir
 from ...core.system.counts import format_count
 from ...inference.game import OBJECTIVES
 from ..base import AggregationOptions, CellScore, Chart, Study, StudySummary
+from ..base.summary import Panel
 from ..base.work import build_methods
 from .analysis.aggregate import (
     OBJECTIVE_SPECIFIC_COLUMNS,
@@ -35,6 +36,7 @@ from .report.interactions import (
     build_interaction_rows,
     collect_interaction_numbers,
 )
+from .report.maskings import build_masking_tables, describe_leads
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text
 from .report.terminal import format_main_result
@@ -58,6 +60,8 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         extra_files[name] = build_typed_table(rows) if rows else None
     texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
+    if leads := describe_leads(aggregate):
+        texts["maskings/leads"] = " ".join(leads)
     return StudySummary(
         run=run,
         name="summary",
@@ -67,7 +71,7 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         tables=tables,
         build_section=partial(build_section, run, aggregate, options),
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
-        build_panels=partial(build_interaction_panels, aggregate, options.plugins),
+        build_panels=partial(_build_panels, aggregate, options),
         charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
         numbers=numbers | collect_interaction_numbers(aggregate),
         extra_files=extra_files,
@@ -168,6 +172,16 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
             )
             charts.append(chart)
     return charts
+
+
+def _build_panels(
+    aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
+) -> dict[str, Panel]:
+    """Build a tracker's tables of the interactions, and of the methods by masking."""
+    panels = build_interaction_panels(aggregate, options.plugins, n_images)
+    for name, table in build_masking_tables(aggregate).items():
+        panels[f"{name}/quality"] = Panel("table", table.records)
+    return panels
 
 
 def _iter_curve_tables(group: GroupSummary, labels: Mapping[str, Any]) -> Iterator[pa.Table]:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from jobs import recommend
@@ -175,6 +176,8 @@ def test_recommend_writes_advice_and_resumes_without_forward_passes(
     assert "left out: moxi_insertion: The method has no order for deletion" in output
     table = (tmp_path / "recommendation.csv").read_text().splitlines()
     assert {line.split(",")[0] for line in table[1:]} == {"random_0", "gradcam", "moxi_fast"}
+    rows = pq.read_table(tmp_path / "results").to_pylist()
+    assert {(row["masking"], row["curve_masking"]) for row in rows} == {("zero", "blur")}
     second_output = run_job("recommend", *arguments).stdout
     assert "forwards: 0;" in second_output
     assert second_output.partition("forwards:")[0].endswith(output.partition("forwards:")[0][-200:])
@@ -183,3 +186,11 @@ def test_recommend_writes_advice_and_resumes_without_forward_passes(
 def test_added_method_joins_the_default_candidates():
     methods = recommend.main.settings(["dataset=demo", "+methods=smdl_fast"])["methods"]
     assert "smdl_fast" in methods and methods["occlusion"]["patch"] == 32
+
+
+@pytest.mark.parametrize(
+    ("masking", "expected"), [("zero", "Blur"), ("blur", "Zero"), ("token_drop", "Zero")]
+)
+def test_the_curves_use_a_masking_that_no_search_has_used(tmp_path, masking, expected):
+    settings = recommend.main.settings(["dataset=demo", f"masking={masking}", f"out={tmp_path}"])
+    assert recommend.choose_curve_masking(settings)["_target_"].endswith(expected)

@@ -44,6 +44,7 @@ from .curve_sums import (
     accumulate_sums,
 )
 from .interactions import InteractionSummary, summarize_interactions
+from .maskings import MaskingComparison, compare_under_maskings
 from .paper_tables import (
     build_paper_tables,
     build_published_columns,
@@ -103,6 +104,7 @@ class CurvesAggregate:
         verdicts: The best method of each set of comparable methods.
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
+        masking_comparisons: The methods whose orders were scored under several maskings.
         styles: The display name and the colour of each method.
         confidence: The confidence level of all intervals.
     """
@@ -117,6 +119,7 @@ class CurvesAggregate:
     verdicts: list[BestMethod]
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
+    masking_comparisons: list[MaskingComparison]
     styles: MethodStyles
     confidence: float
 
@@ -199,6 +202,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         verdicts=find_best_methods(comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=summarize_interactions(scored_rows, options),
+        masking_comparisons=compare_under_maskings(scored_rows, options.confidence),
         styles=MethodStyles.load(run, methods, options.display_names),
         confidence=options.confidence,
     )

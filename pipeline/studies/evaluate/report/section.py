@@ -24,6 +24,7 @@ from ..analysis.aggregate import CurvesAggregate, GroupSummary
 from ..analysis.curve_sums import CURVE_COLUMNS
 from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
+from .maskings import build_masking_tables, describe_leads
 from .tables import (
     Summary,
     build_auc_table,
@@ -145,6 +146,8 @@ def _render_html(
             build_result_table(aggregate, summaries_of_measure)
             for summaries_of_measure in group_by_measure(aggregate).values()
         ],
+        masking_tables=list(build_masking_tables(aggregate).values()),
+        masking_leads=describe_leads(aggregate),
         interactions=build_interaction_views(aggregate, gallery),
         confidence_percent=100 * options.confidence,
         least_first_titles=_list_least_first_titles(aggregate, summaries),

@@ -22,6 +22,7 @@ from ..analysis.curve_sums import (
     HIGHEST_COLUMNS,
     REMOVAL_COLUMNS,
 )
+from .maskings import build_masking_tables, describe_leads
 
 Summary = Mapping[str, Any]
 """One row of summary.parquet."""
@@ -42,6 +43,7 @@ def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
         "two_phase": build_two_phase_table(aggregate),
     }
     tables |= {name: table for name, table in optional_tables.items() if table}
+    tables |= build_masking_tables(aggregate)
     titles_without_source = (table.title.partition(";")[0] for table in aggregate.paper_tables)
     names = slugify_distinctly(titles_without_source, taken=tables)
     return tables | dict(zip(names, aggregate.paper_tables, strict=True))
@@ -60,6 +62,7 @@ def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]
     paragraphs = [table.to_text() for table in tables.values()]
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
+    paragraphs += describe_leads(aggregate)
     if aggregate.interactions:
         paragraphs.append(
             "\n".join(f"{summary.name.title}: {summary.text}" for summary in aggregate.interactions)

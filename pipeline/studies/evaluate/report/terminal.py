@@ -8,11 +8,16 @@ import numpy as np
 from ....analysis.report.tables import format_text_table
 from ....inference.game import OBJECTIVES
 from ..analysis.aggregate import CurvesAggregate
+from .maskings import build_masking_tables, describe_leads
 from .tables import build_result_table, group_by_measure, rank_methods
 
 BAR_CHARACTERS = "▁▂▃▄▅▆▇█"
 ASCII_BAR_CHARACTERS = "_.,:-=*#"
 CURVE_POINTS = 21
+INTERACTIONS_HEADING = (
+    "Interactions (the flip is the step at which the prediction appears or is lost; a negative "
+    "share means that the patches are redundant)"
+)
 
 
 def format_main_result(aggregate: CurvesAggregate) -> str:
@@ -31,7 +36,9 @@ def format_main_result(aggregate: CurvesAggregate) -> str:
         *tables,
         _format_curves(aggregate),
         "\n".join(["Best method", *best_methods]) if best_methods else "",
-        "\n".join(["Interactions", *interactions]) if interactions else "",
+        *(table.to_text() for table in build_masking_tables(aggregate).values()),
+        *describe_leads(aggregate),
+        "\n".join([INTERACTIONS_HEADING, *interactions]) if interactions else "",
     ]
     text = "\n\n".join(filter(None, paragraphs))
     if not _can_print(BAR_CHARACTERS):
