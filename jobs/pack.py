@@ -23,6 +23,7 @@ from omegaconf import MISSING
 from pixel_quorum.core.components import build_component
 from pixel_quorum.core.components.limits import above, at_least, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
@@ -101,10 +102,10 @@ def _print_summary(manifest: Mapping[str, Any], out: str) -> None:
     size_mb = sum(shard["size"] for shard in shards) / 1e6
     print(
         f"{manifest['samples']:,} images expected, {n_packed:,} packed; "
-        f"{len(shards):,} tars of {size_mb:,.1f} MB: {out}"
+        f"{format_count(len(shards), 'tars')} of {size_mb:,.1f} MB: {out}"
     )
     shards_setting = quote(f"dataset.shards={out}")
-    print(f"next: pixel-quorum evaluate dataset.name={manifest['name']} {shards_setting} ...")
+    print(f"next: pixel-quorum run dataset.name={manifest['name']} {shards_setting} ...")
 
 
 @contextmanager

@@ -4,19 +4,27 @@ import re
 from contextlib import chdir, redirect_stdout
 from io import StringIO
 from pathlib import Path
+from types import SimpleNamespace
 
 import pyarrow.parquet as pq
 import pytest
 import torch
 
-from jobs import figures, run, show
+from jobs import aggregate, figures, run, show
 from pipeline.analysis.report import paper
 from pipeline.analysis.report.method_styles import MethodStyles
+from pipeline.attribution.methods.fast import Fast
 from pipeline.core.storage import Storage
 from pipeline.core.system.csv_text import parse_csv
 from pipeline.errors import UsageError
+from pipeline.inference.masking.blur import Blur
+from pipeline.inference.masking.zero import Zero
+from pipeline.inference.players.patch_grid import PatchGrid
+from pipeline.runtime.run.worklist import ScanCounts
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.inline_workers import use_inline_workers
+from tests.support.one_image import build_curves_work
+from tests.support.searches import build_small_vit
 from tests.support.wandb_files import read_wandb_run
 
 pytestmark = pytest.mark.thorough
@@ -55,7 +63,8 @@ def test_the_terminal_gives_the_table_the_curves_and_the_best_method(output):
 
 
 def test_the_results_are_logged_offline_by_default(output):
-    assert "To upload it, run: pixel-quorum sync out=out" in output
+    for text in (output, capture(aggregate, "out=out")):
+        assert "To upload it, run: pixel-quorum sync out=out" in text
     keys = " ".join(
         read_wandb_run(max(Path("out/wandb").glob("offline-run-*")))["state"]["summary"]
     )
@@ -102,9 +111,15 @@ def test_show_prints_the_gains_and_writes_the_format_of_its_file(output):
         capture(show, "out=out", "key=cat/000", "file=one.docx")
 
 
-def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(output, capsys):
-    model = ("model=test_vit", "model.weights=random", "label_check=skip", "dataset.limit=1")
-    settings = ("pets", *model, "players.grid=5", "methods=[random_0]", "out=vit")
-    for masking, is_named in (("zero", True), ("blur", False)):
-        run_job_inline("run", *settings, f"masking={masking}")
-        assert ("masking=token_drop" in capsys.readouterr().out) == is_named
+@pytest.mark.parametrize(
+    ("masking", "grid", "is_named"), [(Zero(), 2, True), (Blur(), 2, False), (Zero(), 3, False)]
+)
+def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(
+    masking, grid, is_named, capsys
+):
+    """A grid of 3 cuts through the model's tokens, which therefore cannot be dropped."""
+    settings = {"masking": masking, "curve_masking": masking, "players": PatchGrid(grid=grid)}
+    work = build_curves_work(build_small_vit(), methods={"moxi": Fast()}, **settings)
+    worklist = SimpleNamespace(work=work, counts=ScanCounts(), is_scanned=True)
+    run.RunAnnouncer(SimpleNamespace(name="pets"), is_local=False)(worklist)
+    assert ("masking=token_drop" in capsys.readouterr().out) == is_named

@@ -25,7 +25,9 @@ logger = logging.getLogger(__name__)
 
 STYLES_FILE_STEM = "method_styles"
 CONTROL_COLOUR = "#8a93a1"
-USUAL_COLOURS = dict(zip(("moxi", "smdl", "gradcam", "rollout"), figures.COLOURS, strict=False))
+USUAL_COLOURS: Mapping[str, str] = dict(
+    zip(("moxi", "smdl", "gradcam", "rollout"), figures.COLOURS, strict=False)
+)
 """The colour of the first method whose name begins with each word, so that runs look alike."""
 DEFAULT_NAMES = {
     "moxi_fast": "MoXI (fast)",

@@ -103,7 +103,7 @@ class Captum(ScoringMethod):
     def _find_layer(self, model: Model) -> nn.Module:
         """Return the module that `layer` names, or else the model's feature layer."""
         if self.layer is None:
-            return model.feature_map.layer
+            return model.module.get_submodule(model.feature_map.layer)
         modules = dict(model.module.named_modules())
         if self.layer not in modules:
             suggestion = suggest_names(self.layer, list(filter(None, modules)))

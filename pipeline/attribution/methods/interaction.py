@@ -50,7 +50,7 @@ class SinglePlayerValues:
 
     def __init__(self, n_players: int):
         self._n_players = n_players
-        self._values_N: dict[Objective, Tensor] = {
+        self._values_N: dict[str, Tensor] = {
             objective: torch.full((n_players,), torch.nan, dtype=torch.float32)
             for objective in OBJECTIVES
         }

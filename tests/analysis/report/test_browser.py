@@ -38,6 +38,15 @@ VIEWS = ("overview", "images", "mistakes", "failures", "provenance")
 SETTINGS = {"subset": "all", "grid": 21, "resamples": 50, "confidence": 0.95, "seed": 0}
 
 
+def build_own_values(order_N, log_odds_G, rises: bool) -> dict:
+    """Split every step of a curve evenly into the player's own value and its interaction."""
+    half_step_N = np.diff(log_odds_G) / 2
+    own_N = np.empty(N_PLAYERS)
+    own_N[order_N] = half_step_N if rises else -half_step_N
+    interaction_N = half_step_N if rises else half_step_N / np.arange(N_PLAYERS, 0, -1)
+    return {"own_value": own_N.tolist(), "interaction": interaction_N.tolist()}
+
+
 def build_curve_rows(method: str, seed: int, power: float) -> list[dict]:
     """Build curves that improve with `power`. Every sixth image is misclassified."""
     fraction_G, rows = np.linspace(0, 1, N_PLAYERS + 1), []
@@ -48,6 +57,7 @@ def build_curve_rows(method: str, seed: int, power: float) -> list[dict]:
             rises = objective == "insertion"
             y_G = 0.01 + top * (fraction_G ** (1 / power) if rises else (1 - fraction_G) ** power)
             top1_G = (y_G > 0.5) & ~(is_mistake & (fraction_G == (1 if rises else 0)))
+            order_N, log_odds_G = rng.permutation(N_PLAYERS), np.log(y_G / (1 - y_G))
             rows.append(
                 make_curve_row(key, method, method, objective=objective, n_players=N_PLAYERS)
                 | {
@@ -55,10 +65,11 @@ def build_curve_rows(method: str, seed: int, power: float) -> list[dict]:
                     "target": 1 + i % 3,
                     "prediction": 1 + i % 3 + 7 * is_mistake,
                 }
-                | {"order": rng.permutation(N_PLAYERS).tolist(), "fraction": fraction_G.tolist()}
-                | {"probability": y_G.tolist(), "log_odds": np.log(y_G / (1 - y_G)).tolist()}
+                | {"order": order_N.tolist(), "fraction": fraction_G.tolist()}
+                | {"probability": y_G.tolist(), "log_odds": log_odds_G.tolist()}
                 | {"top1": top1_G.tolist(), "flip": int(np.argmax(top1_G == rises))}
                 | {"auc_probability": float(np.trapezoid(y_G, fraction_G))}
+                | (build_own_values(order_N, log_odds_G, rises) if method == "moxi" else {})
             )
     return rows
 
@@ -195,9 +206,10 @@ def test_views_are_accessible_and_fit_the_screen(tab):
 
 
 def test_overview_card_opens_the_decisive_step(tab):
-    cards = tab.locator(".front a")
+    cards = tab.locator("[data-front] a")
     assert cards.count() == 8
-    tab.wait_for_function("document.querySelector('.front span').textContent.includes(' of 16')")
+    cards.first.scroll_into_view_if_needed()
+    tab.wait_for_selector("[data-front] span:has-text(' of 16')")
     needed, probability = cards.first.locator("span").first.inner_text().split(", probability ")
     cards.first.click()
     tab.wait_for_selector(".stage canvas[data-k]")
@@ -311,23 +323,42 @@ def test_clicking_a_header_sorts_the_table_in_both_directions(tab):
         assert numbers == sorted(numbers, reverse=direction == "descending") and len(numbers) == 8
 
 
-def test_curves_switch_between_objectives_quantities_and_images(tab):
-    plot = tab.locator(".curves .plot")
+def test_the_first_screen_has_the_table_and_both_curves_side_by_side(tab):
+    table = tab.locator(".result table").first
+    assert "insertion AUC" in table.inner_text() and "deletion AUC" in table.inner_text()
+    left, right = (plot.bounding_box() for plot in tab.locator(".curves .plot").all())
+    assert left["y"] == right["y"] and left["x"] + left["width"] <= right["x"]
+    assert table.bounding_box()["y"] < left["y"] and left["y"] + left["height"] <= 900
+
+
+def test_interactions_are_drawn_and_link_to_their_images(tab):
+    section = tab.get_by_role("region", name="Interactions", exact=True)
+    headings = section.locator("h3").all_inner_texts()
+    assert len(headings) == 2 and all("interactions carry 50%" in text for text in headings)
+    assert read_canvas(tab, "[data-interactions] canvas") != read_canvas(
+        tab, "[data-interactions] canvas", 1
+    )
+    section.locator("[data-listed] a").first.click()
+    tab.wait_for_selector(".stage canvas[data-k]")
+    assert tab.get_by_label("order of", exact=True).input_value() == "moxi"
+
+
+def test_curves_switch_between_quantities_and_images(tab):
+    plot = tab.locator("[data-objective=deletion] .plot")
     labels = {plot.get_attribute("aria-label")}
     for name, value in (("quantity", "top1"), ("quantity", "log_odds"), ("images", "wrong")):
         tab.locator(".curves").get_by_label(name, exact=True).select_option(value)
         labels.add(plot.get_attribute("aria-label"))
-    tab.locator(".curves").get_by_label("objective", exact=True).select_option("deletion")
     label = plot.get_attribute("aria-label")
     assert (
         label.startswith("log-odds of the target along deletion, misclassified: ")
         and len(labels) == 4
     )
-    legend = tab.locator(".curves .legend button")
+    legend = tab.locator(".curves [data-objective=insertion] .legend button")
     assert [text.strip() for text in legend.all_inner_texts()] == [
         "moxi",
-        "gradcam",
-        "random (2 seeds)",
+        "Grad-CAM",
+        "Random (2 seeds)",
     ]
     before = read_canvas(tab, ".curves canvas")
     legend.first.click()

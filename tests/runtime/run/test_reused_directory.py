@@ -438,7 +438,7 @@ def test_report_covers_working_methods_when_one_fails(monkeypatch, capsys):
     break_gradcam(monkeypatch, in_dry_run=False)
     with pytest.raises(RunError, match="The method is broken"):
         compute(Collection("list"), "methods=[moxi_fast,gradcam]", command=run)
-    assert "in the order of moxi_fast" in read_answer(capsys)
+    assert "in the order of MoXI (fast)" in read_answer(capsys)
     counts = {row["method"]: (row["n"], row["failed"]) for row in read_summary("kept")}
     assert counts == {"moxi_fast": (5, 0), "gradcam": (0, 5)}
 

@@ -69,6 +69,11 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     )
 
 
+def test_too_few_images_promise_no_number_that_would_settle_it(tmp_path):
+    (best,) = find_best_methods(write_run(tmp_path, {"a": [0.8, 0.7, 0.9], "b": [0.3, 0.4, 0.2]}))
+    assert "3 images are too few" in best.text and "settle" not in best.text
+
+
 def test_win_over_control_is_reported_when_methods_tie(tmp_path):
     """Three equally good methods are far ahead of a random order on eight images."""
     rng = np.random.default_rng(1)

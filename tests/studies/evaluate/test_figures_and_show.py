@@ -63,6 +63,7 @@ def test_figures_are_reproducible_in_every_format_and_width(aggregated_run, caps
                 for quantity in ("probability", "top1")
             ),
             *(f"{quantity}_double" for quantity in ("probability", "top1")),
+            *("insertion_grid", "deletion_grid"),
         )
         for extension in ("pdf", "svg", "png")
     }
@@ -75,7 +76,7 @@ def test_figures_are_reproducible_in_every_format_and_width(aggregated_run, caps
     assert list(widths.values()) == pytest.approx([3.25, 6.75], abs=0.01)
     with open(aggregated_run.path("figures", "probability_double.svg")) as file:
         svg = file.read()
-    assert "gradcam" in svg and "probability of the target" in svg, "Labels must remain text."
+    assert "Grad-CAM" in svg and "probability of the target" in svg, "Labels must remain text."
     with open(aggregated_run.path("figures", "probability_double.pdf"), "rb") as file:
         first_pdf = file.read()
     assert b"/Type3" not in first_pdf

@@ -109,7 +109,9 @@ class BestMethod:
     def more_images_text(self) -> str:
         """A sentence on how many more images would separate the top two, or an empty string."""
         runner_up = self.rivals[0]
-        if not (runner_up.tied and runner_up.difference and runner_up.more_images):
+        if self.too_few_note or not (
+            runner_up.tied and runner_up.difference and runner_up.more_images
+        ):
             return ""
         count = round_to_two_digits(runner_up.more_images)
         return f"About {count:,} more {'image' if count == 1 else 'images'} would settle it."

@@ -29,6 +29,10 @@ PANEL_SIZE_INCHES = 2.4
 TITLE_HEIGHT_INCHES = 0.7
 CURVES_HEIGHT_INCHES = 2.6
 TITLE_LINE_LENGTH = 42
+PANELS_CAPTION = (
+    "The bright players are those that an order inserts or deletes up to its flip, the first "
+    "brightest. The patches of a grid are numbered row by row from 0."
+)
 
 TRACKED_COLUMNS = (
     "key",
@@ -185,6 +189,7 @@ def _draw_panels(figure: Any, grid: Sequence[Sequence[Panel | None]], styles: Me
             title = styles.format_title(panel["title"]) if "row" in panel else panel["title"]
             lines = wrap(title, TITLE_LINE_LENGTH) + wrap(panel["caption"], TITLE_LINE_LENGTH)
             axes.set_title(figures.escape_math("\n".join(lines)), fontsize=7, loc="left")
+    figure.supxlabel(PANELS_CAPTION, fontsize=7)
 
 
 def _draw_curves(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
@@ -230,7 +235,9 @@ def _get_first_gains(row: GalleryRow) -> StepGains:
 def _format_gains_title(row: GalleryRow, styles: MethodStyles) -> str:
     """Name a row's method, and say what the gain of a step is."""
     change = "rise" if row["objective"] == "insertion" else "fall"
-    return f"{styles.format_title(row['title'])}, {row['objective']}: the {change} at each step"
+    return (
+        f"{styles.format_title(row['title'])}, {row['objective']}: the {change} in its first steps"
+    )
 
 
 def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:

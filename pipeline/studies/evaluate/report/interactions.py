@@ -65,8 +65,9 @@ def build_interaction_charts(aggregate: CurvesAggregate) -> list[Chart]:
     charts: dict[tuple[str, str], dict[str, Band]] = {}
     for summary in aggregate.interactions:
         lines = charts.setdefault((summary.objective, summary.quantity), {})
-        lines[f"{summary.name.title}, {REAL_CURVE_TITLE}"] = summary.real_curve
-        lines[f"{summary.name.title}, {OWN_CURVE_TITLE}"] = summary.own_curve
+        name = aggregate.styles.format_title(summary.name.title)
+        lines[f"{name}, {REAL_CURVE_TITLE}"] = summary.real_curve
+        lines[f"{name}, {OWN_CURVE_TITLE}"] = summary.own_curve
     return [
         Chart(
             name=f"{objective}_interactions",
@@ -111,7 +112,7 @@ def _iter_example_rows(aggregate: CurvesAggregate, gallery: Gallery) -> Iterator
     """Yield the pictures and the share of each example that can still be read."""
     images = list(dict.fromkeys(list_example_images(aggregate)))
     rows = aggregate.stored_rows.read_full_rows(images).to_pylist()
-    rows_by_id = {
+    rows_by_id: dict[tuple[str, ...], dict[str, Any]] = {
         (row["fingerprint"], row["objective"], row["dataset"], row["shard"], row["key"]): row
         for row in rows
     }
