@@ -10,7 +10,7 @@ The tables for a paper are in <out>/tables.
 """
 
 import sys
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import chain
 from typing import TYPE_CHECKING, Any
@@ -68,12 +68,21 @@ def main(settings: dict[str, Any]) -> None:
         if curve.subset == config.subset and curve.quantity in config.quantities
     ]
     styles = MethodStyles.load(run, [curve.name.method for curve in all_curves])
-    curve_figures = paper.draw_paper_figures(curves, config.single, config.double, styles)
-    for name, figure in chain(curve_figures, draw_grids(config, styles)):
-        for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
-            path = run.path("figures", f"{name}.{extension}")
-            run.write(path, content)
-            print(path)
+
+    def save(named_figures: "Iterable[tuple[str, Figure]]") -> None:
+        for name, figure in named_figures:
+            for extension, content in paper.render_figure_files(figure, config.formats, config.dpi):
+                path = run.path("figures", f"{name}.{extension}")
+                run.write(path, content)
+                print(path)
+
+    save(paper.draw_paper_figures(curves, config.single, config.double, styles))
+    try:
+        save(draw_grids(config, styles))
+    except UsageError as error:  # Unlike the curves, the grids need the run's plugins.
+        if config.keys:
+            raise
+        print(f"warning: The grids of images are left out. {error}", file=sys.stderr)
 
 
 def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":

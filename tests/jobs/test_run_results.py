@@ -12,6 +12,7 @@ import torch
 
 from jobs import aggregate, figures, run, show
 from pipeline.analysis.report import paper
+from pipeline.analysis.report.gallery import Gallery
 from pipeline.analysis.report.method_styles import MethodStyles
 from pipeline.attribution.methods.fast import Fast
 from pipeline.core.storage import Storage
@@ -94,6 +95,17 @@ def test_a_method_has_one_name_and_one_colour_in_the_report_and_in_later_figures
         (line,) = figure.axes[0].get_lines()
         assert line.get_label() == name
         assert f'"colour":"{line.get_color()}"' in page.partition(f'"{method}":{{"name"')[2][:80]
+
+
+def test_figures_draws_the_curves_even_if_the_grids_need_a_plugin(output, monkeypatch, capsys):
+    def refuse(*_):
+        raise UsageError("Add the package to plugins.")
+
+    monkeypatch.setattr(Gallery, "build_entry", refuse)
+    assert "probability_double.svg" in capture(figures, "out=out", "formats=[svg]")
+    assert "grids of images are left out. Add the package" in capsys.readouterr().err
+    with pytest.raises(UsageError, match="Add the package"):
+        capture(figures, "out=out", "formats=[svg]", "keys=[cat/000]")
 
 
 def test_figures_draws_a_grid_of_the_chosen_images(output):

@@ -95,7 +95,8 @@ def _read_version(storage: Storage, name: str, entry: Mapping[str, Any]) -> list
         return [entry.get("size"), *versions]
 
     def hash_file() -> str:
-        with storage.fs.open(storage.path(name), "rb") as file:
+        file: Any = storage.fs.open(storage.path(name), "rb")
+        with file:
             return hashlib.file_digest(file, "sha256").hexdigest()
 
     return [call_with_retries(hash_file)]

@@ -83,6 +83,13 @@ def test_a_smaller_command_keeps_the_rows_of_the_other_images(monkeypatch):
     assert sum(row.get("own_value") is not None for row in after) == 2
 
 
+def test_a_recommendation_from_stored_rows_computes_nothing():
+    before = read_curves()
+    same_rows = ("methods=[moxi_fast,gradcam,random_0]", "dataset.seed=null")
+    assert run_job_inline("recommend", *CURVES, *same_rows, "out=curves") == 0
+    assert read_curves() == before
+
+
 def test_an_interruption_before_the_old_rows_are_removed_leaves_no_duplicate(monkeypatch):
     before = read_curves()
     with monkeypatch.context() as patch:
