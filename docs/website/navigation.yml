@@ -4,6 +4,7 @@ subtrees:
   - caption: Start
     entries:
       - file: docs/installing.md
+      - file: docs/pipeline.md
       - file: docs/tutorial.md
   - caption: Guides
     entries:
