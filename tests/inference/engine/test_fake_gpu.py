@@ -5,6 +5,7 @@ a real GPU these faults fail or are slow, but a CPU hides them. `test_gpu` uses 
 """
 
 from collections.abc import Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -13,6 +14,7 @@ import pytest
 import torch
 
 from pipeline.api.presets import build_preset
+from pipeline.attribution.methods import captum
 from pipeline.core.components import describe_component
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine, ObjectRows, PerRowProgram, Request
@@ -85,8 +87,12 @@ def dry_run_or_skip(model, *, masking: str, method: str, judge: str = "regions")
 
 
 @pytest.mark.thorough
-def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, subtests) -> None:
+def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, subtests) -> None:
+    # The fake GPU has no random generator of its own.
+    monkeypatch.setattr(captum, "_seed_global_generators", lambda *_: nullcontext())
     for method in list_distinct_presets("methods"):
+        if method == "heatmaps":  # It reads files, and does not use the model.
+            continue
         with subtests.test(method):
             dry_run_or_skip(
                 gpu_model, masking=NETWORKS[gpu_model.name.partition("@")[0]], method=method
