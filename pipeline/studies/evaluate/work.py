@@ -437,7 +437,7 @@ class CurvesWork(Explainer, Work):
         return method_name in self.completed_methods and stored_row["own_value"] is None
 
     def _restore_row(self, method_name: str, stored_row: Row) -> OrderResult:
-        """Rebuild a stored order. If the row only lacks its interactions, keep its score too."""
+        """Read the order of a stored row, with its curve if the row lacks only interactions."""
         order = restore_order(stored_row)
         is_own_row = stored_row["fingerprint"] == self.fingerprints[method_name]
         if is_own_row and self._lacks_interactions(method_name, stored_row):

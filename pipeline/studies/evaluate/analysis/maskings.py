@@ -70,8 +70,8 @@ class MaskingComparison:
 
 
 @dataclass(frozen=True)
-class _Column:
-    """The values of one method under one masking and objective, by the number of the image."""
+class _MethodScores:
+    """The score of each image for one method, under one masking and objective."""
 
     group: ComparisonGroup
     member: int
@@ -176,10 +176,10 @@ def _compare_setup(
 
 def _collect_columns(
     scored_rows: ScoredRows, groups: Sequence[ComparisonGroup]
-) -> tuple[dict[str, dict[tuple[str, str], _Column]], dict[str, str | None]]:
+) -> tuple[dict[str, dict[tuple[str, str], _MethodScores]], dict[str, str | None]]:
     """Return each method's values by masking and objective, and the masking that it has used."""
     masking_by_fingerprint = {key["fingerprint"]: key["masking"] for key in scored_rows.keys}
-    columns_by_title: dict[str, dict[tuple[str, str], _Column]] = {}
+    columns_by_title: dict[str, dict[tuple[str, str], _MethodScores]] = {}
     used_maskings: dict[str, str | None] = {}
     for group in groups:
         curve_masking, objective = str(group.labels["curve_masking"]), group.labels["objective"]
@@ -188,7 +188,9 @@ def _collect_columns(
                 f", {LABEL_HEADINGS['curve_masking']} {curve_masking}", "", 1
             )
             title = shorten_title(title, [str(group.labels[label]) for label in SETUP_LABELS])
-            columns_by_title.setdefault(title, {})[curve_masking, objective] = _Column(group, index)
+            columns_by_title.setdefault(title, {})[curve_masking, objective] = _MethodScores(
+                group, index
+            )
             fingerprint = member.fingerprints[0]
             method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
             is_user = uses_masking(method)

@@ -233,7 +233,7 @@ def _get_first_gains(row: GalleryRow) -> StepGains:
 
 
 def _format_gains_title(row: GalleryRow, styles: MethodStyles) -> str:
-    """Name a row's method, and say what the gain of a step is."""
+    """Return the title of the chart and the table of gains: the method and the objective."""
     change = "rise" if row["objective"] == "insertion" else "fall"
     return (
         f"{styles.format_title(row['title'])}, {row['objective']}: the {change} in its first steps"
