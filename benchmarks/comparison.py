@@ -8,7 +8,7 @@ no method has seen. The command prints a Markdown table. If you run it again, al
 it computes only what is missing.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 
 import numpy as np
@@ -16,6 +16,7 @@ import numpy as np
 from benchmarks.orders import (
     OrderMeasurement,
     Results,
+    Row,
     build_parser,
     format_mean,
     load_bench,
@@ -36,7 +37,6 @@ TRANSFORMER_METHODS = ("legrad", "chefer")
 N_SAMPLES = 350
 """The forward passes of a method that samples, which are about those of the reference."""
 N_CURVE_INTERVALS = 10
-AUC_COLUMNS = ("auc", "second_auc")
 
 
 def build_method(name: str) -> Method:
@@ -54,9 +54,13 @@ def choose_curve_steps(n_players: int) -> tuple[int, ...]:
     return tuple(sorted({max(1, round(fraction * n_players)) for fraction in fractions.tolist()}))
 
 
-def _compute_quality(aucs: Mapping[str, float]) -> float:
-    """Return the mean of the insertion AUC and of 1 minus the deletion AUC."""
-    return (aucs["insertion"] + 1 - aucs["deletion"]) / 2
+def list_qualities(row: Row) -> list[float]:
+    """Return a row's quality under the bench's masking, and then under each other masking.
+
+    The quality is the mean of the insertion AUC and of 1 minus the deletion AUC.
+    """
+    all_aucs = (row["auc"], *row["other_aucs"])
+    return [(aucs["insertion"] + 1 - aucs["deletion"]) / 2 for aucs in all_aucs]
 
 
 def build_table(results: Results, masking_names: Sequence[str], title: str) -> Table:
@@ -72,10 +76,8 @@ def build_table(results: Results, masking_names: Sequence[str], title: str) -> T
         forwards = np.mean([row["total_forwards"] for row, _ in pairs])
         cells = [f"`{name}`", str(len(pairs)), f"{forwards:,.0f}"]
         gains = []
-        for column in AUC_COLUMNS:
-            quality_n2 = np.array(
-                [[_compute_quality(row[column]) for row in pair] for pair in pairs]
-            )
+        quality_n2M = np.array([[list_qualities(row) for row in pair] for pair in pairs])
+        for quality_n2 in quality_n2M.transpose(2, 0, 1):
             gains = (quality_n2[:, 0] - quality_n2[:, 1]).tolist()
             cells.append(f"{quality_n2[:, 0].mean():.3f}")
             cells.append("" if name == REFERENCE else format_mean(gains, signed=True))
@@ -103,7 +105,7 @@ def main() -> None:
     steps = None if options.all_steps else choose_curve_steps(options.grid**2)
     measurements = {
         name: OrderMeasurement(
-            method=build_method(name), steps=steps, second_masking=second_masking
+            method=build_method(name), steps=steps, other_maskings=(second_masking,)
         )
         for name in (REFERENCE, *(options.methods or COMMON_METHODS + own_methods))
     }

@@ -11,7 +11,7 @@ import argparse
 import json
 import sys
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
@@ -28,6 +28,7 @@ from pipeline.api.presets import build_model_component, resolve_component
 from pipeline.attribution.methods import Method
 from pipeline.attribution.metrics.curves import compute_auc
 from pipeline.core.components import build_component, compute_fingerprint, describe_component
+from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
@@ -37,6 +38,7 @@ from pipeline.inference.game.queries import VariantGameQuery
 from pipeline.inference.game.session import EngineCoroutine, ImageSession
 from pipeline.inference.masking import Masking
 from pipeline.inference.players import Players, View, build_prefix_coalitions
+from pipeline.inference.players.view import Donor
 from pipeline.models import Model
 from pipeline.studies.base.work.loading import read_image
 
@@ -59,6 +61,7 @@ class TargetImage(NamedTuple):
     content: str
     image_CHW: Tensor
     target: int
+    sample: Sample | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,32 +71,46 @@ class OrderMeasurement:
     Attributes:
         steps: The numbers of picked players at which a curve is evaluated between its two ends.
             None evaluates every step.
-        second_masking: A masking that the method does not see, under which the orders are scored
-            again.
+        search_masking: The masking under which the method runs, in a game that shares no cache
+            with other methods. None uses the bench's masking and the shared cache.
+        other_maskings: Further maskings under which the orders are scored.
     """
 
     method: Method
     steps: tuple[int, ...] | None = None
-    second_masking: Masking | None = None
+    search_masking: Masking | None = None
+    other_maskings: tuple[Masking, ...] = ()
 
     def measure(self, game: Game) -> GameCoroutine:
         """Run the method, and score its orders.
 
         Returns:
-            A row. `auc`, `second_auc` and `forwards` each have a value for every objective of the
-            method. `total_forwards` counts an order that serves both objectives once.
+            A row. `orders`, `forwards`, `auc` and each item of `other_aucs` have a value for every
+            objective of the method. `total_forwards` counts an order that serves both objectives
+            once. `cpu_seconds` is the time of the method, which a shared cache shortens.
         """
-        explanation = yield from self.method.explain(game)
+        start = time.process_time()
+        if self.search_masking is None:
+            explanation = yield from self.method.explain(game)
+        else:
+            explanation = yield VariantGameQuery(self.method.explain, masking=self.search_masking)
+        cpu_seconds = time.process_time() - start
         orders: dict[Objective, list[int]] = {
             objective: result.order for objective, result in explanation.items()
         }
         forwards = {objective: result.evaluations for objective, result in explanation.items()}
         forwards_by_order = {tuple(orders[objective]): forwards[objective] for objective in orders}
-        row: Row = {"forwards": forwards, "total_forwards": sum(forwards_by_order.values())}
+        row: Row = {
+            "orders": orders,
+            "forwards": forwards,
+            "total_forwards": sum(forwards_by_order.values()),
+            "cpu_seconds": cpu_seconds,
+        }
         score = partial(self._score_orders, orders)
         row["auc"] = yield from score(game)
-        if self.second_masking is not None:
-            row["second_auc"] = yield VariantGameQuery(score, masking=self.second_masking)
+        row["other_aucs"] = []
+        for masking in self.other_maskings:
+            row["other_aucs"].append((yield VariantGameQuery(score, masking=masking)))
         return row
 
     def _score_orders(self, orders: Mapping[Objective, list[int]], game: Game) -> GameCoroutine:
@@ -138,24 +155,34 @@ class RowFile:
 
 @dataclass(frozen=True, kw_only=True)
 class Bench:
-    """A model with the players and the masking under which the methods run."""
+    """A model with the players and the masking under which the methods run.
+
+    Attributes:
+        donors: The images from which the masking `donors` fills.
+    """
 
     model: Model
     players: Players
     masking: Masking
+    donors: Sequence[Donor] | None = None
 
     def measure(
-        self, measurements: Mapping[str, OrderMeasurement], options: argparse.Namespace
+        self,
+        measurements: Mapping[str, OrderMeasurement],
+        options: argparse.Namespace,
+        images: Iterable[TargetImage] | None = None,
     ) -> Results:
         """Compute the missing rows, one image after the other, with the progress on stderr.
 
-        The result lacks an image for a method that has failed on it.
+        By default, the images are those of `options.data` that the model classifies correctly. The
+        result lacks an image for a method that has failed on it.
         """
         file = RowFile(options.out / "rows.jsonl")
         engine = Engine(self.model)
         results: Results = {name: {} for name in measurements}
-        images = islice(draw_correct_images(self.model, options.data), options.images)
-        for number, image in enumerate(images, start=1):
+        if images is None:
+            images = draw_correct_images(self.model, options.data)
+        for number, image in enumerate(islice(images, options.images), start=1):
             fingerprints = {
                 name: self._compute_fingerprint(image, measurement)
                 for name, measurement in measurements.items()
@@ -202,7 +229,7 @@ class Bench:
                     row = {"error": str(error)}
                 file.append(fingerprint, row)
 
-        view = View(image.image_CHW, self.model.preprocessing)
+        view = View(image.image_CHW, self.model.preprocessing, image.sample, donors=self.donors)
         session = ImageSession(self.model, view, self.players(view), image.key)
         yield from session.evaluate_full_image(self.masking, image.target)
         game = yield from session.open_game(self.masking)
@@ -275,7 +302,7 @@ def draw_correct_images(model: Model, shards: str) -> Iterator[TargetImage]:
             prediction = int(model.logits(image_CHW[None]).argmax())
         if sample.label in (None, prediction):
             has_yielded = True
-            yield TargetImage(ref.key, sample.content, image_CHW, prediction)
+            yield TargetImage(ref.key, sample.content, image_CHW, prediction, sample)
     if not has_yielded:
         raise SystemExit(
             f"--data {shards}: The model classifies none of these images correctly. Check that "

@@ -40,7 +40,8 @@ GROUPS = {
 """Folders of conf/ with a page each."""
 
 RECOMMENDED = {
-    "methods": "moxi_fast smdl_fast kernel_shap lime rise_players gradcam integrated_gradients lrp "
+    "methods": "moxi_fast moxi_robust smdl_fast kernel_shap lime rise_players gradcam "
+    "integrated_gradients lrp "
     "legrad chefer",
 }
 """Presets to start with. They come first on their page, in the order of docs/choosing.md."""

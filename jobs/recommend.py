@@ -118,6 +118,10 @@ def choose_curve_masking(settings: Mapping[str, Any]) -> dict[str, Any]:
         if stored.get("masking") == masking and stored.get("curve_masking"):
             return stored["curve_masking"]
     name = "zero" if masking["_target_"].endswith((".Blur", ".TokenDrop")) else "blur"
+    if any(
+        method.get("_target_", "").endswith(".Robust") for method in settings["methods"].values()
+    ):
+        name = "linear_imputation"  # That search uses blur too.
     return upgrade_settings(load_preset("masking", name))
 
 

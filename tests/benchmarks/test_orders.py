@@ -71,7 +71,7 @@ def test_more_images_and_other_settings_compute_only_what_is_missing(tmp_path):
     bench = Bench(model=build_small_vit(), players=PatchGrid(grid=2), masking=TokenDrop())
     measurements = {
         "failing": OrderMeasurement(method=Failing()),  # type: ignore[arg-type]
-        "moxi": replace(MOXI, second_masking=Black()),
+        "moxi": replace(MOXI, other_maskings=(Black(),)),
     }
 
     def measure(bench, images, no_run=False):
@@ -84,14 +84,14 @@ def test_more_images_and_other_settings_compute_only_what_is_missing(tmp_path):
     results = measure(bench, 2)
     assert len(results["moxi"]) == 2 and not results["failing"]
     assert len((tmp_path / "rows.jsonl").read_text().strip().splitlines()) == 4
-    assert all(row["auc"] != row["second_auc"] for row in results["moxi"].values())
+    assert all(row["auc"] != row["other_aucs"][0] for row in results["moxi"].values())
     assert not measure(replace(bench, masking=Black()), 2, no_run=True)["moxi"]
 
 
 def build_row(insertion, deletion):
     aucs = {"insertion": insertion, "deletion": deletion}
     forwards = dict.fromkeys(OBJECTIVES, 5)
-    return {"auc": aucs, "second_auc": aucs, "forwards": forwards, "total_forwards": 10}
+    return {"auc": aucs, "other_aucs": [aucs], "forwards": forwards, "total_forwards": 10}
 
 
 def test_a_loss_is_positive_for_both_objectives_if_exact_search_is_better():

@@ -31,6 +31,7 @@ USUAL_COLOURS: Mapping[str, str] = dict(
 """The colour of the first method whose name begins with each word, so that runs look alike."""
 DEFAULT_NAMES = {
     "moxi_fast": "MoXI (fast)",
+    "moxi_robust": "MoXI (robust)",
     "moxi_insertion": "MoXI (insertion)",
     "moxi_deletion": "MoXI (deletion)",
     "moxi_minus": "MoXI(-)",

@@ -74,6 +74,8 @@ class Method(Protocol):
     - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
     - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
       not evaluate every single player itself. The default is False.
+    - `other_maskings`: the maskings that it uses besides the run's. A comparison under several
+      maskings does not count them as unseen.
     """
 
     @property

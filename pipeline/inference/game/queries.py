@@ -67,7 +67,7 @@ class Coalitions:
 class VariantGameQuery:
     """A query that runs another coroutine in a variant of the current game.
 
-    The answer is the return value of that coroutine. The query has no coalitions of its own.
+    The answer is the return value of that coroutine.
 
     Attributes:
         play: A function that creates the coroutine from the variant's `Game`.
@@ -77,6 +77,7 @@ class VariantGameQuery:
         through: A function that replaces the program of each request, for example with a program
             that runs a modified model.
         image: A function that returns another image (C, H, W) to show instead of the current image.
+        sets: The number of coalitions that the query counts towards the cost of a method.
     """
 
     play: Callable[[Game], GameCoroutine]
@@ -84,7 +85,7 @@ class VariantGameQuery:
     masking: Any = None
     through: Callable[[Program], Program] | None = None
     image: Callable[[View], Tensor] | None = None
-    sets = 0
+    sets: int = 0
 
     def at(self, context: GameContext) -> Request:
         """Refuse the conversion, because `ImageSession.play` answers this query itself."""

@@ -8,6 +8,7 @@ import torch
 from torch import Tensor
 
 from .opencv_import import import_opencv
+from .regions import measure_borders
 
 
 def make_regions_connected(regions_HW: Tensor) -> Tensor:
@@ -22,7 +23,7 @@ def make_regions_connected(regions_HW: Tensor) -> Tensor:
     input must be on the CPU, and is not modified.
     """
     piece_HW, owner_P = _split_into_pieces(regions_HW.numpy())
-    first_E, second_E, length_E = _measure_borders(piece_HW)
+    first_E, second_E, length_E = measure_borders(piece_HW)
     n_regions = int(regions_HW.max()) + 1
     while (owner_P < 0).any():
         border_length_PN = np.zeros((len(owner_P), n_regions), dtype=np.int64)
@@ -67,15 +68,3 @@ def _label_components(regions_HW: np.ndarray) -> np.ndarray:
         labels_HW[inside_HW] = local_HW[inside_HW] + n_pieces - 1
         n_pieces += n_labels - 1
     return labels_HW
-
-
-def _measure_borders(piece_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
-    """Return both indices, the lower first, and the border length of all adjacent components."""
-    left_or_upper = np.concatenate([piece_HW[:, :-1].ravel(), piece_HW[:-1].ravel()])
-    right_or_lower = np.concatenate([piece_HW[:, 1:].ravel(), piece_HW[1:].ravel()])
-    lower_index = np.minimum(left_or_upper, right_or_lower)
-    higher_index = np.maximum(left_or_upper, right_or_lower)
-    n_pieces = int(piece_HW.max()) + 1
-    pair_codes = (lower_index * n_pieces + higher_index)[lower_index < higher_index]
-    pair_E, length_E = np.unique(pair_codes, return_counts=True)
-    return pair_E // n_pieces, pair_E % n_pieces, length_E

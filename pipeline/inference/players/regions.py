@@ -1,5 +1,6 @@
 """Helpers for regions: tensors (H, W) that hold the player of each pixel."""
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -16,6 +17,18 @@ def renumber_regions(labels_HW: Tensor) -> Tensor:
 def compute_area_fractions(regions_HW: Tensor) -> Tensor:
     """Compute the fraction of the image's pixels that each player covers, as float64 (N,)."""
     return regions_HW.flatten().bincount().double() / regions_HW.numel()
+
+
+def measure_borders(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Return both indices, the lower first, and the border length of all adjacent regions."""
+    left_or_upper = np.concatenate([regions_HW[:, :-1].ravel(), regions_HW[:-1].ravel()])
+    right_or_lower = np.concatenate([regions_HW[:, 1:].ravel(), regions_HW[1:].ravel()])
+    lower_index = np.minimum(left_or_upper, right_or_lower)
+    higher_index = np.maximum(left_or_upper, right_or_lower)
+    n_regions = int(regions_HW.max()) + 1
+    pair_codes = (lower_index * n_regions + higher_index)[lower_index < higher_index]
+    pair_E, length_E = np.unique(pair_codes, return_counts=True)
+    return pair_E // n_regions, pair_E % n_regions, length_E
 
 
 def build_grid_regions(grid: int, height: int, width: int) -> Tensor:

@@ -117,7 +117,9 @@ def test_stored_values_equal_a_plain_computation(name, side, masking, photograph
             assert row["interaction"][step] == pytest.approx((together - alone) / divisor, abs=1e-3)
 
 
-@pytest.mark.parametrize("method", ["moxi_fast", "moxi_backward", "moxi_deletion", "moxi_screened"])
+@pytest.mark.parametrize(
+    "method", ["moxi_fast", "moxi_robust", "moxi_backward", "moxi_deletion", "moxi_screened"]
+)
 def test_an_additive_model_has_no_interaction(method):
     network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(3 * 12 * 12, 2))
     result = explain(network, torch.randn(1, 3, 12, 12), method=method, grid=6)

@@ -15,7 +15,12 @@ from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
-CLASSES = {"search": "fast.Fast", "cam": "gradcam.GradCam", "control": "random.Random"}
+CLASSES = {
+    "search": "fast.Fast",
+    "cam": "gradcam.GradCam",
+    "control": "random.Random",
+    "robust": "robust.Robust",
+}
 QUALITIES = {
     "search": {"zero": 0.95, "blur": 0.6, "fog": 0.7},
     "cam": {"zero": 0.65, "blur": 0.7, "fog": 0.7},
@@ -54,6 +59,12 @@ def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_p
     assert "over control holds under every masking." in leads
     assert leads in summary.main_result and leads in summary.build_section(0).html
     assert summary.build_panels(0)["maskings/quality"].rows == table.records
+
+
+def test_the_second_masking_of_a_search_is_marked_and_does_not_rank(tmp_path):
+    qualities = QUALITIES | {"robust": {"zero": 0.9, "blur": 0.9, "fog": 0.6}}
+    rows = summarize(tmp_path, qualities).tables["maskings"].rows
+    assert rows[2][:5] == ["robust", "0.900*", "0.600", "0.900*", "0.600"]
 
 
 def test_too_few_images_prove_no_lead(tmp_path):

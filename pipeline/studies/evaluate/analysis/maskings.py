@@ -16,6 +16,7 @@ import numpy as np
 from ....analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
 from ....attribution.methods import HeatMap
 from ....attribution.methods.captum import Captum
+from ....core.components import get_component_name
 from ....inference.game import OBJECTIVES
 from ...base.titles import LABEL_HEADINGS, shorten_title
 from .comparison_groups import (
@@ -37,7 +38,7 @@ class MethodUnderMaskings:
 
     Attributes:
         title: The title of its rows, without the masking of their curves.
-        used_masking: The masking with which it found its orders, or None if it needs none.
+        used_maskings: The maskings with which it found its orders.
         quality: Its mean quality by masking.
         unseen_quality: Its mean quality over the unseen maskings.
         lead: The best method's lead in that mean, or None for the best method itself.
@@ -45,7 +46,7 @@ class MethodUnderMaskings:
     """
 
     title: str
-    used_masking: str | None
+    used_maskings: Sequence[str]
     quality: Mapping[str, float]
     unseen_quality: float
     lead: Estimate | None
@@ -125,7 +126,9 @@ def _compare_setup(
         for title, columns in columns_by_title.items()
         if len(columns) == len(maskings) * len(OBJECTIVES)
     ]
-    unseen = [name for name in maskings if all(used_maskings[title] != name for title in titles)]
+    unseen = [
+        name for name in maskings if all(name not in used_maskings[title] for title in titles)
+    ]
     if len(maskings) < 2 or len(titles) < 2 or not unseen:
         return None
     all_columns = [column for title in titles for column in columns_by_title[title].values()]
@@ -155,7 +158,7 @@ def _compare_setup(
     methods = [
         MethodUnderMaskings(
             title=title,
-            used_masking=used_maskings[title],
+            used_maskings=used_maskings[title],
             quality={name: float(compute_quality(title, [name]).mean()) for name in maskings},
             unseen_quality=float(compute_quality(title, unseen).mean()),
             lead=None if title == titles[0] else estimate_lead(title, unseen),
@@ -176,11 +179,11 @@ def _compare_setup(
 
 def _collect_columns(
     scored_rows: ScoredRows, groups: Sequence[ComparisonGroup]
-) -> tuple[dict[str, dict[tuple[str, str], _MethodScores]], dict[str, str | None]]:
-    """Return each method's values by masking and objective, and the masking that it has used."""
+) -> tuple[dict[str, dict[tuple[str, str], _MethodScores]], dict[str, list[str]]]:
+    """Return each method's values by masking and objective, and the maskings that it has used."""
     masking_by_fingerprint = {key["fingerprint"]: key["masking"] for key in scored_rows.keys}
     columns_by_title: dict[str, dict[tuple[str, str], _MethodScores]] = {}
-    used_maskings: dict[str, str | None] = {}
+    used_maskings: dict[str, list[str]] = {}
     for group in groups:
         curve_masking, objective = str(group.labels["curve_masking"]), group.labels["objective"]
         for index, member in enumerate(group.members):
@@ -193,6 +196,8 @@ def _collect_columns(
             )
             fingerprint = member.fingerprints[0]
             method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
-            is_user = uses_masking(method)
-            used_maskings[title] = masking_by_fingerprint[fingerprint] if is_user else None
+            used_maskings[title] = [
+                *([masking_by_fingerprint[fingerprint]] if uses_masking(method) else ()),
+                *map(get_component_name, getattr(method, "other_maskings", ())),
+            ]
     return columns_by_title, used_maskings

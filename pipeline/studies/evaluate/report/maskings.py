@@ -58,7 +58,7 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         [
             aggregate.styles.format_title(method.title),
             *(
-                f"{quality:.3f}{USED_MARK if name == method.used_masking else ''}"
+                f"{quality:.3f}{USED_MARK if name in method.used_maskings else ''}"
                 for name, quality in method.quality.items()
             ),
             f"{method.unseen_quality:.3f}",
@@ -69,7 +69,7 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
     context = f" ({comparison.group_label})" if comparison.group_label else ""
     caption = (
         "Mean of the insertion AUC and of 1 minus the deletion AUC under each masking, on "
-        f"{format_count(comparison.n, 'images')}{context}. A star marks the masking that a method "
+        f"{format_count(comparison.n, 'images')}{context}. A star marks a masking that a method "
         f"used. The unseen maskings are {' and '.join(comparison.unseen_maskings)}."
     )
     headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
@@ -82,7 +82,7 @@ def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) ->
     lead = method.lead
     return {
         "method": method.title,
-        "used_masking": method.used_masking,
+        "used_masking": " and ".join(method.used_maskings) or None,
         **{f"quality/{name}": quality for name, quality in method.quality.items()},
         "unseen_quality": method.unseen_quality,
         "lead": lead.mean if lead else math.nan,
