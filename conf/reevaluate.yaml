@@ -13,6 +13,7 @@ where: {}  # Selects rows if a directory has several configurations, such as +wh
 model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
   weights: null  # The new checkpoint: a file, or a folder that timm or transformers has saved.
   label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
+threshold: null  # The decision threshold of the checkpoint. null takes that of the baseline, except for the weights of its repair.
 shards: null  # The new location of the baseline's images. null means that they have not moved.
 tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
   accuracy: 0.02  # The fall of the accuracy on all labelled images, and of the balanced accuracy, precision, F1, AUROC and average precision. 0.02 is two percentage points.

@@ -17,6 +17,7 @@ from pixel_quorum.runtime.sweep.grid import iterate_combinations
 from pixel_quorum.runtime.tracking.metadata import get_directory_name
 from pixel_quorum.studies.findings.rows import EVIDENCE
 from pixel_quorum.studies.verdict.checkpoint_choice import Candidate, choose_checkpoint
+from pixel_quorum.studies.verdict.decision import EXIT_STATUSES
 from pixel_quorum.studies.verdict.results import Verdict
 
 from . import aggregate
@@ -27,10 +28,11 @@ MAX_NAME_LENGTH = 40
 
 def compare_audits(
     sweep: Sweep, audit: Callable[[dict[str, Any], str | None], Verdict | None]
-) -> None:
+) -> int:
     """Give each cell a run directory, and write the comparison into the first cell's `out`.
 
-    `audit` takes the settings, and the run directory of the previous cell.
+    `audit` takes the settings, and the run directory of the previous cell. The result is the exit
+    status that the requirements give for the chosen checkpoint.
     """
     cells = list(map(sweep.compose, iterate_combinations(sweep.axes)))
     for cell in cells:
@@ -61,6 +63,8 @@ def compare_audits(
     report_path = write_report(run, sections, confidence=confidence, title="Checkpoints")
     tracking.log_aggregation(shared, [summary])
     print(f"\n{summary.terminal_text}\n\nreport: {report_path}", flush=True)
+    chosen = next((record for record in summary.rows if record["chosen"]), summary.rows[0])
+    return EXIT_STATUSES[chosen["requirements"]]
 
 
 def _build_directory(out: str, name: str) -> str:

@@ -4,6 +4,8 @@ A first answer with the accuracy is printed as soon as every image is classified
 the accuracy, the groups of images on which the model fails, and the shortcuts behind its mistakes.
 It is printed, and written to the report and to <out>/report/verdict.json. Without boxes, a detector
 locates each object from its class name. With -m, several checkpoints are audited and compared.
+With require.<metric>=<minimum>, the exit status is 3 if the model misses a requirement, and 4 if
+the images cannot tell.
 
 Of a dataset with splits, the held-out images are judged. The training split, or train=<path>, is
 searched for copies of them and for their subjects, which dataset.identity names.
@@ -18,11 +20,13 @@ With evidence.enabled=false, the command ends after the verdict.
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
     pixel-quorum audit photos/ model=resnet18 model.weights=mine.pth evidence.enabled=false
     pixel-quorum audit -m photos/ model=resnet18 model.weights=a.pth,b.pth evidence.enabled=false
+    pixel-quorum audit photos/ model=resnet18 require.classes.recall=0.8 'require.checks=[leaks]'
     pixel-quorum audit val.csv train=train.csv model=mine.onnx dataset.identity=patient
     pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
 
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -102,6 +106,8 @@ class AuditConfig:
     second_masking: Any = None
     train: str | None = None
     threshold: float | None = setting(None, inside(0, 1))
+    require: dict[str, Any] = field(default_factory=dict)
+    checks: list[str] = field(default_factory=list)
     evidence: EvidenceConfig = field(default_factory=EvidenceConfig)
     findings: AuditFindingsConfig = field(default_factory=AuditFindingsConfig)
     engine: EngineConfig = field(default_factory=EngineConfig)
@@ -119,16 +125,26 @@ def run_sweep(sweep: Sweep) -> int:
     if {axis.option.lstrip("+").partition(".")[0] for axis in sweep.axes} == {"model"}:
         from ._checkpoints import compare_audits
 
-        compare_audits(sweep, audit_model)
-    else:
-        run_in_turn(sweep, audit_model)
-    return 0
+        return compare_audits(sweep, audit_model)
+    statuses: set[int] = set()
+    run_in_turn(sweep, lambda cell: statuses.add(_get_exit_status(cell, audit_model(cell))))
+    return min(statuses - {0}, default=0)
 
 
 @entry_point("audit", AuditConfig, sweep=run_sweep, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
-    """Audit one model."""
-    audit_model(settings)
+    """Audit one model. The exit status is 3 or 4 if it does not meet the requirements."""
+    if status := _get_exit_status(settings, audit_model(settings)):
+        sys.exit(status)
+
+
+def _get_exit_status(settings: Mapping[str, Any], verdict: "Verdict | None") -> int:
+    """Return the status that the requirements give. Without a verdict, they are undecided."""
+    from pixel_quorum.studies.verdict.decision import EXIT_STATUSES
+
+    if verdict is None:
+        return EXIT_STATUSES["undecided" if settings["require"] else None]
+    return verdict.assessment.exit_status
 
 
 def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdict | None":
@@ -157,6 +173,10 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
         raise UsageError(
             "threshold needs the scores that findings.enabled=false leaves out. Remove one of them."
         )
+    if config.require or config.checks:
+        from pixel_quorum.studies.verdict.steps import check_gate_settings
+
+        check_gate_settings(settings)
     run.check_run_directory(settings)
     tracking.check_tracker_available(settings)
     with share_listings():

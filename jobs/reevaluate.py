@@ -90,6 +90,7 @@ class ReevaluateConfig:
     promote: bool = False
     where: dict[str, Any] = field(default_factory=dict)
     model: dict[str, Any] = field(default_factory=dict)
+    threshold: float | None = setting(None, inside(0, 1))
     shards: Any = None
     tolerance: ToleranceConfig = field(default_factory=ToleranceConfig)
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
@@ -337,6 +338,7 @@ def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
         box_form=config.boxes.form,
         gallery=config.gallery,
         plugins=config.plugins,
+        threshold=config.threshold,
     )
 
 

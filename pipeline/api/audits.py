@@ -34,6 +34,7 @@ from ..models.timm import create_network, read_preprocessing
 from ..results.verification import read_last_accepted_settings
 from ..studies.audit.rows import AUDIT
 from ..studies.base import AggregationOptions, summarize_run
+from ..studies.verdict.decision import EXIT_STATUSES
 from ..studies.verdict.presentation import load_verdict, render_verdict_html
 from ..studies.verdict.results import Verdict
 from ..studies.verdict.sentences import format_verdict
@@ -104,7 +105,8 @@ def audit(
         verbose: Whether to print the command's output while it runs.
 
     Returns:
-        The verdict, with `accuracy`, `failure_groups` and `findings`.
+        The verdict, with `decision`, `problems`, `checks`, `accuracy`, `failure_groups` and
+        `findings`. A requirement that is missed makes the decision `blocked`, and raises nothing.
 
     Raises:
         UsageError: If the arguments cannot work, or if another class order or preprocessing fits
@@ -122,7 +124,8 @@ def audit(
     arguments = _prepare_arguments(model, stored, run, class_names, settings)
     if train is not None:
         arguments.append(f"train={_prepare_training_set(train, run)}")
-    run_command("audit", [*arguments, f"out={os.fspath(out)}", *settings], verbose=verbose)
+    arguments += [f"out={os.fspath(out)}", *settings]
+    run_command("audit", arguments, verbose=verbose, accepted_statuses=set(EXIT_STATUSES.values()))
     return load_audit_result(os.fspath(out))
 
 

@@ -1,6 +1,7 @@
 """Read the subject that each image shows, such as a patient, as `dataset.identity` describes."""
 
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import NamedTuple
@@ -17,6 +18,8 @@ from .shards import Shards
 NO_IDENTITY = "none"
 N_PROBED_SAMPLES = 200
 """Columns are recognised in this many samples, which are spread over the dataset."""
+MAX_NAME_PARTS = 3
+MIN_COMMON_WORD_SHARE = 0.9
 _USUAL_COLUMNS = (
     "identity",
     "(patient|subject|participant)(id|no|number)",
@@ -115,6 +118,26 @@ def build_path_reader(setting: str) -> Callable[[str], str]:
         return "/".join(filter(None, match.groups() or [match[0]])) if match else ""
 
     return search_file_name
+
+
+def list_path_settings(keys: Sequence[str]) -> list[str]:
+    """List the values of `dataset.identity` that could read subjects from the keys of some images.
+
+    They are the inner folders, the text before a word of nearly all names, and the first parts.
+    """
+    names = [key.rpartition("/")[2] for key in keys]
+    words = Counter(
+        word for name in names for word in dict.fromkeys(re.findall("[-_][A-Za-z]+", name))
+    )
+    common = [word for word, count in words.items() if count >= MIN_COMMON_WORD_SHARE * len(names)]
+    return [
+        *("-1", "-2"),
+        # An underscore in a key can be a dot in the file's name.
+        *(f"^(.+?){word.replace('_', '[_.]')}" for word in common[:MAX_NAME_PARTS]),
+        "^[^-_. ]+",
+        *(f"^(?:[^-_. ]+[-_. ]+){{{n_parts}}}" for n_parts in range(2, MAX_NAME_PARTS + 1)),
+        "^(.+)[-_ ]",
+    ]
 
 
 def _choose_setting(data: Shards, probed: Sequence[SampleRef]) -> tuple[str | None, list[str]]:

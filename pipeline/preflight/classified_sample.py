@@ -6,6 +6,7 @@ from itertools import islice
 
 import numpy as np
 import torch
+from scipy.special import logit
 from torch import Tensor
 
 from ..core.system.error_messages import format_one_line
@@ -33,8 +34,11 @@ class ClassifiedSample:
         failures: The errors of the images that were skipped.
     """
 
-    def __init__(self, model: Model, data: Shards, time_limit_s: float):
+    def __init__(
+        self, model: Model, data: Shards, time_limit_s: float, threshold: float | None = None
+    ):
         self.model = model
+        self._threshold = threshold
         self.classes = match_classes(data, model)
         if model.class_names and self.classes.model_indices is None:
             data = data.with_model_class_names(self.classes.names)
@@ -88,11 +92,18 @@ class ClassifiedSample:
         mapping = self.classes.model_indices
         return (label,) if mapping is None else mapping.get(label, ())
 
+    def predict(self, image: int, variant: Variant | None = None) -> int:
+        """Return an image's top output, or for two classes the one that the threshold chooses."""
+        logits_K = self._classify(image, variant)
+        if self._threshold is None or len(logits_K) != 2 or self.model.output == "sigmoid":
+            return int(logits_K.argmax())
+        return int(logits_K[1] - logits_K[0] > logit(self._threshold))
+
     def is_correct(
         self, image: int, variant: Variant | None = None, order: ClassMapping | None = None
     ) -> bool:
         """Return whether an image gets one of its labels. `order` moves some or all classes."""
-        prediction = int(self._classify(image, variant).argmax())
+        prediction = self.predict(image, variant)
         return any(
             prediction in (order or {}).get(label, self.get_outputs(label))
             for label in self.labels[image]

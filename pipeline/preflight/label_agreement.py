@@ -131,7 +131,7 @@ def is_at_chance(sample: ClassifiedSample) -> bool:
     """Return whether the predictions would do about as well if they were shuffled."""
     if not _can_be_judged(sample):
         return False
-    prediction_N = sample.collect_logits().argmax(1).numpy()
+    prediction_N = np.array([sample.predict(image) for image in range(len(sample))])
     chance = np.mean([np.isin(prediction_N, sample.get_outputs(label)) for label in sample.label_N])
     is_correct_N = sample.mark_correct()
     p_value = bdtrc(int(is_correct_N.sum()) - 1, len(sample), chance)

@@ -64,7 +64,7 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     """Classify a sample from all classes, and look for a set-up that explains it far better."""
     if settings["label_check"] == "skip" or settings.get("answer") or model.output == "scalar":
         return LabelCheck()
-    sample = ClassifiedSample(model, data, TIME_LIMIT_S)
+    sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
     if warning := _describe_misspelt_class(sample):
         stops = settings["label_check"] == "stop"
         return LabelCheck(report=CheckReport(warnings=[warning]), stops=stops)

@@ -1,4 +1,4 @@
-"""Find the copies of a picture: propose by keypoints and thumbnails, and verify by pixels."""
+"""Find candidate copies of a picture by keypoints and thumbnails, and compare their pixels."""
 
 from collections.abc import Callable
 
@@ -9,16 +9,16 @@ from .pictures import find_keypoints
 from .verification import Comparison, compare_pictures, select_copies
 
 
-def find_originals(
+def compare_with_candidates(
     picture_HW: np.ndarray, index: PictureIndex, read_picture: Callable[[int], np.ndarray]
 ) -> dict[int, Comparison]:
-    """Return the verified copies of a picture, by their numbers in the index."""
+    """Return the best comparison with each picture that the index proposes, by its number."""
     best: dict[int, Comparison] = {}
     for number, transform_23 in index.propose(find_keypoints(picture_HW)):
         comparison = compare_pictures(picture_HW, read_picture(number), transform_23)
         if number not in best or comparison.similarity > best[number].similarity:
             best[number] = comparison
-    return {number: best[number] for number in select_copies(best)}
+    return best
 
 
 def are_copies(first_HW: np.ndarray, second_HW: np.ndarray) -> bool:

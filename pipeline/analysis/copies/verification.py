@@ -33,6 +33,8 @@ MIN_RIVALS = 2
 MAX_MISMATCH_RATIO = 0.4
 """Among look-alikes, 1 minus the similarity of a copy is below this share of that of the others."""
 CERTAIN_SIMILARITY = 0.995
+MIN_SUSPECTED_SIMILARITY = 0.9
+"""A pair that agrees this well is suspected, if look-alikes or one spot keep it from counting."""
 
 
 class Comparison(NamedTuple):
@@ -103,6 +105,20 @@ def select_copies(comparisons: Mapping[int, Comparison]) -> list[int]:
         if own.similarity >= required and not (own.has_same_framing and own.differs_locally):
             copies.append(number)
     return copies
+
+
+def select_suspected_copies(comparisons: Mapping[int, Comparison]) -> list[int]:
+    """Return the close matches that `select_copies` rejects.
+
+    Several copies of one picture are each other's look-alikes, and a printed date is a spot that
+    differs. Neither can be told from the pictures of a fixed camera.
+    """
+    copies = select_copies(comparisons)
+    return [
+        number
+        for number, own in comparisons.items()
+        if own.similarity >= MIN_SUSPECTED_SIMILARITY and number not in copies
+    ]
 
 
 def _warp(

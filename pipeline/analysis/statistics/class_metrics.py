@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 from scipy.special import expit
 
-from .classifications import BinaryTask, Classifications
+from .classifications import Classifications
 from .intervals import Interval, estimate_proportion
 from .units import estimate_design_effect, estimate_rate
 
@@ -64,8 +64,7 @@ def measure_metrics(
 ) -> tuple[Metrics, dict[int, Metrics]]:
     """Return the metrics of one or more labelled images, and those of each class."""
     by_class = {
-        label: _measure_task(images.build_task(label), confidence, images.is_multi_label)
-        for label in images.list_classes()
+        label: measure_class_metrics(images, label, confidence) for label in images.list_classes()
     }
     present = [metrics for metrics in by_class.values() if "recall" in metrics]
     # As in scikit-learn, a class that is never predicted counts with a precision of 0.
@@ -109,9 +108,9 @@ def estimate_balanced_accuracy(
     return Interval(mean, max(0.0, mean - below), min(1.0, mean + above))
 
 
-def _measure_task(task: BinaryTask, confidence: float, with_accuracy: bool) -> Metrics:
+def measure_class_metrics(images: Classifications, label: int, confidence: float) -> Metrics:
     """Return the metrics of one class against the rest."""
-    _, is_true_m, is_predicted_m, log_odds_m, unit_m = task
+    _, is_true_m, is_predicted_m, log_odds_m, unit_m = images.build_task(label)
     is_right_m = is_true_m == is_predicted_m
     counted = {"precision": is_predicted_m, "recall": is_true_m, "f1": is_predicted_m | is_true_m}
     metrics = {
@@ -121,7 +120,7 @@ def _measure_task(task: BinaryTask, confidence: float, with_accuracy: bool) -> M
     }
     if "f1" in metrics:  # The rate is the Jaccard index, of which F1 is a rising function.
         metrics["f1"] = Interval(*(2 * index / (1 + index) for index in metrics["f1"]))
-    if with_accuracy:
+    if images.is_multi_label:
         metrics |= _measure_accuracy(is_right_m, is_true_m, unit_m, confidence)
         metrics["balanced_accuracy"] = estimate_balanced_accuracy(
             is_right_m, is_true_m, unit_m, confidence

@@ -10,15 +10,16 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.class_metrics import METRIC_TITLES, MetricRecord, tabulate_metrics
+from ...analysis.statistics.class_metrics import METRIC_TITLES, MetricRecord
 from ...analysis.statistics.classifications import Classifications
+from ...analysis.statistics.paired_classifications import PairedClassifications
 from ...analysis.statistics.paired_proportions import PairedOutcomes, compute_score
 from ...analysis.statistics.pseudo_values import compute_pseudo_values
 from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count
 from ...studies.findings.wording import quote_class_name
 from .image_groups import ImageGroups
-from .predictions import PairedPredictions
+from .predictions import NO_THRESHOLDS, PairedPredictions, Thresholds
 from .verdicts import MIN_IMAGES, REGRESSION, DecisionRule, Quantity, decide_quantities
 
 ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY = "accuracy", "class_accuracy", "group_accuracy"
@@ -93,6 +94,7 @@ class PredictionTests:
 
     Attributes:
         groups: The baseline's units and failure groups.
+        thresholds: The decision thresholds of the baseline and of the checkpoint.
         format_class: Returns the display name of a class.
         tolerance: The tolerances for "flips", "accuracy" and "group_accuracy". None skips a kind.
         confidence: The confidence level of the metrics.
@@ -101,6 +103,7 @@ class PredictionTests:
     """
 
     groups: ImageGroups
+    thresholds: Thresholds = NO_THRESHOLDS
     format_class: Callable[[int], str]
     tolerance: Mapping[str, float | None]
     confidence: float = 0.95
@@ -111,7 +114,7 @@ class PredictionTests:
         sides = self._read_sides(pairs)
         subsets = list(self._iter_subsets(pairs, sides))
         is_labelled_n = pairs.is_labelled_n
-        is_labelled_n[pairs.is_compared_n] |= sides["now"].is_labelled_n
+        is_labelled_n[pairs.is_compared_n] |= sides.after.is_labelled_n
         has_improved = self.counts_labelled_flips and self._has_improved(subsets)
         quantities = [
             *self._iter_flip_quantities(pairs, is_labelled_n, has_same_weights, has_improved),
@@ -134,9 +137,15 @@ class PredictionTests:
                 f"A class or group with fewer than {MIN_SUBSET_IMAGES} images has no test "
                 f"of its own. This applies to {n_small} of {len(subsets) - 1}."
             )
-        if pairs.threshold != self.groups.threshold:
-            notes.append("warning: The audit's threshold is not applied, as the rows lack scores.")
-        if sides["baseline"].is_multi_label != sides["now"].is_multi_label:
+        if pairs.thresholds == NO_THRESHOLDS != self.thresholds:
+            notes.append("warning: The threshold is not applied, as the rows lack scores.")
+        elif pairs.thresholds != NO_THRESHOLDS and not has_same_weights:
+            before, now = (side.threshold for side in sides)
+            notes.append(
+                f"The baseline is judged at a threshold of {before}, and the checkpoint at {now}. "
+                "To judge the checkpoint at another, add threshold=<probability>."
+            )
+        if sides.before.is_multi_label != sides.after.is_multi_label:
             notes.append(
                 "warning: Only each image's top label is tested, because the baseline's rows lack "
                 "the scores of the other labels. Audit the baseline again to test each label."
@@ -160,31 +169,26 @@ class PredictionTests:
         quantities = list(self._iter_accuracy_quantities(subsets, False))
         return all(verdict.word != REGRESSION for verdict in decide_quantities(quantities, rule))
 
-    def _read_sides(self, pairs: PairedPredictions) -> dict[str, Classifications]:
+    def _read_sides(self, pairs: PairedPredictions) -> PairedClassifications:
         """Return what both checkpoints say about the compared images."""
         unit_m = self.groups.units.number_images(pairs.names)[pairs.is_compared_n]
-        return {
-            side: Classifications.from_rows(rows, unit_m).apply_threshold(pairs.threshold)
-            for side, rows in zip(("baseline", "now"), pairs.compared_rows, strict=True)
-        }
+        before, now = (
+            Classifications.from_rows(rows, unit_m).apply_threshold(threshold)
+            for rows, threshold in zip(pairs.compared_rows, pairs.thresholds, strict=True)
+        )
+        return PairedClassifications(before, now)
 
     def _tabulate_metrics(
-        self, pairs: PairedPredictions, sides: Mapping[str, Classifications]
+        self, pairs: PairedPredictions, sides: PairedClassifications
     ) -> dict[str, list[MetricRecord]]:
         """Return the table of each side that has labels."""
         groups = {
             name: mask_n[pairs.is_compared_n] for name, mask_n in self._mark_groups(pairs).items()
         }
-        return {
-            name: tabulate_metrics(
-                side.select(side.is_labelled_n),
-                {group: mask_m[side.is_labelled_n] for group, mask_m in groups.items()},
-                self.format_class,
-                self.confidence,
-            )
-            for name, side in sides.items()
-            if side.is_labelled_n.any() and side.is_multi_label == sides["now"].is_multi_label
-        }
+        before, now = sides.tabulate_metrics(groups, self.format_class, self.confidence)
+        is_comparable = sides.before.is_multi_label == sides.after.is_multi_label
+        tables = {"baseline": before if is_comparable else [], "now": now}
+        return {name: table for name, table in tables.items() if table}
 
     def _mark_groups(self, pairs: PairedPredictions) -> dict[str, np.ndarray]:
         """Return the mask of each failure group, by its ID."""
@@ -253,9 +257,9 @@ class PredictionTests:
                     n_missing=subset.n_missing,
                 )
 
-    def _iter_metric_quantities(self, sides: Mapping[str, Classifications]) -> Iterator[Quantity]:
+    def _iter_metric_quantities(self, sides: PairedClassifications) -> Iterator[Quantity]:
         """Yield the loss of each further metric, overall and for each of several labels."""
-        before, now = (side.select(sides["now"].is_labelled_n) for side in sides.values())
+        before, now = sides.select(sides.after.is_labelled_n)
         if before.is_multi_label != now.is_multi_label:
             return
         # Of several valid labels, the stored label depends on the prediction.
@@ -288,14 +292,14 @@ class PredictionTests:
                 )
 
     def _iter_subsets(
-        self, pairs: PairedPredictions, sides: Mapping[str, Classifications]
+        self, pairs: PairedPredictions, sides: PairedClassifications
     ) -> Iterator[_Subset]:
         """Yield all labelled images, each failure group, and each class or label."""
         is_compared_n, is_labelled_n = pairs.is_compared_n, pairs.is_labelled_n
         hit_2n = np.stack([pairs.was_right_n, pairs.is_right_n])
-        if is_multi_label := all(side.is_multi_label for side in sides.values()):
-            is_labelled_n[is_compared_n] = sides["now"].is_labelled_n
-            hit_2n[:, is_compared_n] = [side.is_right_n for side in sides.values()]
+        if is_multi_label := all(side.is_multi_label for side in sides):
+            is_labelled_n[is_compared_n] = sides.after.is_labelled_n
+            hit_2n[:, is_compared_n] = [side.is_right_n for side in sides]
         unit_n = self.groups.units.number_images(pairs.names)
         outcomes = PairedOutcomes(hit_2n[0], hit_2n[1], unit_n)
 
@@ -313,7 +317,7 @@ class PredictionTests:
             description, _ = self.groups.failure_groups[group_id]
             yield select(GROUP_ACCURACY, group_id, f"{description} ({group_id})", is_member_n)
         if is_multi_label:
-            yield from self._iter_label_subsets(*sides.values())
+            yield from self._iter_label_subsets(sides)
             return
         predicted = set(pairs.now_n.tolist())
         for label in np.unique(pairs.label_n[is_labelled_n]).tolist():
@@ -322,21 +326,16 @@ class PredictionTests:
             subset = select(CLASS_ACCURACY, name, title, pairs.label_n == label)
             yield subset._replace(is_abandoned=label not in predicted and subset.was_found)
 
-    def _iter_label_subsets(
-        self, before: Classifications, now: Classifications
-    ) -> Iterator[_Subset]:
+    def _iter_label_subsets(self, sides: PairedClassifications) -> Iterator[_Subset]:
         """Yield the images with each label of a multi-label model, and the images without it."""
-        for label in now.list_classes():
-            old, new = before.build_task(label), now.build_task(label)
-            was_right_m, is_right_m = (x.is_predicted_m == x.is_true_m for x in (old, new))
-            outcomes = PairedOutcomes(was_right_m, is_right_m, new.unit_m)
-            name = self.format_class(label)
-            for word, is_member_m in (("with", new.is_true_m), ("without", ~new.is_true_m)):
-                subject = name if word == "with" else f"without {name}"
-                title = f"The largest loss of a label, on images {word} {quote_class_name(name)}"
-                subset = _Subset(CLASS_ACCURACY, subject, title, outcomes.select(is_member_m), 0)
-                is_lost = word == "with" and not new.is_predicted_m.any()
-                yield subset._replace(is_abandoned=is_lost and subset.was_found)
+        for label, has_label, outcomes in sides.iter_class_outcomes():
+            name, word = self.format_class(label), "with" if has_label else "without"
+            title = f"The largest loss of a label, on images {word} {quote_class_name(name)}"
+            subset = _Subset(
+                CLASS_ACCURACY, name if has_label else f"without {name}", title, outcomes, 0
+            )
+            is_lost = has_label and not sides.after.build_task(label).is_predicted_m.any()
+            yield subset._replace(is_abandoned=is_lost and subset.was_found)
 
 
 def _describe_changes(subsets: list[_Subset]) -> list[str]:

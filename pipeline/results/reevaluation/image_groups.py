@@ -7,7 +7,7 @@ failure groups of its baseline, including the groups on which it no longer fails
 import json
 from collections.abc import Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 
 import pyarrow as pa
@@ -19,6 +19,7 @@ from ...core.storage import Storage
 from ...studies.base import AggregationOptions
 from ...studies.findings.duplicates import find_copies, make_thumbnail, read_grey_picture
 from ...studies.repair.source import FindingsSource
+from ...studies.verdict.records import read_verdict_record
 from ...studies.verdict.results import build_verdict
 from .baselines import Baseline
 from .predictions import Predictions
@@ -36,13 +37,17 @@ class ImageGroups:
         duplicates: The groups of near-duplicates, or None if they have not been sought.
         failure_groups: The description and the images of each failure group, by its ID.
         subjects: The images of each subject, or None if they have not been read.
-        threshold: The decision threshold of the audit, if it was given one.
+        threshold: The decision threshold of these weights, if they were given one.
+        unfit_images: The images that the audit's checks have ruled out, such as leaked images.
+        problems: The titles of the problems that the audit of these weights has found.
     """
 
     duplicates: Sequence[Images] | None = None
     failure_groups: dict[str, tuple[str, Images]] = field(default_factory=dict)
     subjects: Sequence[Images] | None = None
     threshold: float | None = None
+    unfit_images: Images = ()
+    problems: Sequence[str] = ()
 
     @property
     def units(self) -> Units:
@@ -52,22 +57,36 @@ class ImageGroups:
 
 def load_image_groups(baseline: Baseline, sources: Sequence[FindingsSource]) -> ImageGroups:
     """Combine the groups that a baseline has inherited with those of the verdicts of `sources`."""
-    path = f"{GROUPS_DIRECTORY}/{baseline.weights}.json"
-    groups = ImageGroups(**Storage(baseline.run).read_optional_json(path, dict))
+    groups = read_inherited_groups(baseline.run, baseline.weights)
     for source in sources:
-        stored = source.stored
-        verdict = build_verdict(source.run.out, stored.evidence, stored, AggregationOptions())
-        for group in verdict.failure_groups:
-            groups.failure_groups[group.id] = (group.description, group.images)
+        stored, options = source.stored, AggregationOptions(plugins=source.settings["plugins"])
+        verdict = build_verdict(source.run.out, stored.evidence, stored, options)
+        record = read_verdict_record(source.run, verdict)
+        for group in record["failure_groups"]:
+            groups.failure_groups[group["id"]] = (group["description"], group["images"])
+        groups.unfit_images = record["unfit_images"] or groups.unfit_images
         if verdict.columns is not None:  # The search has described and compared its images.
             groups.duplicates = verdict.units.copies
         groups.subjects = verdict.units.subjects or groups.subjects
-        groups.threshold = verdict.setup.threshold
+        if source.weights_hash.startswith(baseline.weights):
+            groups.threshold = verdict.setup.threshold
+            titles = (x["title"] for x in record["problems"] if x["severity"] != "note")
+            groups.problems = list(dict.fromkeys(titles))
     return groups
 
 
-def save_image_groups(groups: ImageGroups, baseline: Baseline, checkpoint: Baseline) -> None:
-    """Hand the groups on to a checkpoint, unless it is the baseline itself."""
+def read_inherited_groups(out: str, weights: str) -> ImageGroups:
+    """Read what a night has stored for a checkpoint. The result is empty if there is nothing."""
+    return ImageGroups(
+        **Storage(out).read_optional_json(f"{GROUPS_DIRECTORY}/{weights}.json", dict)
+    )
+
+
+def save_image_groups(
+    groups: ImageGroups, baseline: Baseline, checkpoint: Baseline, threshold: float | None
+) -> None:
+    """Hand the groups on to a checkpoint with its own threshold, unless it is the baseline."""
+    groups = replace(groups, threshold=threshold, problems=())
     out = Storage(checkpoint.run)
     if (out.location(), checkpoint.weights) != (Storage(baseline.run).location(), baseline.weights):
         path = out.path(GROUPS_DIRECTORY, f"{checkpoint.weights}.json")

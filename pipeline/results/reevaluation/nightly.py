@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 from markupsafe import Markup
 
@@ -16,11 +17,14 @@ from ...analysis.report.gallery import DrawItems
 from ...analysis.report.image_reader import RunImageReader
 from ...analysis.report.metric_tables import render_metric_comparison
 from ...analysis.report.templates import render_template
-from ...analysis.statistics.units import group_images
+from ...analysis.statistics.classifications import Classifications
+from ...analysis.statistics.units import group_images, iter_image_names
 from ...core.storage import RowKind, RowScope, RunDir, Storage
+from ...core.system.counts import format_count
 from ...core.system.credentials import redact_secrets
 from ...data.identities import read_identities
 from ...errors import UsageError
+from ...studies.repair.result import REPAIRS_DIRECTORY
 from ...studies.repair.retests import Checkpoint, Reference, read_predictions
 from ..comparison.agreement import Agreement, save_comparison, summarize_agreement
 from ..comparison.drift import compute_drift, find_most_drifted_images
@@ -35,7 +39,13 @@ from .history import (
     build_history_record,
     plot_trend,
 )
-from .image_groups import find_duplicates, load_image_groups, save_image_groups
+from .image_groups import (
+    ImageGroups,
+    find_duplicates,
+    load_image_groups,
+    read_inherited_groups,
+    save_image_groups,
+)
 from .predictions import COLUMNS, Predictions, pair_predictions
 from .quantities import collect_quantities
 from .result import NightlyResult, save_untested_verdict
@@ -65,6 +75,7 @@ class NightlyOptions:
         box_form: The format of a box, "xyxy" or "xywh".
         gallery: The maximum number of images in the report.
         plugins: Other packages whose classes the runs' provenance may name.
+        threshold: The checkpoint's decision threshold. None takes that of the baseline.
     """
 
     out: str
@@ -78,6 +89,7 @@ class NightlyOptions:
     gallery: int
     plugins: Sequence[str]
     counts_labelled_flips: bool = False
+    threshold: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -226,18 +238,25 @@ def _check_classifier(
     `rows` has the checkpoint's predictions, and `read_earlier` reads those of an earlier night.
     """
     baseline, checkpoint = sides
-    save_image_groups(tests.groups, baseline, checkpoint)
+    save_image_groups(tests.groups, baseline, checkpoint, tests.thresholds[1])
+    baseline_rows, audit_notes = _apply_audit(night.before.rows, tests.groups)
+    has_same_weights = checkpoint.weights == baseline.weights
     check = tests.check(
-        pair_predictions(night.before.rows, rows, tests.groups.threshold),
-        has_same_weights=checkpoint.weights == baseline.weights,
+        pair_predictions(baseline_rows, rows, tests.thresholds),
+        has_same_weights=has_same_weights and len(set(tests.thresholds)) == 1,
     )
+    check = check._replace(notes=[*check.notes, *audit_notes])
     tolerance = options.tolerance["shortcuts"]
     if night.reference is None or night.retest is None or tolerance is None:
         return check
 
     def is_healthy(earlier: Checkpoint, target: int) -> bool:
         """Return whether the checkpoint of an earlier night has kept the baseline's accuracy."""
-        pairs = pair_predictions(night.before.rows, read_earlier(earlier), tests.groups.threshold)
+        thresholds = (
+            tests.thresholds[0],
+            read_inherited_groups(options.out, earlier.weights).threshold,
+        )
+        pairs = pair_predictions(baseline_rows, read_earlier(earlier), thresholds)
         return tests.is_healthy(pairs, target, options.rule)
 
     shortcuts = check_shortcuts(
@@ -246,6 +265,41 @@ def _check_classifier(
     return check._replace(
         quantities=shortcuts.quantities + check.quantities, notes=shortcuts.notes + check.notes
     )
+
+
+def _apply_audit(rows: pa.Table, groups: ImageGroups) -> tuple[pa.Table, list[str]]:
+    """Drop the baseline's rows that its audit has ruled out, and return notes on that audit."""
+    notes = []
+    if groups.problems:
+        notes.append(
+            f"The baseline's audit says that {', and that '.join(groups.problems)}. A pass does "
+            "not show that this has changed."
+        )
+    unfit = set(map(tuple, groups.unfit_images))
+    fit_rows = (
+        rows.filter([name not in unfit for name in iter_image_names(rows)]) if unfit else rows
+    )
+    if not len(fit_rows):
+        return rows, [*notes, "warning: The audit has ruled out all images, yet they are compared."]
+    if n_dropped := len(set(iter_image_names(rows)) & unfit) if unfit else 0:
+        notes.append(
+            f"The accuracy leaves out {format_count(n_dropped, 'images')} that the audit has ruled "
+            "out, such as copies of training images."
+        )
+    return fit_rows, notes
+
+
+def _choose_threshold(
+    options: NightlyOptions, groups: ImageGroups, night: NightInputs
+) -> float | None:
+    """Return the checkpoint's threshold. The biases of a repair for two classes replace any."""
+    if options.threshold or not groups.threshold or not night.retest or not night.reference:
+        return options.threshold or groups.threshold
+    weights = Storage(str(night.retest.settings.get("weights"))).location()
+    repairs = tuple(source.run.location(REPAIRS_DIRECTORY) for source in night.reference.sources)
+    rows = night.before.rows
+    is_multi_label = Classifications.from_rows(rows, np.arange(len(rows))).is_multi_label
+    return None if weights.startswith(repairs) and not is_multi_label else groups.threshold
 
 
 def _build_prediction_tests(
@@ -264,6 +318,7 @@ def _build_prediction_tests(
         groups.subjects = group_images(read_identities(reader.data).values)
     return PredictionTests(
         groups=groups,
+        thresholds=(groups.threshold, _choose_threshold(options, groups, night)),
         format_class=reader.format_class,
         tolerance=options.tolerance,
         confidence=options.rule.confidence,

@@ -19,6 +19,10 @@ from ...studies.repair.retests import Checkpoint, Reference, open_retests
 
 COLUMNS = ["shard", "key", "content", "label", "prediction"]
 
+Thresholds = tuple[float | None, float | None]
+"""The decision thresholds of a baseline and of a checkpoint. None takes the most probable class."""
+NO_THRESHOLDS: Thresholds = (None, None)
+
 
 class Predictions(NamedTuple):
     """What one checkpoint has predicted.
@@ -78,7 +82,7 @@ class PairedPredictions:
         was_right_n: Whether the baseline predicts one of the image's labels.
         is_right_n: Whether the checkpoint does.
         compared_rows: The rows of the compared images, from the baseline and from the checkpoint.
-        threshold: The decision threshold, if one was given and both sides have scores.
+        thresholds: The decision thresholds, if any were given and both sides have scores.
     """
 
     names: list[ImageName]
@@ -88,7 +92,7 @@ class PairedPredictions:
     was_right_n: np.ndarray
     is_right_n: np.ndarray
     compared_rows: tuple[pa.Table, pa.Table]
-    threshold: float | None
+    thresholds: Thresholds
 
     @property
     def is_compared_n(self) -> np.ndarray:
@@ -102,13 +106,13 @@ class PairedPredictions:
 
 
 def pair_predictions(
-    baseline_rows: pa.Table, rows: pa.Table, threshold: float | None = None
+    baseline_rows: pa.Table, rows: pa.Table, thresholds: Thresholds = NO_THRESHOLDS
 ) -> PairedPredictions:
     """Match two tables with the `COLUMNS` by the name, the bytes and the label of each image."""
-    if threshold is not None and all(map(_has_scores, (baseline_rows, rows))):
-        baseline_rows, rows = (_apply_threshold(side, threshold) for side in (baseline_rows, rows))
+    if thresholds != NO_THRESHOLDS and all(map(_has_scores, (baseline_rows, rows))):
+        baseline_rows, rows = map(_apply_threshold, (baseline_rows, rows), thresholds)
     else:
-        threshold = None
+        thresholds = NO_THRESHOLDS
     before, now = _keep_one_row_per_image(baseline_rows), _keep_one_row_per_image(rows)
     positions = pc.index_in(format_image_ids(now), format_image_ids(before).combine_chunks())
     now, position_m = now.filter(positions.is_valid()), positions.drop_null().to_numpy()
@@ -137,7 +141,7 @@ def pair_predictions(
         was_right_n=before_n == old_label_n,
         is_right_n=is_right_n,
         compared_rows=(before.take(position_m), now),
-        threshold=threshold,
+        thresholds=thresholds,
     )
 
 
@@ -160,7 +164,7 @@ def _has_scores(rows: pa.Table) -> bool:
     return "class_log_odds" in rows.column_names and not rows["class_log_odds"].null_count
 
 
-def _apply_threshold(rows: pa.Table, threshold: float) -> pa.Table:
+def _apply_threshold(rows: pa.Table, threshold: float | None) -> pa.Table:
     """Replace the predictions of a model with two classes."""
     decided = Classifications.from_rows(rows, np.arange(len(rows))).apply_threshold(threshold)
     return rows.drop_columns("prediction").append_column("prediction", [decided.prediction_n])

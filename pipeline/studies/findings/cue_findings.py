@@ -130,8 +130,19 @@ class Finding(Shortcut):
     @property
     def description(self) -> str:
         """The cue in a few words, such as "a mark in the upper left"."""
+        return CUE_TYPES[self.kind].description.format(where=self._location)
+
+    @property
+    def may_be_object(self) -> bool:
+        """Whether it is the colour of the objects, or lies where centred objects do."""
+        cue_type = CUE_TYPES[self.kind]
+        is_central = "{where}" in cue_type.description and self._location == _LOCATION_NAMES[1][1]
+        return cue_type.may_define_class or (is_central and self.kind != "place")
+
+    @property
+    def _location(self) -> str:
         cells_cc = np.reshape(self.row["cells"], (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
-        return CUE_TYPES[self.kind].description.format(where=_describe_location(cells_cc))
+        return _describe_location(cells_cc)
 
     @cached_property
     def summary(self) -> dict[str, Any]:

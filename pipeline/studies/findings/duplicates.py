@@ -31,6 +31,7 @@ THUMBNAILS_PER_BATCH = 1024
 MIN_VERIFIED_SIDE = 64
 """A smaller image has little detail that its thumbnail lacks."""
 MAX_CACHED_PICTURES = 2048
+MAX_VERIFIED_CONFLICTS = 200
 
 N_FREQUENCIES = 4
 """Candidates are the nearest neighbours in this many of the lowest frequencies along each axis."""
@@ -125,6 +126,36 @@ def find_copies(
     class_n = number_values(rows["label"].to_pylist())
     classes = np.split(class_n.argsort(kind="stable"), np.bincount(class_n).cumsum()[:-1])
     return [group for index_m in classes for group in group_class(index_m)]
+
+
+def find_conflicting_copies(rows: pa.Table, reader: RunImageReader) -> list[tuple[int, int]]:
+    """Return pairs of rows that hold one picture under different labels.
+
+    Equal thumbnails suffice. Of the other candidates, at most `MAX_VERIFIED_CONFLICTS` are read.
+    """
+    thumbnails, labels = rows["thumbnail"].to_pylist(), rows["label"].to_pylist()
+    names, pairs = list_image_names(rows), []
+    reads_left = iter(range(MAX_VERIFIED_CONFLICTS))
+
+    def show_one_picture(first: int, second: int) -> bool:
+        if thumbnails[first] == thumbnails[second]:
+            return True
+        images = names[first], names[second]
+        if next(reads_left, None) is None or not all(reader.try_read(*x) for x in images):
+            return False
+        pictures = [read_grey_picture(reader, image) for image in images]
+        is_large = min(picture.size for picture in pictures) >= MIN_VERIFIED_SIDE**2
+        return is_large and are_copies(*pictures)
+
+    @cache
+    def verify(first: int, second: int) -> bool:
+        if is_conflict := labels[first] != labels[second] and show_one_picture(first, second):
+            pairs.append((first, second))
+        return is_conflict
+
+    if None not in thumbnails:
+        group_duplicates(thumbnails, lambda *pair: verify(*sorted(pair)))
+    return pairs
 
 
 def group_duplicates(

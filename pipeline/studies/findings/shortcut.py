@@ -66,6 +66,11 @@ class Shortcut(ABC):
         return "context"
 
     @property
+    def may_be_object(self) -> bool:
+        """Whether it could be a true feature of its class, which no test can rule out."""
+        return False
+
+    @property
     def needs_objects(self) -> bool:
         """Whether its edits need images whose object is located."""
         return bool(self.row["cut_object"])

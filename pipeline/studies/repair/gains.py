@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 import numpy as np
 
-from ...analysis.statistics.class_metrics import MetricRecord, tabulate_metrics
+from ...analysis.statistics.class_metrics import MetricRecord
 from ...analysis.statistics.classifications import Classifications, convert_to_log_odds
+from ...analysis.statistics.paired_classifications import PairedClassifications
 from ...analysis.statistics.paired_proportions import PairedOutcomes
 from ...core.system.counts import format_count
 from ..verdict.results import Verdict
@@ -21,6 +22,7 @@ from .result import Measurement, Topic
 MAX_GROUP_OVERLAP = 0.8
 """A group is not listed if its intersection over union with an earlier group exceeds this."""
 MAX_LISTED_GROUPS = 16
+MAX_NAMED_RECALLS = 3
 CLASSES = Grouping("all", [""])
 
 
@@ -48,6 +50,7 @@ class Gains:
             None without labels.
         group_mean: The mean accuracy of the same groups. If they are the classes, this is the
             balanced accuracy.
+        lost_recalls: The recalls that fall significantly, of any class, the largest fall first.
         mistakes: The value of `RepairResult.mistakes`.
         topics: All measurements with their explanations.
         summary: Sentences for the top of the report.
@@ -56,6 +59,7 @@ class Gains:
     costs: Sequence[Cost]
     worst_group: Measurement | None = None
     group_mean: Measurement | None = None
+    lost_recalls: Sequence[Measurement] = ()
     mistakes: Mapping[str, int] = field(default_factory=dict)
     topics: Sequence[Topic] = ()
     summary: Sequence[str] = ()
@@ -67,6 +71,7 @@ class Gains:
         return replace(
             self,
             costs=[*self.costs, *costs],
+            lost_recalls=[*self.lost_recalls, *audited.lost_recalls],
             topics=[*self.topics, *audited.topics],
             summary=[*self.summary, *accuracies],
         )
@@ -125,12 +130,15 @@ class AccuracyComparison:
                 costs.append(Cost(rate, setting))
             if setting == "accuracy" or (setting and targets):
                 summary.append(rate.describe())
+        lost_recalls = self._find_lost_recalls()
+        summary += [rate.describe() for rate in lost_recalls if rate.describe() not in summary]
         heading = f"The cost of the repair{self.place}"
         topics.append(Topic(heading=heading, text=self._explain_costs(), measurements=rates))
         return Gains(
             costs=costs,
             worst_group=worst_group,
             group_mean=group_mean,
+            lost_recalls=lost_recalls,
             mistakes=mistakes,
             topics=topics,
             summary=summary,
@@ -139,7 +147,7 @@ class AccuracyComparison:
     def tabulate_metrics(self) -> dict[str, list[MetricRecord]]:
         """Return the verdict's table `before` and `after` the repair, for the random sample."""
         images, verdict = self.images, self.verdict
-        is_counted_N = images.is_sampled_N.numpy() & self._sides[0].is_labelled_n
+        is_counted_N = images.is_sampled_N.numpy() & self._sides.before.is_labelled_n
         if not is_counted_N.any():
             return {}
         groups = {
@@ -147,15 +155,12 @@ class AccuracyComparison:
             for name, _, is_member_N in self._list_groups()
             if not name.startswith(f"group/{CLASSES.name}/")
         }
-        return {
-            name: tabulate_metrics(
-                side.select(is_counted_N), groups, verdict.name_class, verdict.confidence
-            )
-            for name, side in zip(("before", "after"), self._sides, strict=True)
-        }
+        sides = self._sides.select(is_counted_N)
+        before, after = sides.tabulate_metrics(groups, verdict.name_class, verdict.confidence)
+        return {"before": before, "after": after}
 
     @cached_property
-    def _sides(self) -> list[Classifications]:
+    def _sides(self) -> PairedClassifications:
         """The outcomes before and after. A new layer for two classes replaces any threshold."""
         images, verdict = self.images, self.verdict
         label_N = np.where(images.has_label_N, images.class_N, -1)
@@ -177,7 +182,7 @@ class AccuracyComparison:
         )
         if verdict.is_multi_label:
             after = after.apply_threshold(verdict.threshold)
-        return [before.apply_threshold(verdict.threshold), after]
+        return PairedClassifications(before.apply_threshold(verdict.threshold), after)
 
     @cached_property
     def _is_right_2N(self) -> np.ndarray:
@@ -223,9 +228,22 @@ class AccuracyComparison:
             for rate in (worst, mean, balanced)
         ]
 
+    def _find_lost_recalls(self) -> list[Measurement]:
+        """Return the first `MAX_NAMED_RECALLS` recalls whose interval shows a fall."""
+        rates = []
+        labelled = self._sides.select(self._sides.before.is_labelled_n)
+        for label, has_label, (*hit_2B, unit_B) in labelled.iter_class_outcomes():
+            if has_label and len(unit_B):
+                name = f"{self.prefix}recall/{label}"
+                title = f"recall of {self.verdict.stored.quote_class(label)}{self.place}"
+                confidence = self.verdict.confidence
+                rates.append(compare_rates(name, title, np.stack(hit_2B), confidence, unit_B))
+        lost = sorted((rate for rate in rates if rate.change[2] < 0), key=lambda x: x.change[0])
+        return lost[:MAX_NAMED_RECALLS]
+
     def _count_mistakes(self) -> dict[str, int]:
         """Count the mistakes in the labelled images of the random sample, if there are any."""
-        is_counted_N = self.images.is_sampled_N.numpy() & self._sides[0].is_labelled_n
+        is_counted_N = self.images.is_sampled_N.numpy() & self._sides.before.is_labelled_n
         was_right_N, is_right_N = self._is_right_2N
         outcomes = PairedOutcomes(was_right_N, is_right_N, self.images.unit_N.numpy())
         return outcomes.select(is_counted_N).count_mistakes() if is_counted_N.any() else {}
@@ -296,7 +314,7 @@ class AccuracyComparison:
 
     def _iter_cost_subsets(self, targets: Sequence[int]) -> Iterator[tuple[_Subset, str | None]]:
         """Yield the images of each accuracy and recall, and the tolerance that limits its fall."""
-        images, is_labelled_N = self.images, self._sides[0].is_labelled_n
+        images, is_labelled_N = self.images, self._sides.before.is_labelled_n
         has_labels = bool(is_labelled_N.any())
         is_counted_N = images.is_sampled_N.numpy() & (is_labelled_N | (not has_labels))
         has_cue_N = is_counted_N & images.has_cue_N.numpy()

@@ -74,16 +74,16 @@ def decide(
     if excesses := _list_excesses(gains.costs, tolerance, with_gain=may_gain):
         advice = "A higher tolerance accepts this price for the gain." if may_gain else NO_GAIN
         return _refuse("it costs too much", *excesses, advice)
+    if effects and has_other_grown:
+        return _refuse("another shortcut has grown", "Repair both findings together.")
     if gain.low > 0 and worst.value >= 0:
-        return _accept_gain(gains)
+        return _accept_gain(gains, has_other_grown)
 
     if worst.high < 0:
         return _refuse("the worst group loses")
     if any(effect.after[2] < 0 for effect in effects):
         advice = f"Audit more images, or {EXPORT_ADVICE}."
         return _refuse("a shortcut now counts against its class", advice)
-    if effects and has_other_grown:
-        return _refuse("another shortcut has grown", "Repair both findings together.")
     weakened = [effect for effect in effects if _is_weakened(effect)]
     if not weakened and not may_gain:
         return _refuse_useless(effects)
@@ -137,20 +137,25 @@ def _estimate_growth(estimate: Estimate) -> float:
     return (width / max(abs(value), MIN_DISTANCE)) ** 2
 
 
-def _accept_gain(gains: Gains) -> Decision:
-    """Accept a repair that helps on real images, and explain any loss of overall accuracy."""
+def _accept_gain(gains: Gains, has_grown_shortcut: bool) -> Decision:
+    """Accept a repair that helps on real images, and name what it costs."""
     assert gains.group_mean is not None
-    headline = f"The repair is accepted, because the {gains.group_mean.title} rises"
     losing = [
         cost.rate for cost in gains.costs if cost.setting == "accuracy" and cost.rate.change[0] < 0
     ]
-    if not losing:
-        return Decision("accepted", True, f"{headline}.")
+    losses = [f"the {rate.title} falls" for rate in losing[:1]]
+    losses += [
+        f"the {rate.title} falls from {rate.before[0]:.0%} to {rate.after[0]:.0%}"
+        for rate in gains.lost_recalls
+    ]
+    losses += ["a shortcut has grown"] if has_grown_shortcut else []
+    headline = f"The repair is accepted, because the {gains.group_mean.title} rises"
+    headline += f", although {', and '.join(losses)}." if losses else "."
     price = (
         "A lower accuracy can be the price of a right repair, because most of those images are of "
         "the kind that the original model favours. Use the new weights if the others matter to you."
     )
-    return Decision("accepted", True, f"{headline}, although the {losing[0].title} falls.", [price])
+    return Decision("accepted", True, headline, [price] if losing else [])
 
 
 def _refuse(cause: str, *reasons: str) -> Decision:

@@ -10,6 +10,7 @@ from typing import Any, Protocol
 import pyarrow as pa
 import torch
 
+from ...analysis.statistics.classifications import DEFAULT_THRESHOLD
 from ...analysis.statistics.units import Units, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
@@ -215,6 +216,8 @@ class _Repair:
         run, plugins = self.source.run, self.settings["plugins"]
         settings = [f"baseline={run.location().rstrip('/')}", f"out={run.location('nights')}"]
         settings.append(f"model.weights={saved.weights}")
+        if self.verdict.threshold is not None and not self.verdict.is_multi_label:
+            settings.append(f"threshold={DEFAULT_THRESHOLD}")  # The new biases replace the audit's.
         settings += [f"plugins=[{','.join(plugins)}]"] if plugins else []
         return f"pixel-quorum reevaluate {shlex.join(redact_secrets(settings))}"
 

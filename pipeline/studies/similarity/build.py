@@ -26,6 +26,8 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     step, audited = settings["step"], settings.get("audited", {})
     dataset = get_dataset_fingerprint_settings(settings["dataset"])
     identity = [ROWS_VERSION, step, dataset, model.transform.channels, audited.get("contents")]
+    if step == "matches":
+        identity.append("suspected_matches")  # The rows of earlier releases lack this column.
     arguments: dict[str, Any] = {
         "data": fit_class_level(build_dataset(settings), model),
         "model": model,

@@ -16,7 +16,8 @@ from ...analysis.copies.pictures import (
     find_keypoints,
     read_picture,
 )
-from ...analysis.copies.search import find_originals
+from ...analysis.copies.search import compare_with_candidates
+from ...analysis.copies.verification import select_copies, select_suspected_copies
 from ...core.storage import RowKind, RunDir
 from ...data import Sample, SampleRef
 from ...data.shards import Shards
@@ -42,19 +43,24 @@ class AuditedPictures:
             lambda number: read_picture(data.read(self._contents[0][number]), channels)
         )
 
-    def find_copies(self, picture_HW: np.ndarray) -> list[dict[str, Any]]:
-        """Return a `MATCH_TYPE` for each copy of a picture. Any thread may call this."""
+    def find_copies(self, picture_HW: np.ndarray) -> Row:
+        """Return a picture's `matches` and `suspected_matches`. Any thread may call this."""
         with self._lock:
             refs, index = self._contents
-        return [
-            {
-                "shard": refs[number].shard,
-                "key": refs[number].key,
-                "similarity": comparison.similarity,
-                "differs_locally": comparison.differs_locally,
-            }
-            for number, comparison in find_originals(picture_HW, index, self._read_picture).items()
-        ]
+        comparisons = compare_with_candidates(picture_HW, index, self._read_picture)
+        selections = {"matches": select_copies, "suspected_matches": select_suspected_copies}
+        return {
+            column: [
+                {
+                    "shard": refs[number].shard,
+                    "key": refs[number].key,
+                    "similarity": comparisons[number].similarity,
+                    "differs_locally": comparisons[number].differs_locally,
+                }
+                for number in select(comparisons)
+            ]
+            for column, select in selections.items()
+        }
 
     @cached_property
     def _contents(self) -> tuple[list[SampleRef], PictureIndex]:
@@ -101,7 +107,7 @@ class MatchWork(KeypointWork):
     audited: AuditedPictures
 
     def _describe_picture(self, picture_HW: np.ndarray) -> Row:
-        return {"matches": self.audited.find_copies(picture_HW)}
+        return self.audited.find_copies(picture_HW)
 
 
 def _decode_keypoints(row: Row) -> Keypoints:

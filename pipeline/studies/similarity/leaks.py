@@ -2,7 +2,7 @@
 
 import heapq
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -14,14 +14,16 @@ from ...analysis.copies.pictures import read_whole_image
 from ...analysis.report.encoding import encode_rgb_image
 from ...analysis.statistics.units import ImageName, group_images
 from ...core.components import compute_fingerprint
+from ...core.storage import Storage
 from ...data import build_dataset
-from ...data.identities import Identities, read_identities
+from ...data.identities import Identities, build_path_reader, list_path_settings, read_identities
 from ...data.shards import Shards
 from ...errors import UsageError
 from ..findings.sampling import draw_sort_key
 from ..findings.step_runner import Session
 from ..findings.tiles import TILE_SIDE_PIXELS
 from .build import run_step, select_images
+from .unit_split import Part, save_unit_split
 
 MIN_CONFLICT_SIMILARITY = 0.95
 """Images with different labels are copies only if they agree this well, and in every spot."""
@@ -64,6 +66,10 @@ class LeakSearch:
             were not compared.
         warnings: Sentences on what could not be searched.
         sample: The audited images that were searched, or nothing if all were.
+        suspected_copies: For each further image, its best match that may be a copy.
+        shared_names: If no subjects are known, the names that the paths of both datasets have in
+            common, for each value of `dataset.identity` that could read subjects from them.
+        has_unit_split: Whether the list `UNIT_SPLIT_PATH` was written.
     """
 
     n_training: int
@@ -72,6 +78,9 @@ class LeakSearch:
     shared_subjects: Sequence[Sequence[ImageName]] | None = None
     warnings: Sequence[str] = ()
     sample: Sequence[ImageName] = ()
+    suspected_copies: Sequence[Copy] = ()
+    shared_names: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    has_unit_split: bool = False
 
 
 def search_leaks(
@@ -102,9 +111,8 @@ def search_leaks(
         "contents": compute_fingerprint(audited.to_pydict()),
     }
     training_settings = {**settings, "dataset": training}
-    rows = run_step(
-        session, training_settings, stage, "matches", ["labels", "matches"], audited=reference
-    )
+    columns = ["labels", "matches", "suspected_matches"]
+    rows = run_step(session, training_settings, stage, "matches", columns, audited=reference)
     searched = rows.filter(is_ok)
     if n_failed := len(rows) - len(searched):
         warnings.append(
@@ -112,16 +120,34 @@ def search_leaks(
         )
 
     data, training_data = build_dataset(settings), build_dataset(training_settings)
-    shared_subjects = None
+    training_subjects: Mapping[ImageName, str] = {}
     try:
-        shared_subjects = _find_shared_subjects(identities, training_data)
+        training_subjects = _read_training_subjects(identities, training_data)
     except UsageError:
         warnings.append(
             f"The training images get no subject from {identities.source}, so they may show the "
             "same subjects as the audited images."
         )
-    pairs = sorted(_iter_pairs(audited, searched), key=lambda pair: pair.similarity)
+    shared_subjects = None
+    if seen := set(training_subjects.values()):
+        shared_subjects = group_images(
+            {x: name for x, name in identities.values.items() if name in seen}
+        )
+    pairs, suspected_pairs = (
+        sorted(_iter_pairs(audited, searched, column), key=lambda pair: pair.similarity)
+        for column in columns[1:]
+    )
     best = {(pair.shard, pair.key, bool(pair.other_label)): pair for pair in pairs}
+    copied = {pair[:2] for pair in pairs}
+    suspected = {x[:2]: x for x in suspected_pairs if x[:2] not in copied and not x.other_label}
+    has_unit_split = bool(pairs or shared_subjects) and not sample
+    if has_unit_split:
+        save_unit_split(
+            Storage(settings["out"]),
+            Part(data, audited, identities.values),
+            Part(training_data, searched, training_subjects),
+            [(pair[:2], pair[2:4]) for pair in pairs],
+        )
     return LeakSearch(
         n_training=len(searched),
         copies=_draw_examples(sorted(best.values()), data, training_data, channels),
@@ -129,6 +155,9 @@ def search_leaks(
         shared_subjects=shared_subjects,
         warnings=warnings,
         sample=sample,
+        suspected_copies=_draw_examples(sorted(suspected.values()), data, training_data, channels),
+        shared_names={} if identities.values else _find_shared_names(audited, searched),
+        has_unit_split=has_unit_split,
     )
 
 
@@ -139,12 +168,12 @@ def _sample_images_for_leak_search(data: Shards) -> list[ImageName]:
     return first[:-1] if len(first) > MAX_INDEXED_IMAGES else []
 
 
-def _iter_pairs(audited: pa.Table, searched: pa.Table) -> Iterator[Copy]:
-    """Yield the matches. Labels can disagree only if both datasets use the same names."""
+def _iter_pairs(audited: pa.Table, searched: pa.Table, column: str) -> Iterator[Copy]:
+    """Yield the matches of a column. Labels can disagree only if both use the same names."""
     labels = {(row["shard"], row["key"]): _fold_case(row["labels"]) for row in audited.to_pylist()}
     known = _fold_case(pc.unique(pc.list_flatten(searched["labels"])).to_pylist())
-    for row in searched.filter(pc.list_value_length(pc.field("matches")) > 0).to_pylist():
-        for match in row["matches"]:
+    for row in searched.filter(pc.list_value_length(pc.field(column)) > 0).to_pylist():
+        for match in row[column]:
             image, similarity = (match["shard"], match["key"]), round(match["similarity"], 3)
             own, other = labels[image], _fold_case(row["labels"])
             pair = Copy(*image, row["shard"], row["key"], similarity)
@@ -166,14 +195,38 @@ def _group_siblings(pairs: Sequence[Copy]) -> list[list[ImageName]]:
     return [group for group in groups.values() if len(group) > 1]
 
 
-def _find_shared_subjects(identities: Identities, training: Shards) -> list[list[ImageName]] | None:
+def _read_training_subjects(identities: Identities, training: Shards) -> Mapping[ImageName, str]:
     """Read the training's subjects as the audited ones were read, or raise UsageError."""
     if not identities.values:
-        return None
-    seen = set(read_identities(replace(training, identity=identities.setting)).values.values())
+        return {}
+    subjects = read_identities(replace(training, identity=identities.setting)).values
+    seen = set(subjects.values())
     if len(seen) == 1 and seen.isdisjoint(identities.values.values()):
         raise UsageError("The setting reads something that all training images have in common.")
-    return group_images({image: name for image, name in identities.values.items() if name in seen})
+    return subjects
+
+
+def _find_shared_names(audited: pa.Table, searched: pa.Table) -> dict[str, list[str]]:
+    """Return the names that both datasets have, for each way to read subjects from the paths.
+
+    Numbers often restart in each class, so the labels must agree too if both use the same names.
+    """
+    keys_2 = [rows["key"].to_pylist() for rows in (audited, searched)]
+    labels_2 = [
+        [frozenset(_fold_case(labels)) for labels in rows["labels"].to_pylist()]
+        for rows in (audited, searched)
+    ]
+    if set(labels_2[0]).isdisjoint(labels_2[1]):
+        labels_2 = [[frozenset[str]()] * len(keys) for keys in keys_2]
+    shared = {}
+    for setting in list_path_settings(keys_2[0]):
+        read = build_path_reader(setting)
+        own, training = (
+            zip(map(read, keys), labels, strict=True)
+            for keys, labels in zip(keys_2, labels_2, strict=True)
+        )
+        shared[setting] = sorted({name for name, _ in set(own).intersection(training) if name})
+    return shared
 
 
 def _draw_examples(

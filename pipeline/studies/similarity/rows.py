@@ -24,5 +24,6 @@ _COLUMNS = {
     **dict.fromkeys(("thumbnail", "positions", "descriptors"), pa.large_binary()),
     "matches": pa.list_(MATCH_TYPE),
     "embedding": pa.list_(pa.float16()),
+    "suspected_matches": pa.list_(MATCH_TYPE),  # Close matches that do not count as copies.
 }
 SIMILARITY = replace(RowKind.from_columns("similarity", _COLUMNS), job="pixel-quorum audit")

@@ -10,18 +10,19 @@ Terms:
 Modules:
     audited_data: Chooses the held-out images and the training images.
     steps: The order of an audit. `audit_setup` stores its subjects, leaks and looks.
-    leaks, subjects, giveaways: Whether the images can show the accuracy.
-    thresholds: Whether another decision threshold would remove many mistakes.
-    remedies: Whether other biases, a new last layer or another backbone would help.
     accuracy: The accuracy overall and by class, and the confusions.
+    leaks, subjects, giveaways, thresholds: The measurements behind the checks of these names.
+    remedies: Whether other biases, a new last layer or another backbone would help.
     group_kinds: The splits by the user's columns, by shortcuts, by image quality and by look.
     failure_groups: Chooses failure groups on half of the images, and confirms them on the rest.
-    results: The `Verdict`.
-    sentences: The verdict in words, from `metric_sentences`, `data_sentences` and `shortcuts`.
-    advice: What to do next.
-    problems: The ranked problems and the checks, which `terminal` and the first screen show.
-    charts: The numbers behind the charts.
-    checkpoint_choice, shared_work: The comparison of several checkpoints, and what they share.
+    measurements: Holds all of these.
+    checks: The rule and the wording of each check, and their common result.
+    requirements: The user's minima and required checks.
+    decision: Runs the checks, ranks their problems, and decides.
+    results: The `Verdict`, which is the measurements with their decision.
+    advice, next_steps: The remedies, and the order of all steps.
+    sentences, metric_sentences, terminal: The verdict in words.
     records: The verdict as JSON and as tables.
-    presentation: The verdict in the report and in trackers.
+    presentation, charts: The verdict in the report and in trackers.
+    checkpoint_choice, shared_work: The comparison of several checkpoints, and what they share.
 """

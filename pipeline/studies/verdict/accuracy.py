@@ -1,11 +1,11 @@
 """Measure how often a model is right, overall and for each class, and what it confuses."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import compress
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -38,6 +38,12 @@ class RateEstimate(NamedTuple):
     high: float
     n_counted: int
     n: int
+
+
+def name_rate_columns(name: str, rate: RateEstimate | None) -> dict[str, Any]:
+    """Name the numbers of a rate for a table or for JSON. They are None if there is no rate."""
+    names = [name + suffix for suffix in ("", "_low", "_high", "_count", "_n")]
+    return dict(zip(names, rate, strict=True)) if rate else dict.fromkeys(names)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -103,6 +109,10 @@ class LabelledImages:
             return self
         rows, names = self.rows.filter(is_kept_n), list(compress(self.names, is_kept_n))
         return replace(self, rows=rows, names=names, outcomes=self.outcomes.select(is_kept_n))
+
+    def drop(self, images: Collection[ImageName]) -> "LabelledImages":
+        """Return all images but the given ones."""
+        return self.keep(~self.mark(images)) if images else self
 
     def locate(self, images: Iterable[Sequence[str]]) -> list[int]:
         """Return the index in `names` of each given image. Unlabelled images are skipped."""

@@ -1,17 +1,14 @@
-"""Say what to do next, in the order in which the steps should be taken.
+"""Advise on the remedies of a model: a threshold, field images, a repair or another network.
 
-Data whose accuracy cannot be believed is mended first. The cheapest remedy follows, then more
-labels, a repair, and another network. A repair is suggested only if these images can decide it.
+A repair is advised only if these images can decide it.
 """
 
 import math
 from collections.abc import Sequence
 
 from ...core.system.counts import format_count
-from .data_sentences import advise_on_data
+from .measurements import Measurements
 from .remedies import MIN_GAIN, MIN_REPAIR_UNITS, Forecast, has_all_classes
-from .results import Verdict
-from .shortcuts import advise_on_boxes, list_causes
 from .statements import MAX_LISTED_ENTRIES, Statement, format_repair_command
 
 MAX_LEAKED_SHARE = 0.1
@@ -26,24 +23,7 @@ FIELD_IMAGES_PER_CLASS = 10
 MIN_FIELD_IMAGES = 60
 
 
-def list_advice(verdict: Verdict) -> list[Statement]:
-    """Return the next steps."""
-    advice = advise_on_data(verdict)
-    if verdict.overall is None:
-        advice.append(Statement("Put the images into a folder for each class, and audit again."))
-    advice += advise_on_threshold(verdict)
-    advice += _advise_on_images(verdict)
-    advice += _advise_on_repair(verdict)
-    advice += _advise_on_backbone(verdict)
-    is_explained = list_causes(verdict) or verdict.thresholds or _is_clear(verdict.bias_forecast)
-    if verdict.confusions and not is_explained:
-        advice.append(Statement("Check the labels of the mistakes, in tables/mistakes.csv."))
-    return [*advice, *advise_on_boxes(verdict)] or [
-        Statement("Audit harder images, such as those of another camera, site or season.")
-    ]
-
-
-def advise_on_threshold(verdict: Verdict) -> list[Statement]:
+def advise_on_threshold(verdict: Measurements) -> list[Statement]:
     """Return how to use a better threshold, or better biases."""
     forecast, advice = verdict.bias_forecast, []
     condition = "If these images are like those in use"
@@ -63,29 +43,23 @@ def advise_on_threshold(verdict: Verdict) -> list[Statement]:
     return advice
 
 
-def _advise_on_images(verdict: Verdict) -> list[Statement]:
-    """Return which images to label or to collect."""
-    advice = []
-    if worst := verdict.worst_group:
-        text = (
-            f"Label more images like these, and retrain with them. {worst.description} fail most "
-            f"often, with {worst.error_rate.n_counted} mistakes in {worst.error_rate.n}."
-        )
-        advice.append(Statement(text, images=worst.mistakes, caption="images like these"))
-    advice += map(Statement, dict.fromkeys(entry.wording.advice for entry in verdict.findings))
-    if verdict.findings and verdict.setup.has_last_layer and has_all_classes(verdict.labelled):
-        n_images = max(MIN_FIELD_IMAGES, FIELD_IMAGES_PER_CLASS * len(verdict.class_accuracies))
-        text = (
-            f"Label about {n_images} images from where the model will be used. They show what the "
-            "shortcut costs there, and a refit to them can win much of it back:"
-        )
-        advice.append(Statement(text, format_repair_command(verdict, (), ["field=<those images>"])))
-    return advice
+def advise_on_field_images(verdict: Measurements) -> list[Statement]:
+    """Return how to measure and repair a shortcut on images from the place of use."""
+    if not (
+        verdict.findings and verdict.setup.has_last_layer and has_all_classes(verdict.labelled)
+    ):
+        return []
+    n_images = max(MIN_FIELD_IMAGES, FIELD_IMAGES_PER_CLASS * len(verdict.class_accuracies))
+    text = (
+        f"Label about {n_images} images from where the model will be used. They show what the "
+        "shortcut costs there, and a refit to them can win much of it back:"
+    )
+    return [Statement(text, format_repair_command(verdict, (), ["field=<those images>"]))]
 
 
-def _advise_on_repair(verdict: Verdict) -> list[Statement]:
+def advise_on_repair(verdict: Measurements) -> list[Statement]:
     """Return the command of a repair that these images can decide, or the reason for none."""
-    causes, refit = list_causes(verdict)[:MAX_LISTED_ENTRIES], verdict.refit_forecast
+    causes, refit = verdict.causes[:MAX_LISTED_ENTRIES], verdict.refit_forecast
     biases = verdict.bias_forecast
     if refit and biases and biases.is_clear and refit.after < biases.after + MIN_GAIN:
         refit = None
@@ -115,7 +89,7 @@ def _advise_on_repair(verdict: Verdict) -> list[Statement]:
     return [Statement(text, format_repair_command(verdict, causes or verdict.findings[:1]))]
 
 
-def _advise_on_backbone(verdict: Verdict) -> list[Statement]:
+def advise_on_backbone(verdict: Measurements) -> list[Statement]:
     """Return what a general network's features would achieve, if they clearly beat the model."""
     probe = verdict.setup.backbone_forecast
     if probe is None or not probe.is_clear:
@@ -132,7 +106,7 @@ def _advise_on_backbone(verdict: Verdict) -> list[Statement]:
     return [Statement(f"A stronger backbone would help. {text}")]
 
 
-def _find_obstacle(verdict: Verdict) -> str:
+def _find_obstacle(verdict: Measurements) -> str:
     """Return a clause on why a repair could not be fitted or judged, or an empty string."""
     if not verdict.setup.has_last_layer:
         return "this model does not end in a linear layer that can be refitted"
@@ -166,7 +140,7 @@ def _format_gain(forecast: Forecast) -> str:
     return f"{gain:.1f} points [{low:.1f}, {high:.1f}]"
 
 
-def _format_command(verdict: Verdict, forecast: Forecast) -> str:
+def _format_command(verdict: Measurements, forecast: Forecast) -> str:
     """Return the repair without findings, with a tolerance for any large loss that is foreseen."""
     settings: Sequence[str] = ()
     if (loss := -forecast.accuracy_change) > MAX_UNSTATED_LOSS:

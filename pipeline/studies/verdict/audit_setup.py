@@ -1,7 +1,7 @@
 """Store what an audit knows about its images besides their rows."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any, Self
 
@@ -31,6 +31,9 @@ class AuditSetup:
         looks: The clusters of similar images.
         has_last_layer: Whether the model ends in a linear layer, which a repair could refit.
         backbone_forecast: What a probe on the embeddings of the looks achieves, if that is known.
+        has_no_subjects: Whether the user has said that the images show no subjects.
+        requirements: The setting `require`.
+        checks: The import paths of the plugins' checks.
     """
 
     dataset: str = ""
@@ -44,6 +47,9 @@ class AuditSetup:
     looks: Looks = field(default_factory=Looks)
     has_last_layer: bool = True
     backbone_forecast: Forecast | None = None
+    has_no_subjects: bool = False
+    requirements: Mapping[str, Any] = field(default_factory=dict)
+    checks: Sequence[str] = ()
 
     @classmethod
     def load(cls, run: Storage, rows: pa.Table) -> Self:
@@ -53,7 +59,8 @@ class AuditSetup:
         if any(values.get(name) != value for name, value in owner.items()):
             return cls(**owner)
         if leaks := values["leaks"]:
-            leaks["copies"] = [Copy(*entry) for entry in leaks["copies"]]
+            for name in ("copies", "suspected_copies"):
+                leaks[name] = [Copy(*entry) for entry in leaks.get(name, ())]
             values["leaks"] = LeakSearch(**leaks)
         if forecast := values.get("backbone_forecast"):
             values["backbone_forecast"] = Forecast(*forecast)

@@ -1,13 +1,13 @@
 """Compare the verdicts on several checkpoints, and say which of them to ship.
 
-The checkpoints are compared image by image, without any leaked images. Among those that are not
-clearly less accurate than the best, the one whose shortcuts can cost clearly less is preferred.
+The checkpoints are compared image by image, without the images that a check has ruled out. Among
+those that are about as accurate as the best, one that is not blocked is preferred, and then one
+whose shortcuts can cost clearly less.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
-from itertools import compress
 from math import comb
 from pathlib import Path
 from typing import Any, Self
@@ -17,19 +17,26 @@ import numpy as np
 from ...analysis.report import Section
 from ...analysis.report.tables import Table
 from ...analysis.report.templates import render_template
-from ...analysis.statistics.intervals import Interval, estimate_mean
+from ...analysis.statistics.classifications import Classifications
+from ...analysis.statistics.intervals import Interval
+from ...analysis.statistics.paired_classifications import (
+    PairedClassifications,
+    weigh_classes_equally,
+)
 from ...analysis.statistics.units import ImageName
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..base import StudySummary
-from .problems import list_problems, state_readiness
 from .results import Verdict
 from .sentences import list_warnings, state_headline
 
+MAX_ACCURACY_LOSS = 0.03
+"""Few images cannot show even a large loss, so the measured loss of an equal must be below this."""
 MIN_STRESS_ADVANTAGE = 0.2
 """A stress test has few images, so only this difference of its losses decides between equals."""
+SHIPPABLE_DECISIONS = ("clear", "risks")
 HEADS = ("checkpoint", "balanced accuracy", "against the best", "worst class", "worst group")
-HEADS += ("shortcuts", "loss under stress", "ship")
+HEADS += ("shortcuts", "loss under stress", "decision", "ship")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,29 +47,26 @@ class Candidate:
         name: The swept settings.
         record: Its figures in the table.
         doubts: The headline and the warnings of its verdict, and whether it can be shipped.
-        names: The labelled images that have not leaked, or all if every image has.
-        stratum_n: The class of each of them, or 0 if they have several labels.
-        unit_n: Their units.
-        is_right_n: Whether the checkpoint classifies them correctly.
+        names: The labelled images that no check has ruled out, or all if none is left.
+        outcomes: Its predictions for these images.
     """
 
     name: str
     record: dict[str, Any]
     doubts: Sequence[str]
     names: Sequence[ImageName]
-    stratum_n: np.ndarray
-    unit_n: np.ndarray
-    is_right_n: np.ndarray
+    outcomes: Classifications
 
     @classmethod
     def from_verdict(cls, name: str, verdict: Verdict) -> Self:
         """Reduce a verdict, so that a sweep need not hold the rows of all checkpoints."""
-        images, leaks = verdict.labelled, verdict.leaks
-        if leaks and leaks.accuracy_without:
-            images = images.keep(images.mark(leaks.clean_images))
+        assessment, images = verdict.assessment, verdict.labelled
+        if (fit_images := images.drop(assessment.unfit_images)).names:
+            images = fit_images
         group_errors = [group.error_rate.value for group in verdict.failure_groups]
         class_rates = [rate.value for rate in verdict.class_accuracies.values()]
         losses = [finding.cost[0] for finding in verdict.findings]
+        is_loss_known = bool(verdict.stored.manifest) and all(x.stress for x in verdict.findings)
         record = {
             "checkpoint": name,
             "out": redact_secrets(verdict.out),
@@ -70,20 +74,20 @@ class Candidate:
             "worst_class": min(class_rates, default=None),
             "worst_group": 1 - max(group_errors) if group_errors else None,
             "shortcuts": len(losses),
-            "stress_loss": max(losses, default=0.0),
+            "stress_loss": max(losses, default=0.0) if is_loss_known else None,
+            "decision": verdict.decision,
+            "requirements": assessment.requirement_status,
+            "failed_checks": " ".join(
+                x.name for x in verdict.checks.values() if x.status == "failed"
+            ),
         }
+        outcomes = images.outcomes
         return cls(
             name=name,
             record=record,
-            doubts=[
-                state_headline(verdict),
-                *list_warnings(verdict),
-                state_readiness(verdict, list_problems(verdict)),
-            ],
+            doubts=[state_headline(verdict), *list_warnings(verdict), assessment.state_decision()],
             names=images.names,
-            stratum_n=images.label_n * (not verdict.is_multi_label),
-            unit_n=images.unit_n,
-            is_right_n=~images.is_wrong_n,
+            outcomes=outcomes if outcomes.is_multi_label else replace(outcomes, log_odds_nK=None),
         )
 
 
@@ -91,7 +95,7 @@ def choose_checkpoint(
     candidates: Sequence[Candidate], run: RunDir, confidence: float
 ) -> StudySummary:
     """Return the table of the checkpoints, and the sentences on which one to ship."""
-    records = [candidate.record | {"ship": False} for candidate in candidates]
+    records = [candidate.record | {"chosen": False, "ship": False} for candidate in candidates]
     shared = set.intersection(*(set(candidate.names) for candidate in candidates))
     if shared:
         differences = _compare_accuracies(candidates, shared, records, confidence)
@@ -118,24 +122,14 @@ def _compare_accuracies(
     confidence: float,
 ) -> list[Interval]:
     """Add the balanced accuracies to the records, and return their differences from the best."""
-    masks = [[name in shared for name in candidate.names] for candidate in candidates]
-    is_right_Cm = np.array(
-        [list(compress(x.is_right_n, mask)) for x, mask in zip(candidates, masks, strict=True)]
-    )
-    first, is_shared_n = candidates[0], np.array(masks[0])
-    _, class_m, size_K = np.unique(
-        first.stratum_n[is_shared_n], return_inverse=True, return_counts=True
-    )
-    score_Cm = is_right_Cm * len(class_m) / (len(size_K) * size_K[class_m])
-    best_m = score_Cm[score_Cm.mean(1).argmax()]
+    sides = [x.outcomes.select(np.array([name in shared for name in x.names])) for x in candidates]
+    accuracies = [float(np.mean(weigh_classes_equally(x) * x.is_right_n)) for x in sides]
+    best = sides[int(np.argmax(accuracies))]
     # The best is chosen by the same images, so the correction covers all pairs.
     level = 1 - (1 - confidence) / max(1, comb(len(candidates), 2))
-    differences = []
-    for record, score_m in zip(records, score_Cm, strict=True):
-        estimate = estimate_mean(score_m - best_m, first.unit_n[is_shared_n], confidence=level)
-        differences.append(Interval(estimate.mean, estimate.low, estimate.high))
-        record["balanced_accuracy"] = float(score_m.mean())
-        record |= differences[-1].to_columns("difference")
+    differences = [PairedClassifications(best, x).estimate_balanced_change(level) for x in sides]
+    for record, accuracy, difference in zip(records, accuracies, differences, strict=True):
+        record |= {"balanced_accuracy": accuracy, **difference.to_columns("difference")}
     return differences
 
 
@@ -144,26 +138,37 @@ def _decide(
     records: Sequence[dict[str, Any]],
     differences: Sequence[Interval],
 ) -> list[str]:
-    """Mark the record of the checkpoint to ship, and return the reasons and the doubts."""
-    best = int(np.argmax([record["balanced_accuracy"] for record in records]))
-    equals = [index for index, difference in enumerate(differences) if not difference.high < 0]
-    safest = min(equals, key=lambda index: records[index]["stress_loss"])
-    advantage = records[best]["stress_loss"] - records[safest]["stress_loss"]
-    chosen = safest if advantage >= MIN_STRESS_ADVANTAGE else best
-    records[chosen]["ship"] = True
-    if chosen != best:
+    """Mark the record of the chosen checkpoint, and return the reasons and the doubts."""
+
+    def get_accuracy(index: int) -> float:
+        return records[index]["balanced_accuracy"]
+
+    best = max(range(len(records)), key=get_accuracy)
+    tied = [index for index, difference in enumerate(differences) if not difference.high < 0]
+    equals = [index for index in tied if differences[index].value >= -MAX_ACCURACY_LOSS]
+    shippable = [index for index in equals if records[index]["decision"] in SHIPPABLE_DECISIONS]
+    chosen = leader = max(shippable or equals, key=get_accuracy)
+    losses = {i: x for i in shippable or equals if (x := records[i]["stress_loss"]) is not None}
+    if leader in losses and losses[leader] - min(losses.values()) >= MIN_STRESS_ADVANTAGE:
+        chosen = min(losses, key=losses.__getitem__)
+    records[chosen].update(chosen=True, ship=bool(shippable))
+    if chosen != leader:
         reason = "It is not clearly less accurate than the best, and its shortcuts can cost less."
-    elif others := [candidates[index].name for index in equals if index != best]:
+    elif chosen != best:
+        reason = "It is not clearly less accurate than the best, whose verdict is against it."
+    elif others := [candidates[index].name for index in tied if index != best]:
         reason = (
             f"It is the most accurate, but these images cannot tell it from {', '.join(others)}."
         )
     else:
         reason = "It is clearly the most accurate."
-    doubts = " ".join(candidates[chosen].doubts)
-    return [
-        f"Of these, ship {candidates[chosen].name}. {reason}",
-        f"Its own verdict says: {doubts}",
-    ]
+    name = candidates[chosen].name
+    choice = (
+        f"Of these, ship {name}."
+        if shippable
+        else f"Of these, prefer {name}, but do not ship it yet."
+    )
+    return [f"{choice} {reason}", f"Its own verdict says: {' '.join(candidates[chosen].doubts)}"]
 
 
 def _format_row(record: dict[str, Any]) -> list[str]:
@@ -177,7 +182,7 @@ def _format_row(record: dict[str, Any]) -> list[str]:
     return [
         *(record["checkpoint"], format_share("balanced_accuracy"), difference),
         *(format_share("worst_class"), format_share("worst_group"), str(record["shortcuts"])),
-        *(format_share("stress_loss"), "yes" if record["ship"] else ""),
+        *(format_share("stress_loss"), record["decision"], "yes" if record["ship"] else ""),
     ]
 
 

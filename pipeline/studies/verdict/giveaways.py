@@ -16,7 +16,7 @@ from sklearn.model_selection import PredefinedSplit, cross_val_predict
 from sklearn.tree import DecisionTreeClassifier
 
 from ...analysis.statistics.class_metrics import estimate_balanced_accuracy
-from ...analysis.statistics.intervals import Interval
+from ...analysis.statistics.intervals import Interval, estimate_mean
 from ...analysis.statistics.units import ImageName
 from ...data.parsing.ordered_columns import parse_ordered_column
 from ..findings.duplicates import THUMBNAIL_SIDE
@@ -39,6 +39,9 @@ the age may well say something about the label, while the corners should say not
 MIN_CLASS_CONTRAST = 0.8
 """Among many classes, it is enough that one has this precision and this recall."""
 MIN_STATED_CONTRAST = 0.5
+CORNER_CELLS = (0, THUMBNAIL_SIDE - 1)
+CENTRAL_CELLS = (THUMBNAIL_SIDE // 2 - 3, THUMBNAIL_SIDE // 2 + 2)
+"""The rows and columns of four cells of a thumbnail."""
 _SERIAL_COLUMN = re.compile(r"(.*[ _.])?(id|index|row|path|file|filename)|unnamed.*", re.IGNORECASE)
 
 
@@ -54,6 +57,7 @@ class Giveaway:
         chance: The balanced accuracy of guessing.
         example: A sentence on the value that sets one class apart, if there is such a value.
         examples: An image of each of the first classes that it gives away, with a caption.
+        singled_out_class: A class that it alone tells with a high precision and recall, if any.
     """
 
     kind: str
@@ -63,6 +67,7 @@ class Giveaway:
     chance: float
     example: str
     examples: Sequence[tuple[ImageName, str]] = field(default=(), repr=False)
+    singled_out_class: int | None = None
 
 
 class _Property(NamedTuple):
@@ -95,7 +100,9 @@ def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) ->
             for confidence in (images.confidence, 1 - FAMILYWISE_ALPHA / len(properties))
         )
         is_strong = accuracy.value >= chance + MIN_STRENGTH[source] * (1 - chance)
-        if corrected.low > chance and (is_strong or _singles_out_a_class(guess_m, label_m)):
+        singled_out_class = _find_singled_out_class(guess_m, label_m)
+        is_found = corrected.low > chance and (is_strong or singled_out_class is not None)
+        if is_found and (kind != "corners" or _beats_centre(chosen, guess_m, folds)):
             noun = "images" if sample.all() else "sampled images"
             guessed = np.flatnonzero(guess_m == label_m)
             firsts = guessed[np.unique(label_m[guessed], return_index=True)[1]][
@@ -114,16 +121,45 @@ def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) ->
                         (chosen.names[index], ", ".join(words))
                         for index, words in zip(firsts, captions, strict=True)
                     ],
+                    singled_out_class=singled_out_class,
                 )
             )
     return sorted(giveaways, key=lambda entry: -round(entry.balanced_accuracy.value, 1))
 
 
-def _sample_classes(images: LabelledImages) -> np.ndarray:
-    """Mark a random sample of each class that has enough units."""
+def list_examined_classes(images: LabelledImages) -> list[int]:
+    """Return the largest classes that have enough units."""
     pairs = sorted(set(zip(images.label_n.tolist(), images.unit_n.tolist(), strict=True)))
     counts = Counter(label for label, _ in pairs).most_common(MAX_CLASSES)
-    labels = [label for label, n_units in counts if n_units >= MIN_CLASS_UNITS]
+    return [label for label, n_units in counts if n_units >= MIN_CLASS_UNITS]
+
+
+def _beats_centre(images: LabelledImages, guess_n: np.ndarray, folds: PredefinedSplit) -> bool:
+    """Return whether the corners tell the label clearly better than four cells near the centre.
+
+    In tissue, textures and satellite tiles, the corners show the object, as every cell does.
+    """
+    label_n, class_n = images.label_n, images.numbered_classes[1]
+    features_nF = _describe_cells(images, CENTRAL_CELLS)
+    control_n = cross_val_predict(_build_classifier("corners"), features_nF, label_n, cv=folds)
+    lead_n = ((guess_n == label_n).astype(float) - (control_n == label_n)) / np.bincount(class_n)[
+        class_n
+    ]
+    return estimate_mean(lead_n, images.unit_n, confidence=1 - 2 * FAMILYWISE_ALPHA).low > 0
+
+
+def _describe_cells(images: LabelledImages, positions: Sequence[int]) -> np.ndarray:
+    """Return the grey level and the tint of the thumbnails' cells in some rows and columns."""
+    pixels = np.frombuffer(b"".join(images.rows["thumbnail"].to_pylist()), np.uint8)
+    thumbnails_nhw3 = pixels.reshape(-1, THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
+    cells_nc3 = thumbnails_nhw3[:, positions][:, :, positions].reshape(len(thumbnails_nhw3), -1, 3)
+    grey_nc1 = cells_nc3.mean(2, keepdims=True)
+    return np.concatenate([grey_nc1, cells_nc3 - grey_nc1], 2).reshape(len(grey_nc1), -1)
+
+
+def _sample_classes(images: LabelledImages) -> np.ndarray:
+    """Mark a random sample of each class that has enough units."""
+    labels = list_examined_classes(images)
     order_n = np.random.default_rng(0).permutation(len(images.names))
     is_sampled_n = np.zeros(len(order_n), bool)
     for label in labels:
@@ -147,13 +183,8 @@ def _iter_properties(images: LabelledImages) -> Iterator[_Property]:
         steps_n1 = np.array([[header.get("quantisation") or 0] for header in headers])
         if len(np.unique(steps_n1[steps_n1 > 0])) > 1:  # Otherwise, this repeats the format.
             yield _Property("compression", "the JPEG quality", steps_n1)
-    thumbnails = np.frombuffer(b"".join(images.rows["thumbnail"].to_pylist()), np.uint8)
-    last = THUMBNAIL_SIDE - 1
-    corners_n43 = thumbnails.reshape(-1, last + 1, last + 1, 3)[:, ::last, ::last].reshape(-1, 4, 3)
-    grey_n41 = corners_n43.mean(2, keepdims=True)
-    features_n44 = np.concatenate([grey_n41, corners_n43 - grey_n41], 2)
     description = "the colour of the background in the corners"
-    yield _Property("corners", description, features_n44.reshape(len(grey_n41), -1))
+    yield _Property("corners", description, _describe_cells(images, CORNER_CELLS))
     for name, cells in read_metadata_columns(images).items():
         texts = list(map(format_cell, cells))
         features_nF = _encode_values(texts)
@@ -182,14 +213,14 @@ def _build_classifier(kind: str) -> DecisionTreeClassifier | ExtraTreesClassifie
     )
 
 
-def _singles_out_a_class(guess_m: np.ndarray, label_m: np.ndarray) -> bool:
-    """Return whether a class other than the majority is guessed with high precision and recall."""
-    return any(
-        (is_true_m & is_guess_m).sum()
-        >= MIN_CLASS_CONTRAST * max(is_true_m.sum(), is_guess_m.sum())
-        for is_true_m, is_guess_m in ((label_m == k, guess_m == k) for k in np.unique(label_m))
-        if is_true_m.mean() < 0.5
-    )
+def _find_singled_out_class(guess_m: np.ndarray, label_m: np.ndarray) -> int | None:
+    """Return a class other than the majority that is guessed with high precision and recall."""
+    for label in np.unique(label_m).tolist():
+        is_true_m, is_guess_m = label_m == label, guess_m == label
+        n_required = MIN_CLASS_CONTRAST * max(is_true_m.sum(), is_guess_m.sum())
+        if is_true_m.mean() < 0.5 and (is_true_m & is_guess_m).sum() >= n_required:
+            return label
+    return None
 
 
 def _describe_value(

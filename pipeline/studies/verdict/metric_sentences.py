@@ -1,10 +1,9 @@
-"""State what a verdict says about the metrics and the decision threshold."""
+"""State the metrics of a verdict, and its most common confusions."""
 
 from itertools import islice, zip_longest
 
 from ...analysis.statistics.class_metrics import MetricRecord
 from ...analysis.statistics.classifications import NO_CLASS
-from ...analysis.statistics.intervals import Interval
 from ...core.system.counts import format_count
 from .accuracy import Confusion
 from .results import Verdict
@@ -16,50 +15,8 @@ from .statements import (
     format_rate,
     quote_class,
 )
-from .thresholds import ThresholdGain
 
 MAX_LISTED_CONFUSIONS = 3
-MAX_WEAK_RECALL = 0.5
-MAX_WEAK_RECALL_BOUND = 0.75
-"""A class is weak if its recall is at most the first, and its interval ends below the second."""
-
-
-def describe_weak_classes(verdict: Verdict) -> str:
-    """Return a clause on the classes that are mostly missed, or an empty string."""
-    weak = [
-        record
-        for record in _sort_classes(verdict)
-        if record["recall"] <= MAX_WEAK_RECALL and record["recall_high"] < MAX_WEAK_RECALL_BOUND
-    ]
-    if not weak:
-        return ""
-    n_found = round(weak[0]["recall"] * weak[0]["n"])
-    text = (
-        f"finds {f'only {n_found}' if n_found else 'none'} of the {weak[0]['n']} images of "
-        f"{quote_class(verdict, weak[0]['label'])}"
-    )
-    return text + (
-        f" and at most half of {format_count(len(weak) - 1, 'more classes')}" if weak[1:] else ""
-    )
-
-
-def list_metric_warnings(verdict: Verdict) -> list[str]:
-    """Return short sentences on what the accuracy hides."""
-    if not verdict.metrics:
-        return []
-    overall, warnings = verdict.metrics[0], []
-    if weak := describe_weak_classes(verdict):
-        warnings.append(
-            f"The balanced accuracy is {overall['balanced_accuracy']:.1%}, as the model {weak}."
-        )
-    if overall["majority_accuracy"] == 1:
-        warnings.append("All images have the same label, so they say nothing about other classes.")
-    elif overall["accuracy_low"] <= overall["majority_accuracy"]:
-        warnings.append(
-            f"Always giving the most common answer would be right on "
-            f"{overall['majority_accuracy']:.1%}."
-        )
-    return warnings
 
 
 def state_metrics(verdict: Verdict) -> list[Statement]:
@@ -84,29 +41,9 @@ def state_metrics(verdict: Verdict) -> list[Statement]:
     ]
 
 
-def state_thresholds(verdict: Verdict) -> list[Statement]:
-    """Return a statement for each threshold that would remove many mistakes."""
-    return [
-        Statement(describe_threshold(verdict, gain))
-        for gain in verdict.thresholds[:MAX_LISTED_CLASSES]
-    ]
-
-
-def describe_threshold(verdict: Verdict, gain: ThresholdGain) -> str:
-    """Return the sentences on one better threshold."""
-    return (
-        f"The decision threshold does not suit these images. Predicting "
-        f"{quote_class(verdict, gain.label)} above a probability of {gain.threshold} would take "
-        f"{'its' if verdict.is_multi_label else 'the'} accuracy from {gain.accuracy[0]:.1%} to "
-        f"{gain.accuracy[1]:.1%}, and the balanced accuracy from {gain.balanced_accuracy[0]:.1%} "
-        f"to {gain.balanced_accuracy[1]:.1%}, in cross-validation."
-    )
-
-
 def _describe_overall(verdict: Verdict) -> str:
     record, sentences = verdict.metrics[0], []
-    if record["balanced_accuracy"] is not None:
-        balanced = Interval(*(record[f"balanced_accuracy{end}"] for end in ("", "_low", "_high")))
+    if balanced := verdict.balanced_accuracy_interval:
         sentences.append(
             f"The balanced accuracy is {format_accuracy(balanced)}, and the most common answer "
             f"alone has an accuracy of {record['majority_accuracy']:.1%}."

@@ -1,6 +1,8 @@
 """Show a verdict in the report, in trackers and in notebooks."""
 
+import json
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from pathlib import Path
@@ -24,21 +26,22 @@ from ..base import AggregationOptions, StudySummary
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.tiles import decode_tile, encode_tile
 from .charts import build_chart_data, build_wandb_panels
-from .problems import (
-    MAX_PROBLEMS,
-    Picture,
-    Problem,
-    choose_next_step,
-    list_checks,
-    list_problems,
-    state_readiness,
-)
-from .records import build_group_record, build_tables
+from .checks import Example, Gallery, Picture, Problem
+from .checks.failure_groups import build_group_record
+from .next_steps import list_advice
+from .records import build_decision_record, build_tables
 from .results import Verdict, build_verdict, count_failed_images
-from .sentences import format_verdict, list_answers, list_doubts, list_warnings, state_headline
+from .sentences import (
+    describe_pending_steps,
+    format_verdict,
+    list_answers,
+    list_warnings,
+    state_headline,
+)
 from .statements import Statement
-from .terminal import format_screen
+from .terminal import STATUS_WORDS, format_screen
 
+N_ILLUSTRATED_PROBLEMS = 3
 MAX_PICTURES = 5
 N_UNFOLDED_STATEMENTS = 2
 """Further statements with pictures are folded."""
@@ -86,10 +89,7 @@ def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> St
         terminal_text=format_screen(verdict),
         tables=build_tables(verdict),
         numbers=build_tracker_numbers(verdict),
-        texts={
-            "verdict/text": format_verdict(verdict),
-            "verdict/warnings": "\n".join(list_warnings(verdict)),
-        },
+        texts=build_tracker_texts(verdict),
         build_section=partial(build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),
         build_panels=partial(build_wandb_panels, verdict, partial(_draw_image, verdict)),
@@ -107,17 +107,28 @@ def build_tracker_numbers(verdict: Verdict) -> dict[str, float]:
     numbers: dict[str, float] = {"images": verdict.n_images, "units": verdict.n_units}
     for record in verdict.metrics[:1]:
         numbers |= {name: record[name] for name in METRIC_TITLES if record[name] is not None}
-    if leaks := verdict.leaks:
-        numbers["leaked_images"] = len(leaks.images)
-        if leaks.accuracy_without:
-            numbers["accuracy_without_leaks"] = leaks.accuracy_without.value
+    for result in verdict.checks.values():
+        numbers = dict(result.numbers) | numbers
     if rate := verdict.overall:
         numbers |= {"accuracy": rate.value, "accuracy_low": rate.low, "accuracy_high": rate.high}
         for label, rate in islice(verdict.class_accuracies.items(), MAX_TRACKED_CLASSES):
             numbers[f"class_accuracy/{verdict.stored.format_class(label)}"] = rate.value
-        if verdict.columns is not None:
-            numbers["failure_groups"] = len(verdict.failure_groups)
     return {f"verdict/{name}": value for name, value in numbers.items()}
+
+
+def build_tracker_texts(verdict: Verdict) -> dict[str, str]:
+    """Return the decision, the status of each check, and the sentences. Lists are JSON."""
+    record = build_decision_record(verdict)
+    texts = {
+        "decision": verdict.decision,
+        "problems": json.dumps(record["problems"], ensure_ascii=False),
+        **{f"checks/{name}": result.status for name, result in verdict.checks.items()},
+        "text": format_verdict(verdict),
+        "warnings": "\n".join(list_warnings(verdict)),
+    }
+    if status := verdict.assessment.requirement_status:
+        texts["requirements"] = status
+    return {f"verdict/{name}": text for name, text in texts.items()}
 
 
 def render_verdict_html(
@@ -136,8 +147,12 @@ def render_verdict_html(
         ]
         for question, statements in list_answers(verdict).items()
     }
-    copies = verdict.leaks.copies if verdict.leaks and has_images else ()
-    problems, chart_data = list_problems(verdict), None
+    illustrated: dict[str, Problem] = {}
+    for problem in verdict.problems:
+        if problem.severity != "note" and len(illustrated) < N_ILLUSTRATED_PROBLEMS:
+            illustrated.setdefault(problem.title, problem)
+    galleries = [x for result in verdict.checks.values() for x in result.galleries if x.examples]
+    chart_data = None
     if has_charts and verdict.overall:
         n_tiles = (N_FIRST_CELL_TILES if verdict.pending else N_CELL_TILES) if has_images else 0
         chart_data = to_script_json(
@@ -146,17 +161,19 @@ def render_verdict_html(
     return render_template(
         Path(__file__).with_name("section.html"),
         headline=state_headline(verdict),
-        readiness=state_readiness(verdict, problems),
-        doubts=list_doubts(verdict),
+        decision=verdict.decision,
+        readiness=verdict.assessment.state_decision(),
+        pending=describe_pending_steps(verdict),
         problems=[
-            problem._replace(pictures=_draw_problem(verdict, problem) if has_images else [])
-            for problem in problems[:MAX_PROBLEMS]
+            replace(problem, pictures=_draw_problem(verdict, problem) if has_images else [])
+            for problem in illustrated.values()
         ],
-        next_step=None if verdict.pending else choose_next_step(verdict, problems),
-        checks=list_checks(verdict),
+        other_problems=[x for x in verdict.problems if x not in illustrated.values()],
+        next_step=None if verdict.pending else list_advice(verdict)[0],
+        checks=list(verdict.checks.values()),
+        status_words=STATUS_WORDS,
         chart_data=chart_data,
-        warnings=list_warnings(verdict),
-        pairs=[copy for copy in copies if copy.tiles],
+        galleries=[_draw_gallery(verdict, gallery) for gallery in galleries if has_images],
         answers=answers,
         n_unfolded=N_UNFOLDED_STATEMENTS,
         confidence=verdict.confidence,
@@ -203,11 +220,21 @@ def _list_pictures(
 
 def _draw_problem(verdict: Verdict, problem: Problem) -> list[Picture]:
     """Return the pictures of a problem as data URIs, without those that cannot be read."""
-    drawn = (
-        (source if isinstance(source, str) else _draw_image(verdict, source), caption)
-        for source, caption in problem.pictures
-    )
+    drawn = ((_draw_source(verdict, source), caption) for source, caption in problem.pictures)
     return [Picture(tile, caption) for tile, caption in drawn if tile]
+
+
+def _draw_gallery(verdict: Verdict, gallery: Gallery) -> Gallery:
+    """Return a gallery with data URIs, without the pictures that cannot be read."""
+    examples = [
+        Example(list(filter(None, (_draw_source(verdict, x) for x in sources))), caption)
+        for sources, caption in gallery.examples
+    ]
+    return Gallery(gallery.title, examples)
+
+
+def _draw_source(verdict: Verdict, source: str | ImageName) -> str | None:
+    return source if isinstance(source, str) else _draw_image(verdict, source)
 
 
 def _draw_image(verdict: Verdict, image: ImageName) -> str | None:

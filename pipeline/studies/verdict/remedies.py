@@ -62,7 +62,7 @@ def has_all_classes(images: LabelledImages) -> bool:
 
 
 def forecast_biases(images: LabelledImages) -> Forecast | None:
-    """Move only the biases, which for two classes is the threshold."""
+    """Move only the biases. A model with two classes has `estimate_thresholds` instead."""
     if (log_odds_nK := images.outcomes.log_odds_nK) is None:
         return None
 

@@ -10,7 +10,7 @@ from ...core.system.credentials import redact_secrets
 from ..findings.results import AnyFinding
 from ..findings.wording import format_percent, quote_class_name
 from .accuracy import RateEstimate
-from .results import Verdict
+from .measurements import Measurements
 
 MAX_LISTED_CLASSES = 5
 MAX_LISTED_ENTRIES = 8
@@ -36,7 +36,7 @@ class Statement(NamedTuple):
 
 
 def format_repair_command(
-    verdict: Verdict, chosen: Sequence[AnyFinding], further: Sequence[str] = ()
+    verdict: Measurements, chosen: Sequence[AnyFinding], further: Sequence[str] = ()
 ) -> str:
     """Return the command of a repair, with any chosen findings and further settings."""
     settings = [f"out={redact_secrets(verdict.out)}"]
@@ -55,7 +55,7 @@ def truncate_statements(statements: list[Statement], file_name: str) -> list[Sta
     return statements
 
 
-def quote_class(verdict: Verdict, index: int) -> str:
+def quote_class(verdict: Measurements, index: int) -> str:
     """Return the name of a class in quotes."""
     return quote_class_name(verdict.stored.format_class(index))
 

@@ -8,7 +8,7 @@ from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_ima
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
-from ...data.identities import Identities, read_identities
+from ...data.identities import NO_IDENTITY, Identities, read_identities
 from ...errors import UsageError
 from ...models import Model
 from ..base import AggregationOptions
@@ -22,7 +22,9 @@ from ..similarity.looks import find_looks
 from .accuracy import LabelledImages
 from .audit_setup import AuditSetup
 from .audited_data import AuditedData
+from .checks.registry import build_checks
 from .remedies import forecast_probe
+from .requirements import check_required_names, read_requirements
 from .results import Verdict, build_verdict, count_failed_images
 
 MIN_GROUP_MISTAKES = 6
@@ -36,6 +38,12 @@ def check_threshold(threshold: float | None, model: Model) -> None:
             f"threshold={threshold}: A threshold decides between two classes, or on each label of "
             f"a model with model.output=sigmoid. This model has {model.n_classes} classes."
         )
+
+
+def check_gate_settings(settings: Mapping[str, Any]) -> None:
+    """Raise UsageError if a plugin's check cannot be loaded, or if a requirement is invalid."""
+    checks = build_checks(settings["checks"], settings["plugins"])
+    check_required_names(read_requirements(settings["require"]), [check.name for check in checks])
 
 
 def record_subjects(settings: Mapping[str, Any]) -> Identities:
@@ -62,6 +70,9 @@ def describe_setup(
         threshold=settings["threshold"],
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
         has_last_layer=model.last_layer is not None,
+        has_no_subjects=settings["dataset"].get("identity") == NO_IDENTITY,
+        requirements=settings["require"],
+        checks=settings["checks"],
     )
     return setup, identities
 

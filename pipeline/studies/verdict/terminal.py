@@ -1,40 +1,58 @@
 """Print a verdict on one screen. The report and verdict.json have all of its statements."""
 
 import textwrap
+from collections.abc import Sequence
 from itertools import islice
 
 from ...analysis.report.tables import format_text_table
 from ..findings.coverage import describe_untested_contexts
-from .advice import list_advice
-from .problems import MAX_PROBLEMS, choose_next_step, list_checks, list_problems, state_readiness
+from .checks.base import Problem, Status
+from .next_steps import list_advice
 from .results import Verdict
-from .sentences import TEXT_WIDTH, list_warnings, state_headline
+from .sentences import TEXT_WIDTH, describe_pending_steps, state_headline
 from .statements import Statement, format_rate
 
+MAX_PROBLEMS = 5
 MAX_CLASSES = 6
 MAX_FINDING_IDS = 8
 MAX_STEPS = 3
-CHECK_STATES = {False: "Failed", None: "Not tested", True: "Passed"}
+STATUS_WORDS: dict[Status, str] = {
+    "failed": "Failed",
+    "not_tested": "Not tested",
+    "passed": "Passed",
+}
 
 
 def format_screen(verdict: Verdict) -> str:
-    """Return the headline, the warnings, the worst classes, the checks and the next steps."""
-    title, problems = "First answer" if verdict.pending else "Verdict", list_problems(verdict)
+    """Return the headline, the problems, the worst classes, the checks and the next steps."""
+    title = "First answer" if verdict.pending else "Verdict"
     lines = [f"{title} on {verdict.model}: {state_headline(verdict)}"]
-    if warnings := list_warnings(verdict):
-        lines.append(" ".join(warnings))
-    lines += [_wrap(problem.text) for problem in problems[:MAX_PROBLEMS] if not problem.is_warned]
+    lines += _format_problems(verdict.problems)
+    lines += describe_pending_steps(verdict)
     if verdict.class_accuracies:
         lines += ["", _format_classes(verdict)]
     if verdict.pending:
         return "\n".join(lines)
-    lines += ["", *_format_checks(verdict), "", state_readiness(verdict, problems)]
+    lines += ["", *_format_checks(verdict), "", _wrap(verdict.assessment.state_decision())]
     advice = list_advice(verdict)
+    # A repair is not offered on the first screen if these images could not judge it.
     repairs = [step for step in advice if step.command.startswith("pixel-quorum repair")]
-    steps = {
-        step.text: step for step in (choose_next_step(verdict, problems), *repairs[::-1], *advice)
-    }
+    preferred = repairs[::-1] if verdict.assessment.is_valid else []
+    steps = {step.text: step for step in (advice[0], *preferred, *advice)}
     return "\n".join([*lines, *map(_format_step, islice(steps.values(), MAX_STEPS))])
+
+
+def _format_problems(problems: Sequence[Problem]) -> list[str]:
+    """Return a line for each of the heaviest problems, and for every doubt about the figures."""
+    shown = [
+        problem
+        for rank, problem in enumerate(problems)
+        if rank < MAX_PROBLEMS or (problem.question != "risks" and problem.severity != "note")
+    ]
+    lines = [f"{problem.severity.capitalize()}: {problem.text}" for problem in shown]
+    if n_more := len(problems) - len(shown):
+        lines.append(f"The report has {n_more} more.")
+    return lines
 
 
 def _format_classes(verdict: Verdict) -> str:
@@ -48,10 +66,11 @@ def _format_classes(verdict: Verdict) -> str:
 
 
 def _format_checks(verdict: Verdict) -> list[str]:
-    checks, lines = list_checks(verdict), []
-    for state, word in CHECK_STATES.items():
-        negation = "no " if state else ""  # Each check is named after the fault that it seeks.
-        if titles := [negation + title for title, result in checks.items() if result is state]:
+    lines = []
+    for status, word in STATUS_WORDS.items():
+        if titles := [
+            result.title for result in verdict.checks.values() if result.status == status
+        ]:
             lines.append(_wrap(f"{word}: {', '.join(titles)}."))
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)

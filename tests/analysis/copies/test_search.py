@@ -7,7 +7,8 @@ from sklearn.datasets import load_sample_image
 
 from pipeline.analysis.copies.index import PictureIndex
 from pipeline.analysis.copies.pictures import find_keypoints, reduce_image
-from pipeline.analysis.copies.search import find_originals
+from pipeline.analysis.copies.search import compare_with_candidates
+from pipeline.analysis.copies.verification import select_copies, select_suspected_copies
 
 EDITS = {
     "resized": lambda image: image.resize((200, 200)),
@@ -18,7 +19,7 @@ EDITS = {
 
 def search(picture, pictures):
     index = PictureIndex(list(map(find_keypoints, pictures)))
-    return list(find_originals(picture, index, pictures.__getitem__))
+    return select_copies(compare_with_candidates(picture, index, pictures.__getitem__))
 
 
 @pytest.mark.parametrize("edit", EDITS)
@@ -35,3 +36,16 @@ def test_a_shared_background_makes_no_copy():
         shot[20:30, 20 + 40 * number : 30 + 40 * number] = 255
     assert search(shots[0], shots[1:]) == []
     assert search(shots[0], shots) == [0]
+
+
+@pytest.mark.parametrize("has_date", [False, True])
+def test_copies_that_hide_each_other_or_bear_a_date_are_at_least_suspected(has_date):
+    original = reduce_image(Image.fromarray(load_sample_image("china.jpg")))
+    noise = np.random.default_rng(0).normal(0, 2, (4, *original.shape))
+    training, *copies = (original + noise).clip(0, 255).astype(np.uint8)
+    if has_date:
+        training[10:18, 10:50:2] = 0
+    index = PictureIndex(list(map(find_keypoints, copies)))
+    comparisons = compare_with_candidates(training, index, copies.__getitem__)
+    suspected = select_suspected_copies(comparisons)
+    assert suspected and sorted([*select_copies(comparisons), *suspected]) == [0, 1, 2]

@@ -132,8 +132,12 @@ def test_the_verdict_keeps_its_keys_its_figures_and_its_leaks():
     assert run_job_inline("aggregate", "out=run", PLUGINS) == 0
     after = read_json("run/report/verdict.json")
     assert before.keys() <= after.keys() and "3 are copies" in before["headline"]
-    for name in ("images", "accuracy", "confusions", "leaks", "failure_groups"):
+    for name in ("images", "accuracy", "confusions"):
         assert after[name] == before[name]
+    for old, new in zip(
+        *([record["leaks"], *record["failure_groups"]] for record in (before, after)), strict=True
+    ):
+        assert {key: new[key] for key in old} == old
 
 
 @pytest.mark.thorough

@@ -112,3 +112,19 @@ def test_the_interval_of_the_worst_groups_gain_covers_the_truth(rare, gain):
         _, low, high = compare_groups(*build_outcomes(counts), 0.95)[0].change
         n_covered += low <= gain <= high
     assert n_covered >= 185
+
+
+def test_a_gain_does_not_excuse_another_shortcut_that_has_grown():
+    assert judge(BIASED, LEFT).word == "accepted"
+    assert "another shortcut has grown" in judge(BIASED, LEFT, has_other_grown=True).headline
+
+
+def test_the_headline_of_an_accepted_repair_names_a_lost_recall():
+    hit_2N, is_member_GN = build_outcomes([(1, 0, 24, 75), (10, 50, 0, 40)])
+    worst, mean = compare_groups(hit_2N, is_member_GN, 0.95)
+    recall = compare_rates("recall/0", "recall of “tumour”", hit_2N[:, is_member_GN[0]], 0.95)
+    cost = Cost(compare_rates("accuracy", "accuracy", hit_2N, 0.95), "accuracy")
+    gains = Gains(costs=[cost], worst_group=worst, group_mean=mean, lost_recalls=[recall])
+    decision = decide(gains, [], RepairTolerance())
+    assert decision.word == "accepted"
+    assert "although the recall of “tumour” falls from 99% to 75%" in decision.headline

@@ -10,6 +10,7 @@ import pytest
 import torch
 from PIL import Image, ImageOps
 
+import pixel_quorum
 from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
@@ -57,7 +58,7 @@ def test_a_root_is_judged_by_its_held_out_images_without_their_leaks():
 
     verdict = audit("root", FOLLOWS_GRASS)
     assert (verdict["split"], verdict["accuracy"], verdict["images"]) == ("val", 0.75, 20)
-    assert "4 are copies of training images" in verdict["headline"]
+    assert "the training data leaks" in verdict["headline"] and verdict["decision"] == "blocked"
     leaks = verdict["leaks"]
     assert (leaks["images"], leaks["label_conflicts"], leaks["accuracy_without"]) == (4, 1, 11 / 16)
     assert {entry["class"]: entry["accuracy_without_n"] for entry in leaks["classes"]} == {
@@ -65,7 +66,17 @@ def test_a_root_is_judged_by_its_held_out_images_without_their_leaks():
         "dog": 10,
     }
     page = Path("run/report/index.html").read_text()
-    assert "leaks into 4 of 20 images" in page and "<b>mislabelled" not in page
+    assert "4 of 20 images are copies of training" in page and "<b>mislabelled" not in page
+    with Path("run/split_by_unit.csv").open() as file:
+        splits = {
+            Path(row["path"]).name: row["split"]
+            for row in csv.DictReader(file)
+            if "/train/" in row["path"]
+        }
+    assert len(splits) == 24 and {splits[name] for name in splits if name[0].isdigit()} == {"train"}
+    resplit = audit("run/split_by_unit.csv", out="resplit")
+    assert (resplit["split"], resplit["leaks"]["images"]) == ("test", 0)
+    assert resplit["images"] + resplit["leaks"]["training_images"] == 44
 
     rows = sorted(Path("run/similarity_rows").iterdir())
     assert audit("root")["leaks"]["accuracy_without"] == 1  # Another model reuses the search.
@@ -89,7 +100,7 @@ def test_a_usual_column_gives_the_units_and_the_subjects_shared_with_the_trainin
     verdict = audit("val.csv", "train=train.csv", FOLLOWS_GRASS)
     assert (verdict["units"], verdict["accuracy"]) == (16, 14 / 16)
     assert verdict["accuracy_low"] == pytest.approx(0.64, abs=0.005)  # Wilson's for 14 of 16.
-    assert "2 of 16 subjects are shared with the training" in verdict["headline"]
+    assert "2 of 16 subjects are shared with the training" in " ".join(verdict["text"].split())
     assert verdict["leaks"]["images"] == 10 and "the column PatientID" in verdict["text"]
 
 
@@ -105,17 +116,34 @@ def test_the_printed_setting_for_subjects_in_file_names_gives_the_printed_interv
 def test_a_class_that_is_never_found_is_in_the_headline_and_the_threshold_mends_it():
     save("val", [CAT] * 60 + [DOG_ON_GRASS] * 12)
     verdict = audit("val", "model.kwargs.grass=14")
-    assert "finds none of the 12 images of “dog”" in verdict["headline"]
+    assert "it mostly misses “dog”" in verdict["headline"]
     assert (verdict["balanced_accuracy"], verdict["auroc"]) == (0.5, 1)
     assert "Why?\n  - The decision threshold" in verdict["text"]
     setting = find_printed_settings(verdict, "threshold=")
-    assert audit("val", "model.kwargs.grass=14", *setting)["accuracy"] == 1
+    moved = audit("val", "model.kwargs.grass=14", *setting)
+    assert moved["accuracy"] == 1 and "than chance" not in moved["text"]
 
     torch.save(pets.network(grass=40).state_dict(), "worse.pth")
     night = ("baseline=run", "out=night", "plugins=[tests]", "model.weights=worse.pth")
     assert run_job_inline("reevaluate", *night) == 3
     metrics = json.loads(Path("night/verdict.json").read_text())["metrics"]
     assert [metrics[side][0]["balanced_accuracy"] for side in ("baseline", "now")] == [1, 0.5]
+
+
+def test_a_repair_is_judged_without_the_threshold_that_its_biases_replace():
+    save("val", [CAT] * 40 + [DOG_ON_GRASS] * 40)
+    verdict = audit("val", "model.kwargs.grass=14", "threshold=0.4", "label_check=skip")
+    assert verdict["accuracy"] == 0.5
+    assert run_job_inline("repair", "out=run", "findings=[]", "plugins=[tests]") == 0
+    repair = pixel_quorum.load_repair("run")
+    assert any("reevaluate" in line and "threshold=0.5" in line for line in repair.summary)
+    night = ("baseline=run", "out=night", "plugins=[tests]", f"model.weights={repair.weights}")
+    night += ("label_check=skip",)
+    for settings, threshold, accuracy in (((), 0.5, 1), (("threshold=1e-12",), 1e-12, 0.5)):
+        run_job_inline("reevaluate", *night, *settings)
+        record = json.loads(Path("night/verdict.json").read_text())
+        assert record["metrics"]["now"][0]["accuracy"] == accuracy
+        assert f"threshold of 0.4, and the checkpoint at {threshold}." in " ".join(record["notes"])
 
 
 def test_each_label_of_a_multi_label_model_is_judged():
@@ -161,4 +189,4 @@ def test_a_faultless_model_gets_no_clean_headline_if_the_image_size_tells_the_la
                 ImageOps.scale(image, 2, Image.Resampling.NEAREST).save(path)
     verdict = audit("val")
     assert verdict["accuracy"] == 1
-    assert verdict["headline"].endswith("of 60 images, but the data gives the label away.")
+    assert "of 60 images, but the data gives the label away" in verdict["headline"]

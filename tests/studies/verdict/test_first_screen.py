@@ -12,12 +12,11 @@ from pipeline.analysis.report.page import write_report
 from pipeline.analysis.statistics.classifications import convert_to_log_odds
 from pipeline.core.storage import Storage
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.findings.results import StoredFindings
+from pipeline.studies.findings.results import NOT_SEARCHED, StoredFindings
 from pipeline.studies.similarity.leaks import Copy, LeakSearch
 from pipeline.studies.verdict.audit_setup import AuditSetup
 from pipeline.studies.verdict.charts import build_chart_data, build_wandb_panels
 from pipeline.studies.verdict.presentation import build_section
-from pipeline.studies.verdict.problems import list_checks, list_problems, state_readiness
 from pipeline.studies.verdict.results import build_verdict
 from pipeline.studies.verdict.terminal import format_screen
 from tests.analysis.report.test_browser import browser  # noqa: F401
@@ -44,7 +43,7 @@ def judge(tmp_path, n_classes=2, n_images=400, shift=0.0, leaks=None):
     columns |= {"key": [f"{rng.bytes(4).hex()}" for _ in label_n], "label": label_n}
     columns["class_log_odds"] = list(convert_to_log_odds(logits_nK).astype(np.float32))
     rows = pa.table(columns | {"prediction": logits_nK.argmax(1)})
-    stored = StoredFindings(verdict="", image_reader=NamedClasses())
+    stored = StoredFindings(verdict=NOT_SEARCHED, image_reader=NamedClasses())
     if leaks is not None:
         copies = [Copy("toy", key, "train", key, 1.0) for key in columns["key"][:leaks]]
         leaks = LeakSearch(n_training=1000, copies=copies)
@@ -54,19 +53,22 @@ def judge(tmp_path, n_classes=2, n_images=400, shift=0.0, leaks=None):
 
 def test_a_leak_outweighs_a_wrong_threshold_and_either_stops_the_shipping(tmp_path):
     verdict, _ = judge(tmp_path, shift=3, leaks=100)
-    leak, threshold = problems = list_problems(verdict)
+    leak, threshold, *_ = verdict.problems
     assert "100 of 400 images are copies" in leak.text and "Split the data" in leak.step.text
-    assert "threshold" in threshold.title
-    assert all(state_readiness(verdict, x).startswith("Do not") for x in (problems, [threshold]))
-    checks = list_checks(verdict)
-    assert checks["copies of training images"] is checks["wrong decision threshold"] is False
+    assert (leak.severity, threshold.check, threshold.severity) == (
+        "blocker",
+        "threshold",
+        "blocker",
+    )
+    assert "Do not ship it yet: these images cannot show" in format_screen(verdict)
+    assert "Do not ship it yet: its accuracy hides" in format_screen(judge(tmp_path, shift=3)[0])
 
 
 def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     verdict, _ = judge(tmp_path)
-    passed = [title for title, state in list_checks(verdict).items() if state]
-    assert passed == ["classes that are mostly missed", "wrong decision threshold"]
-    assert "but 6 checks could not be made" in state_readiness(verdict, list_problems(verdict))
+    passed = [name for name, result in verdict.checks.items() if result.status == "passed"]
+    assert passed == ["setup", "labels", "chance", "threshold", "classes"]
+    assert "but 8 checks could not be made" in format_screen(verdict)
 
 
 def test_the_verdict_on_a_thousand_classes_fits_on_a_screen(tmp_path):

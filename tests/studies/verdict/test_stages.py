@@ -13,6 +13,7 @@ import torch
 from scipy.stats import hypergeom
 
 from jobs import audit as audit_job
+from pipeline.analysis.statistics.classifications import Classifications
 from pipeline.api import load_findings
 from pipeline.core.storage import RunDir
 from pipeline.results.export.findings import export_findings
@@ -37,9 +38,9 @@ def test_the_first_answer_precedes_all_tests_and_is_not_repeated(capsys):
     audit(*settings)
     before, _, after = capsys.readouterr().out.partition("The first answer is in ")
     assert "First answer on" in before and "right on 92.0%" in before
-    assert "Still to come: groups of similar images;" in before
+    assert "This is a first answer." in before
     assert "context-0" not in before and "context-0" in after
-    assert "Still to come" not in Path("run/report/index.html").read_text()
+    assert "first answer" not in Path("run/report/index.html").read_text()
     audit(*settings)
     assert "First answer" not in capsys.readouterr().out
 
@@ -128,22 +129,45 @@ def test_a_sweep_of_remote_checkpoints_shares_its_work_and_rejects_the_worse_one
     assert len(runs) == 4 and {run["run"][0]["run_group"] for run in runs} == {"run"}
 
 
-@pytest.mark.parametrize(("n_more_mistakes", "shipped"), [(2, "robust"), (40, "fragile")])
-def test_a_milder_shortcut_decides_only_between_equally_accurate_checkpoints(
-    n_more_mistakes, shipped
-):
-    def describe(name, n_mistakes, stress_loss):
-        return Candidate(
-            name=name,
-            record={"checkpoint": name, "shortcuts": 1, "stress_loss": stress_loss},
-            doubts=[f"The verdict on {name}."],
-            names=[("shard", str(number)) for number in range(400)],
-            stratum_n=np.arange(400) % 2,
+def describe_checkpoint(name, n_mistakes, stress_loss, decision="risks", n_positives=200):
+    label_n = (np.arange(400) < n_positives).astype(int)
+    return Candidate(
+        name=name,
+        record={
+            "checkpoint": name,
+            "shortcuts": 1,
+            "stress_loss": stress_loss,
+            "decision": decision,
+        },
+        doubts=[f"The verdict on {name}."],
+        names=[("shard", str(number)) for number in range(400)],
+        outcomes=Classifications(
+            label_n=label_n,
+            prediction_n=label_n ^ (np.arange(400) < n_mistakes),
             unit_n=np.arange(400),
-            is_right_n=np.arange(400) >= n_mistakes,
-        )
+        ),
+    )
 
-    candidates = [describe("fragile", 20, 0.6), describe("robust", 20 + n_more_mistakes, 0.1)]
+
+@pytest.mark.parametrize(
+    ("best", "other", "chosen"),
+    [
+        ((20, 0.6), (22, 0.1), "other"),
+        ((20, 0.6), (60, 0.1), "best"),
+        ((20, 0.6), (22, None), "best"),  # An untested shortcut is not a harmless one.
+        ((0, 0.6, "risks", 10), (3, 0.1, "risks", 10), "best"),  # Few images hide a large loss.
+        ((20, 0.1, "blocked"), (22, 0.1), "other"),
+    ],
+)
+def test_the_verdicts_decide_only_between_equally_accurate_checkpoints(best, other, chosen):
+    candidates = [describe_checkpoint("best", *best), describe_checkpoint("other", *other)]
     summary = choose_checkpoint(candidates, None, 0.95)
-    assert [row["checkpoint"] for row in summary.rows if row["ship"]] == [shipped]
-    assert f"The verdict on {shipped}." in summary.terminal_text
+    assert [row["checkpoint"] for row in summary.rows if row["ship"]] == [chosen]
+    assert f"The verdict on {chosen}." in summary.terminal_text
+
+
+def test_a_sweep_never_ships_a_checkpoint_that_its_own_verdict_blocks():
+    candidates = [describe_checkpoint(name, n, 0, "blocked") for name, n in (("a", 9), ("b", 90))]
+    summary = choose_checkpoint(candidates, None, 0.95)
+    assert [(row["chosen"], row["ship"]) for row in summary.rows] == [(True, False), (False, False)]
+    assert "prefer a, but do not ship it yet" in summary.terminal_text

@@ -94,7 +94,8 @@ def test_without_labels_the_verdict_says_what_it_cannot_tell():
     verdict = audit(*QUICK, dataset="pets/dog")
     assert verdict["accuracy"] is None and verdict["images"] == 60
     assert "cannot tell the accuracy" in verdict["text"]
-    assert "cannot tell where the model fails" in verdict["text"]
+    assert verdict["decision"] == "undecided"
+    assert verdict["checks"]["failure_groups"]["reason"] == "No image has a label."
 
 
 def test_a_column_of_a_list_gives_a_group_and_stays_text():
@@ -166,7 +167,7 @@ def test_without_the_search_the_verdict_still_gives_the_accuracy():
     save_pets_on_grass()
     verdict = audit("model.kwargs.grass=20", "findings.enabled=false", with_evidence=True)
     assert verdict["accuracy"] == 0.92 and "Shortcuts were not looked for." in verdict["text"]
-    assert "Failure groups were not looked for." in verdict["text"]
+    assert verdict["checks"]["failure_groups"]["status"] == "not_tested"
 
 
 def test_the_verdict_opens_without_the_images_and_warns_once(caplog):

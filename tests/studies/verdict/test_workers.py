@@ -29,7 +29,7 @@ def test_one_worker_two_workers_and_a_resumed_audit_give_the_same_verdict(tmp_pa
         if name == "resumed":
             patched = {"pipeline.studies.findings.steps.build_groups": kill_process}
             JobProcess(*arguments, patched=patched).wait()
-            assert "Still to come" in (out / "report" / "index.html").read_text()
+            assert "This is a first answer" in (out / "report" / "index.html").read_text()
             assert not (out / "report" / "verdict.json").exists()
         run_job(*arguments)
         text = (out / "report" / "verdict.json").read_text().replace(str(out), "")

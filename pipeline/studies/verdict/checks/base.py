@@ -1,0 +1,171 @@
+"""The interface of a check, and the result that every output of a verdict reads."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, ClassVar, Literal, NamedTuple
+
+from ....analysis.report.tables import Table
+from ....analysis.statistics.units import ImageName
+from ..measurements import Measurements
+from ..statements import Statement
+
+Status = Literal["passed", "failed", "not_tested"]
+Severity = Literal["blocker", "risk", "note"]
+Question = Literal["validity", "requirements", "risks"]
+"""Whether the figures can be believed, whether they are good enough, and what else can go wrong."""
+Section = Literal["How good is it?", "Where does it fail?", "Why?"]
+
+Need = Callable[[Measurements], str]
+"""Returns a sentence on what a verdict lacks, or an empty string."""
+
+
+class Picture(NamedTuple):
+    """One picture of a problem.
+
+    Attributes:
+        source: A data URI, or the shard and key of an image of the dataset.
+        caption: What it shows.
+    """
+
+    source: str | ImageName
+    caption: str
+
+
+class Example(NamedTuple):
+    """Pictures that stand side by side in a gallery.
+
+    Attributes:
+        sources: Data URIs, or the shards and keys of images of the dataset.
+        caption: What they show.
+    """
+
+    sources: Sequence[str | ImageName]
+    caption: str
+
+
+class Gallery(NamedTuple):
+    """A folded part of the report that shows many examples.
+
+    Attributes:
+        title: Its heading.
+        examples: Its content.
+    """
+
+    title: str
+    examples: Sequence[Example]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Problem:
+    """Something that a check has found.
+
+    Attributes:
+        severity: A `blocker` makes the decision `blocked`, and a `risk` makes it `risks`. A `note`
+            changes neither the decision nor the check's status.
+        title: A clause in lower case that can follow "but" in the headline.
+        text: One or two sentences with the figures.
+        cost: The share of the accuracy that it can cost, overall or in one class. This orders the
+            problems of one severity.
+        pictures: A few pictures that show it.
+        step: What to do about it.
+        check: The name of the check, which the audit fills in.
+        question: `validity`, `requirements` or `risks`, which the audit fills in too.
+    """
+
+    severity: Severity
+    title: str
+    text: str
+    cost: float = 0.0
+    pictures: Sequence[Picture] = field(default=(), repr=False)
+    step: Statement | None = field(default=None, repr=False)
+    check: str = ""
+    question: Question = "risks"
+
+
+@dataclass(frozen=True, kw_only=True)
+class CheckResult:
+    """What a check says about a model.
+
+    Attributes:
+        problems: What it has found.
+        reason: A sentence on why it could not be made, or lacked the power to fail. A risk that
+            comes with a reason is only suspected, so it does not fail the check.
+        details: Paragraphs for the full text of the verdict.
+        advice: Further steps, besides those of the problems.
+        numbers: Values for trackers, which are logged as `verdict/<name>`.
+        tables: Tables for the report and for `<out>/tables`, by the stem of their files.
+        galleries: Pictures for the report.
+        unfit_images: The shard and key of the images that cannot show the model's quality. The
+            requirements, the choice of a checkpoint and the nightly check leave them out.
+        name: The name of the check, which the audit fills in.
+        title: Its title, which the audit fills in too.
+    """
+
+    problems: Sequence[Problem] = ()
+    reason: str = ""
+    details: Sequence[Statement] = field(default=(), repr=False)
+    advice: Sequence[Statement] = field(default=(), repr=False)
+    numbers: Mapping[str, float] = field(default_factory=dict, repr=False)
+    tables: Mapping[str, Table] = field(default_factory=dict, repr=False)
+    galleries: Sequence[Gallery] = field(default=(), repr=False)
+    unfit_images: frozenset[ImageName] = field(default=frozenset(), repr=False)
+    name: str = ""
+    title: str = ""
+
+    @property
+    def status(self) -> Status:
+        """`passed`, `failed` or `not_tested`."""
+        severities = {problem.severity for problem in self.problems}
+        if "blocker" in severities or ("risk" in severities and not self.reason):
+            return "failed"
+        return "not_tested" if self.reason else "passed"
+
+
+class Check(ABC):
+    """One question that a verdict answers from the stored rows.
+
+    Attributes:
+        name: An identifier in lower case, for `require.checks`, verdict.json and trackers.
+        title: What it examines, in a few words in lower case.
+        needs: Functions of the verdict, such as `needs_labels`. If one returns a sentence, the
+            check is not tested for that reason, and `run` is not called.
+        question: `validity` if its blockers mean that the figures cannot be believed.
+        section: The heading under which its details stand.
+        is_essential: Whether the decision is `undecided` while this check is not tested.
+    """
+
+    name: ClassVar[str]
+    title: ClassVar[str]
+    needs: ClassVar[Sequence[Need]] = ()
+    question: ClassVar[Question] = "risks"
+    section: ClassVar[Section] = "How good is it?"
+    is_essential: ClassVar[bool] = False
+
+    def applies_to(self, verdict: Measurements) -> bool:
+        """Say whether the check is listed at all. By default, it always is.
+
+        Args:
+            verdict: The audit's measurements.
+        """
+        return True
+
+    @abstractmethod
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Examine a model.
+
+        Args:
+            verdict: The audit's measurements. They have the attributes of `AuditResult`, except
+                for the decision and the results of the checks.
+
+        Returns:
+            The problems, and whatever else the outputs should show.
+        """
+
+    def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
+        """Return further keys of verdict.json. This is called even if the check is not tested.
+
+        Args:
+            verdict: The audit's measurements.
+        """
+        return {}

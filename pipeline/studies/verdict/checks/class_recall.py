@@ -1,0 +1,79 @@
+"""Check whether the model misses most images of a class."""
+
+from collections.abc import Sequence
+
+from ....analysis.statistics.class_metrics import MetricRecord
+from ....analysis.statistics.units import estimate_rate
+from ....core.system.counts import format_count
+from ..advice import advise_on_threshold
+from ..measurements import Measurements
+from ..statements import Statement, quote_class
+from .base import Check, CheckResult, Problem
+from .needs import needs_labels
+from .pictures import show_misses
+
+MAX_WEAK_RECALL = 0.5
+MAX_WEAK_RECALL_BOUND = 0.75
+"""A class is mostly missed if its recall is at most the first, and its interval ends below the
+second after the correction for the number of classes."""
+
+
+class ClassRecall(Check):
+    """Passes only if the interval of every class's recall lies above one half."""
+
+    name = "classes"
+    title = "recall of each class"
+    needs = (needs_labels,)
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Block for a low recall that is shown. A low recall that is only measured is a risk."""
+        records = [entry for entry in verdict.metrics if entry["kind"] == "class" and entry["n"]]
+        weak = [record for record in records if record["recall"] <= MAX_WEAK_RECALL]
+        weak.sort(key=lambda record: -record["n"] * (1 - record["recall"]))
+        if shown := [record for record in weak if _is_shown(verdict, record, len(records))]:
+            return CheckResult(problems=[_describe_weak_classes(verdict, shown, is_shown=True)])
+        n_open = sum(record["recall_low"] <= MAX_WEAK_RECALL for record in records)
+        reason = (
+            f"For {format_count(n_open, 'classes')}, the independent images are too few to show "
+            "that most are found."
+        )
+        problems = [_describe_weak_classes(verdict, weak, is_shown=False)] if weak else []
+        return CheckResult(problems=problems, reason=reason if n_open else "")
+
+
+def _is_shown(verdict: Measurements, record: MetricRecord, n_classes: int) -> bool:
+    """Return whether a low recall is more than the bad luck that one of many classes can have."""
+    if record["recall_high"] >= MAX_WEAK_RECALL_BOUND:
+        return False
+    _, is_true_m, is_predicted_m, _, unit_m = verdict.labelled.outcomes.build_task(record["label"])
+    confidence = 1 - (1 - verdict.confidence) / n_classes
+    recall = estimate_rate(is_predicted_m[is_true_m], unit_m[is_true_m], confidence)
+    return recall.high < MAX_WEAK_RECALL_BOUND
+
+
+def _describe_weak_classes(
+    verdict: Measurements, records: Sequence[MetricRecord], *, is_shown: bool
+) -> Problem:
+    """Present some classes by the first of them, which has the most missed images."""
+    first, n_others = records[0], len(records) - 1
+    name, n_found = quote_class(verdict, first["label"]), round(first["recall"] * first["n"])
+    others = f" and {format_count(n_others, 'other classes')}" if n_others else ""
+    text = (
+        f"It finds {f'only {n_found}' if n_found else 'none'} of the {first['n']} images of {name}"
+    )
+    text += f", and at most half of {format_count(n_others, 'more classes')}." if n_others else "."
+    step = Statement(f"Check the labels of {name}, and add images of it.")
+    if is_shown:
+        text += f" The balanced accuracy is {verdict.balanced_accuracy:.1%}."
+        step = next(iter(advise_on_threshold(verdict)), step)
+    else:
+        text += f" With {format_count(first['units'], 'independent units')}, that may be chance."
+        step = Statement(f"Audit more images of {name}, from further subjects if there are any.")
+    return Problem(
+        severity="blocker" if is_shown else "risk",
+        title=f"it {'mostly misses' if is_shown else 'may mostly miss'} {name}{others}",
+        text=text,
+        cost=1 - first["recall" if is_shown else "recall_high"],
+        pictures=show_misses(verdict, first["label"]),
+        step=step,
+    )

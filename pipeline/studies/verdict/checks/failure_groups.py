@@ -1,0 +1,134 @@
+"""Check whether the mistakes gather in a slice of the data."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from ....core.system.counts import format_count
+from ..accuracy import name_rate_columns
+from ..failure_groups import FailureGroup
+from ..measurements import Measurements
+from ..shortcut_splits import list_directed_findings
+from ..statements import Statement, format_rate, truncate_statements
+from .base import Check, CheckResult, Problem
+from .needs import needs_descriptions
+from .pictures import show_mistakes
+
+MIN_UNITS = 40
+"""Among fewer units, not even a group that always fails could be confirmed."""
+MIN_BLOCKING_ERROR_RATE = 0.5
+MIN_BLOCKING_LOSS = 0.05
+"""A group with the first error rate blocks if its interval lies above that rate too, or if it
+lowers the overall accuracy by the second."""
+
+
+class FailureGroups(Check):
+    """Blocks for a group on which the model is mostly wrong. Any other group is a risk."""
+
+    name = "failure_groups"
+    title = "failure groups"
+    needs = (needs_descriptions,)
+    section = "Where does it fail?"
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Return the problem of the worst group, and a statement on each group."""
+        groups, problems, reason = verdict.failure_groups, [], ""
+        if groups:
+            worst = max(groups, key=lambda group: (_is_blocking(verdict, group), group.error_rate))
+            problems.append(_weigh_group(verdict, worst))
+        elif verdict.n_units < MIN_UNITS:
+            reason = f"A search for failure groups needs {MIN_UNITS} independent images."
+        return CheckResult(
+            problems=problems,
+            reason=reason,
+            details=_state_groups(verdict),
+            numbers={"failure_groups": len(groups)},
+        )
+
+    def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
+        """Return the key `failure_groups`."""
+        records = [
+            build_group_record(verdict, group)
+            | {"description": group.description, "images": group.images, "mistakes": group.mistakes}
+            for group in verdict.failure_groups
+        ]
+        return {"failure_groups": records}
+
+
+def build_group_record(verdict: Measurements, group: FailureGroup) -> dict[str, Any]:
+    """Return the row of a group in failure_groups.parquet."""
+    return {
+        "id": group.id,
+        "kind": group.kind,
+        "attribute": group.attribute,
+        "label": group.label,
+        "class": None if group.label is None else verdict.name_class(group.label),
+        **name_rate_columns("error_rate", group.error_rate),
+        **name_rate_columns("rest_error_rate", group.rest_error_rate),
+        "p": group.p_value,
+        "statement": describe_group(group),
+    }
+
+
+def describe_group(group: FailureGroup) -> str:
+    """Return the sentence on a failure group."""
+    rate, rest = group.error_rate, "classes" if group.label is None else "class"
+    return (
+        f"{group.description}: {rate.n_counted} of {rate.n} are wrong, {format_rate(rate)}, "
+        f"against {format_rate(group.rest_error_rate)} for the rest of their {rest}."
+    ) + "".join(f" {description} hold mostly the same mistakes." for description in group.merged)
+
+
+def _count_excess_mistakes(group: FailureGroup) -> float:
+    return (group.error_rate.value - group.rest_error_rate.value) * group.error_rate.n
+
+
+def _is_blocking(verdict: Measurements, group: FailureGroup) -> bool:
+    rate, loss = group.error_rate, _count_excess_mistakes(group) / len(verdict.labelled.names)
+    is_mostly_wrong = rate.value >= MIN_BLOCKING_ERROR_RATE
+    return is_mostly_wrong and (rate.low >= MIN_BLOCKING_ERROR_RATE or loss >= MIN_BLOCKING_LOSS)
+
+
+def _weigh_group(verdict: Measurements, group: FailureGroup) -> Problem:
+    """Return the problem of a group. Its cost is its excess of mistakes within its classes."""
+    rate = group.error_rate
+    return Problem(
+        severity="blocker" if _is_blocking(verdict, group) else "risk",
+        title=f"it fails on {rate.n_counted} of the {rate.n} images in its worst group",
+        text=describe_group(replace(group, merged=())),
+        cost=_count_excess_mistakes(group) / (rate.n + group.rest_error_rate.n),
+        pictures=show_mistakes(verdict, group.mistakes),
+        step=Statement(
+            "Label more images like the mistakes of the worst group, and retrain with them.",
+            images=group.mistakes,
+            caption="images like these",
+        ),
+    )
+
+
+def _state_groups(verdict: Measurements) -> list[Statement]:
+    """Return a statement for each failure group, or else say how groups were sought."""
+    if not verdict.confusions:
+        return [Statement("The model makes no mistake on these images.")]
+    statements = [
+        Statement(describe_group(group), images=group.mistakes, caption="mistakes in this group")
+        for group in verdict.failure_groups
+    ]
+    looks = verdict.setup.looks
+    notes = [Statement(looks.note)] if looks.note else []
+    if statements:
+        return [*truncate_statements(statements, "failure_groups.csv"), *notes]
+    attributes = f"{'look, ' if looks.clusters else ''}brightness, blur and size"
+    if list_directed_findings(verdict.stored):
+        attributes = f"the shortcuts that the model relies on, {attributes}"
+    if verdict.columns:
+        attributes = f"your {format_count(len(verdict.columns), 'columns')}, {attributes}"
+    n_mistakes = int(verdict.labelled.is_wrong_n.sum())
+    text = (
+        f"No group of images was confirmed to fail more often than the rest of its class. Groups "
+        f"were sought by {attributes}, among {format_count(n_mistakes, 'mistakes')}. A group needs "
+        "about six mistakes to be confirmed."
+    )
+    if verdict.causes:
+        text = f"It fails on images that have a shortcut of another class, as shown below. {text}"
+    return [Statement(text), *notes]

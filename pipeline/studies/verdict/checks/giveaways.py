@@ -1,0 +1,117 @@
+"""Check whether a confounder, such as the image size, could explain the model's accuracy."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ....core.system.counts import format_count
+from ...findings.wording import format_percent
+from ..giveaways import MAX_CLASSES, MIN_CLASS_UNITS, Giveaway, list_examined_classes
+from ..measurements import Measurements
+from ..statements import Statement, quote_class, truncate_statements
+from .base import Check, CheckResult, Picture, Problem, Severity
+from .needs import needs_descriptions, needs_several_classes
+
+MIN_EXPLAINED_SHARE = 0.8
+"""A property can explain the accuracy if it reaches this share of the model's lead over chance."""
+CORNER_SHORTCUTS = ("context", "edge")
+"""The kinds of findings which show that the model looks at the corners."""
+MEANINGS = {
+    "file": "The classes probably come from different sources.",
+    "corners": "The classes were probably photographed in different conditions.",
+    "column": "Unless it restates the label, a model can learn it in place of the class.",
+}
+
+
+class Giveaways(Check):
+    """Weighs the properties of the data that predict the label."""
+
+    name = "giveaways"
+    title = "confounders"
+    needs = (needs_several_classes, needs_descriptions)
+    question = "validity"
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Return a problem for the strongest property of each source."""
+        strongest: dict[str, Giveaway] = {}
+        for giveaway in verdict.giveaways:
+            strongest.setdefault(giveaway.source, giveaway)
+        problems = [_weigh_giveaway(verdict, giveaway) for giveaway in strongest.values()]
+        reason = ""
+        n_classes = len(verdict.labelled.numbered_classes[0])
+        n_skipped = n_classes - len(list_examined_classes(verdict.labelled.sampled))
+        if n_skipped and all(problem.severity == "note" for problem in problems):
+            reason = (
+                f"The search for confounders left out {format_count(n_skipped, 'classes')}. It "
+                f"takes at most {MAX_CLASSES} classes, each with {MIN_CLASS_UNITS} independent "
+                "images."
+            )
+        details = [Statement(describe_giveaway(giveaway)) for giveaway in verdict.giveaways]
+        return CheckResult(
+            problems=problems,
+            reason=reason,
+            details=truncate_statements(details, "report/verdict.json"),
+        )
+
+    def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
+        """Return the key `giveaways`."""
+        records = [
+            {
+                "kind": entry.kind,
+                "description": entry.description,
+                **entry.balanced_accuracy.to_columns("balanced_accuracy"),
+                "chance": entry.chance,
+                "statement": describe_giveaway(entry),
+            }
+            for entry in verdict.giveaways
+        ]
+        return {"giveaways": records}
+
+
+def describe_giveaway(giveaway: Giveaway) -> str:
+    """Return the sentences on one property, with the value that sets a class apart."""
+    return (
+        f"{giveaway.example} From {giveaway.description} alone, the label is guessed with a "
+        f"balanced accuracy of {format_percent(giveaway.balanced_accuracy)}, where chance is "
+        f"{giveaway.chance:.0%}."
+    ).strip()
+
+
+def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
+    """Weigh a property by whether it can explain the accuracy, and whether the model uses it."""
+    accuracy, chance = giveaway.balanced_accuracy.value, giveaway.chance
+    lead = accuracy - chance
+    explains_all = lead >= MIN_EXPLAINED_SHARE * ((verdict.balanced_accuracy or 0) - chance)
+    can_explain = explains_all or giveaway.singled_out_class is not None
+    is_used = giveaway.source == "corners" and any(
+        finding.kind in CORNER_SHORTCUTS for finding in verdict.findings
+    )
+    text = (
+        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
+        f"balanced accuracy of {accuracy:.0%}, where guessing gives {chance:.0%}."
+    )
+    if giveaway.singled_out_class is not None and not explains_all:
+        text += f" It sets {quote_class(verdict, giveaway.singled_out_class)} apart."
+    severity: Severity = "risk"
+    if not can_explain and not is_used:
+        severity = "note"
+        text += " That cannot explain the model's accuracy, and the model is not shown to use it."
+    else:
+        text += f" {MEANINGS[giveaway.source]}"
+        # Scenery goes with the classes of most photographs, and a column may restate the label.
+        if (giveaway.source == "file" and can_explain) or (is_used and explains_all):
+            severity = "blocker"
+    classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
+    step = (
+        f"Collect {classes} from one source and under the same conditions, so that "
+        f"{giveaway.description} no longer gives the label away. Retrain, and audit again."
+    )
+    if giveaway.source == "column":
+        step = f"Check whether {giveaway.description} restates the label."
+    return Problem(
+        severity=severity,
+        title=f"the data {'gives' if explains_all else 'partly gives'} the label away",
+        text=text,
+        cost=lead,
+        pictures=[Picture(*example) for example in giveaway.examples],
+        step=Statement(step),
+    )

@@ -1,0 +1,274 @@
+"""Check whether the model relies on backgrounds, marks, the edge or other spurious features.
+
+The four checks share their rule and their wording, and differ in the findings that they cover.
+"""
+
+import re
+import shlex
+from abc import abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from itertools import chain, zip_longest
+from typing import Any
+
+from ....core.system.counts import format_count
+from ...findings.coverage import describe_untested_contexts
+from ...findings.locating.phrases import may_need_another_phrase
+from ...findings.manifest import get_located
+from ...findings.results import AnyFinding, StoredFindings
+from ...findings.rows import BOXES_FILE
+from ...findings.swaps.edge import Edge as EdgeKind
+from ...findings.wording import format_percent
+from ..measurements import Measurements
+from ..statements import MAX_LISTED_ENTRIES, Statement, quote_class, truncate_statements
+from .base import Check, CheckResult, Picture, Problem
+from .pictures import N_PICTURES
+
+MAX_BLOCKING_STRESS_ACCURACY = 0.5
+MIN_BLOCKING_STRESS_BOUND = 0.1
+"""A shortcut blocks if its stress test makes the model mostly wrong, and the interval of the loss
+lies above the second. Sound models of photographs also lose much before misleading backgrounds."""
+MIN_BLOCKING_CAUSED_SHARE = 0.1
+"""It also blocks if the real mistakes that it causes amount to this share of its class."""
+
+
+class ShortcutCheck(Check):
+    """The base of the checks that each cover one family of findings."""
+
+    section = "Why?"
+
+    @abstractmethod
+    def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
+        """Return the family's results, whether they are findings or not."""
+
+    @abstractmethod
+    def explain_gap(self, stored: StoredFindings) -> str:
+        """Return a sentence on what the search has not tested, or an empty string."""
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Return one problem for the findings that differ only in their class."""
+        stored = verdict.stored
+        if not stored.manifest.get("evidence"):  # The search has not run, or is unfinished.
+            return CheckResult(reason=stored.verdict)
+        ids = {candidate.id for candidate in self.list_candidates(stored)}
+        by_subject: dict[str, list[AnyFinding]] = {}
+        for finding in stored.findings:
+            if finding.id in ids:
+                by_subject.setdefault(finding.wording.subject, []).append(finding)
+        details = [_state_findings(verdict, findings) for findings in by_subject.values()]
+        return CheckResult(
+            problems=[_weigh_findings(verdict, findings) for findings in by_subject.values()],
+            reason="" if by_subject else self.explain_gap(stored),
+            details=truncate_statements(details, "findings.csv"),
+        )
+
+
+class Backgrounds(ShortcutCheck):
+    """Passes only if the context of every class was tested. It also reports on the whole search."""
+
+    name = "backgrounds"
+    title = "reliance on backgrounds"
+
+    def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
+        """Return the context of each class."""
+        return stored.contexts
+
+    def explain_gap(self, stored: StoredFindings) -> str:
+        """Name the first classes whose context was not tested, with the reason."""
+        untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
+        return next(iter(untested), "" if stored.contexts else "No context was tested.")
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Add every reason for an untested context, and the advice on boxes."""
+        result, stored = super().run(verdict), verdict.stored
+        untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
+        details = [
+            *(result.details if stored.findings else [Statement(stored.verdict)]),
+            *truncate_statements(list(map(Statement, untested)), "report/verdict.json"),
+        ]
+        return replace(result, details=details, advice=_advise_on_boxes(verdict))
+
+    def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
+        """Return the keys `findings`, for all families, and `contexts_not_tested`."""
+        return {
+            "findings": [
+                {"class": verdict.name_class(finding.target)}
+                | finding.summary
+                | {"statement": describe_finding(verdict, finding)}
+                for finding in verdict.findings
+            ],
+            "contexts_not_tested": [
+                {"class": verdict.name_class(target), "reason": reason}
+                for target, reason in verdict.stored.untested_contexts.items()
+            ],
+        }
+
+
+class Marks(ShortcutCheck):
+    """Covers marks, colours, positions and overlaid patterns."""
+
+    name = "marks"
+    title = "reliance on stamps and tints"
+
+    def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
+        """Return the cues."""
+        return stored.cues
+
+    def explain_gap(self, stored: StoredFindings) -> str:
+        """Say so if no group of images was large enough for a test."""
+        is_tested = stored.checks[self.title]
+        return "" if is_tested else "The images are too few to look for stamps and tints."
+
+
+class Edge(ShortcutCheck):
+    """Covers the edge of the image, where sources and devices leave their traces."""
+
+    name = "edge"
+    title = "reliance on the edge"
+
+    def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
+        """Return the tests of the edge."""
+        return [swap for swap in stored.swaps if swap.kind == EdgeKind.name]
+
+    def explain_gap(self, stored: StoredFindings) -> str:
+        """Say so if the edge of no class was tested."""
+        return "" if self.list_candidates(stored) else "The edge of no class was tested."
+
+
+class OtherShortcuts(ShortcutCheck):
+    """Covers the concepts that are not the object, and the kinds of plugins."""
+
+    name = "other_shortcuts"
+    title = "reliance on other things"
+
+    def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
+        """Return the concepts, and the tests of plugins' kinds."""
+        return [*stored.parts, *(swap for swap in stored.swaps if swap.kind != EdgeKind.name)]
+
+    def explain_gap(self, stored: StoredFindings) -> str:
+        """Say so if nothing could have become a finding."""
+        if any(candidate.role != "unknown" for candidate in self.list_candidates(stored)):
+            return ""
+        return "No concept was tested that is known to be the object or to lie beside it."
+
+
+def describe_finding(verdict: Measurements, finding: AnyFinding) -> str:
+    """Return the results of a finding's main test and stress test, and the mistakes it causes."""
+    name = quote_class(verdict, finding.target)
+    return f"{finding.state(name)} {finding.describe_cost(name)}"
+
+
+def _measure_caused_share(verdict: Measurements, finding: AnyFinding) -> float:
+    """Return the real mistakes that a shortcut causes, as a share of the images of its class."""
+    rate = verdict.class_accuracies.get(finding.target)
+    return min(1.0, finding.cost[1] / (rate.n if rate else verdict.n_images))
+
+
+def _is_blocking(verdict: Measurements, finding: AnyFinding) -> bool:
+    """Return whether a shortcut costs much.
+
+    Without a stress test, nothing bounds its cost. A true feature of the class loses in that test
+    too, so whatever may be the object blocks only by its real mistakes.
+    """
+    if _measure_caused_share(verdict, finding) >= MIN_BLOCKING_CAUSED_SHARE:
+        return True
+    is_costly = not finding.stress or any(
+        accuracy.value <= MAX_BLOCKING_STRESS_ACCURACY and loss.low > MIN_BLOCKING_STRESS_BOUND
+        for _, _, accuracy, _, loss in finding.stress
+    )
+    return is_costly and not finding.may_be_object
+
+
+def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Problem:
+    """Present the findings of one kind by the heaviest of them."""
+
+    def weigh(finding: AnyFinding) -> tuple[bool, float]:
+        stress_loss = 0.0 if finding.may_be_object else finding.cost[0]
+        cost = max(stress_loss, _measure_caused_share(verdict, finding))
+        return _is_blocking(verdict, finding), cost
+
+    worst = max(findings, key=weigh)
+    is_blocking, cost = weigh(worst)
+    name = classes = quote_class(verdict, worst.target)
+    if n_others := len({finding.target for finding in findings}) - 1:
+        classes += f" and {format_count(n_others, 'other classes')}"
+    text = f"The model tells {name} by {worst.wording.subject}."
+    for stress in worst.stress[:1]:
+        text += (
+            f" In a stress test that edits this to mislead, it is right on "
+            f"{format_percent(stress.accuracy)} of {stress.n} images, against "
+            f"{stress.control_accuracy.value:.0%} after a neutral edit."
+        )
+    if n_caused := round(worst.cost[1]):
+        text += f" This causes about {format_count(n_caused, 'real mistakes')}."
+    elif worst.may_be_object:
+        text += " That may be a true feature of the object, so look at the pictures."
+    roles = ("original", "edited to mislead", "neutral edit")
+    pictures = [
+        Picture(tile, f"{role}: predicted {quote_class(verdict, prediction)}")
+        for role, (tile, prediction) in zip(roles, worst.stress_example, strict=False)
+    ]
+    shown = [Picture(tile, worst.wording.caption) for tile in worst.row["shown"] or ()]
+    extent = "takes a shortcut, telling" if is_blocking else "partly tells"
+    return Problem(
+        severity="blocker" if is_blocking else "risk",
+        title=f"it {extent} {classes} by {worst.wording.subject}",
+        text=text,
+        cost=cost,
+        pictures=pictures or shown[:N_PICTURES],
+        step=Statement(worst.wording.advice),
+    )
+
+
+def _state_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Statement:
+    """State the most costly finding of a kind in full, and the others by their stress tests."""
+    first, *others = findings
+    text = f"{first.id}: {describe_finding(verdict, first)}"
+    if others:
+        listed = [_abridge(verdict, finding) for finding in others[:MAX_LISTED_ENTRIES]]
+        if n_more := len(others) - len(listed):
+            listed.append(f"{n_more} more in findings.csv")
+        text += f" The model also relies on {first.wording.subject} for {', '.join(listed)}."
+    tiles = chain.from_iterable(zip_longest(*(finding.row["shown"] for finding in findings)))
+    return Statement(text, tiles=list(filter(None, tiles)), caption=first.wording.caption)
+
+
+def _abridge(verdict: Measurements, finding: AnyFinding) -> str:
+    """Return the class of a finding, with its ID and its cost in brackets."""
+    details = [finding.id]
+    for _, _, accuracy, control, _ in finding.stress[:1]:
+        details.append(f"{accuracy.value:.0%} right under stress against {control.value:.0%}")
+    if finding.impact and finding.impact.caused:
+        details.append("a cause of mistakes")
+    return f"{quote_class(verdict, finding.target)} ({'; '.join(details)})"
+
+
+def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
+    """Return how to get the untested contexts tested, and how to check located boxes."""
+    stored = verdict.stored
+    located = get_located(stored.manifest)
+    advice = []
+    uses_boxes = located["objects"] and any(entry.needs_objects for entry in verdict.findings)
+    if uses_boxes:
+        text = (
+            "A network drew the boxes around the objects. Look at them in the report, and if they "
+            f"miss the objects, correct {BOXES_FILE} and give it as dataset.boxes."
+        )
+        advice.append(Statement(text))
+    if stored.manifest.get("object_problems"):
+        advice.append(Statement("Correct the boxes or masks as described above, and audit again."))
+    elif stored.untested_contexts and not uses_boxes:
+        text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
+        problems = {int(label): entry["problem"] for label, entry in located["classes"].items()}
+        targets = [label for label in problems if may_need_another_phrase(problems[label])]
+        if targets and "phrases" in stored.manifest:  # That step tells photographs from scans.
+            target = targets[0]
+            name = verdict.name_class(target)
+            key = name if re.fullmatch(r"\w+", name) else target
+            setting = shlex.quote(f"findings.phrases.{key}=<what the object is>")
+            advice.append(Statement(f"{text}, or give a plainer name:", setting))
+        elif targets and not located["problem"]:
+            advice.append(Statement(f"{text}. For everyday objects, findings.phrases will do."))
+        elif stored.evidence["object_share"].null_count == len(stored.evidence):
+            advice.append(Statement(f"{text}."))
+    return advice

@@ -1,0 +1,91 @@
+"""Check whether another decision threshold would remove many mistakes."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from scipy.special import logit
+
+from ..advice import advise_on_threshold
+from ..measurements import Measurements
+from ..statements import MAX_LISTED_CLASSES, Statement, quote_class
+from ..thresholds import MIN_CLASS_UNITS, ThresholdGain
+from .base import Check, CheckResult, Problem, Severity
+from .needs import needs_labels
+from .pictures import show_misses
+
+MIN_BLOCKING_GAIN = 0.1
+"""A threshold blocks if another would raise the accuracy by this much."""
+
+
+class Threshold(Check):
+    """Tells a wrong threshold from one that only trades one kind of mistake for the other."""
+
+    name = "threshold"
+    title = "decision threshold"
+    needs = (needs_labels,)
+    section = "Why?"
+
+    def applies_to(self, verdict: Measurements) -> bool:
+        """Return whether the model has two classes, or decides on each label."""
+        return bool(verdict.labelled.outcomes.list_thresholded_classes())
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Return one problem, for a wrong threshold rather than for a trade-off."""
+        gains, reason = verdict.thresholds, ""
+        n_labels = len(verdict.labelled.outcomes.list_thresholded_classes())
+        is_wrong = any(not gain.is_trade_off for gain in gains)
+        if verdict.confusions and len(verdict.threshold_estimates) < n_labels and not is_wrong:
+            reason = f"A threshold needs {MIN_CLASS_UNITS} independent images on each side."
+        first = min(gains, key=lambda gain: gain.is_trade_off, default=None)
+        return CheckResult(
+            problems=[_weigh_threshold(verdict, first)] if first else [],
+            reason=reason,
+            details=[Statement(_describe(verdict, gain)) for gain in gains[:MAX_LISTED_CLASSES]],
+            advice=advise_on_threshold(verdict),
+        )
+
+    def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
+        """Return the key `better_thresholds`."""
+        return {"better_thresholds": [gain._asdict() for gain in verdict.thresholds]}
+
+
+def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
+    """Return the problem of a better threshold, with its effect on both kinds of mistake."""
+    _, is_true_m, is_predicted_m, log_odds_m, _ = verdict.labelled.outcomes.build_task(gain.label)
+    assert log_odds_m is not None
+    sides = (is_predicted_m, log_odds_m > logit(gain.threshold))
+    misses = [int((is_true_m & ~side_m).sum()) for side_m in sides]
+    false_alarms = [int((~is_true_m & side_m).sum()) for side_m in sides]
+    before, after = gain.accuracy
+    text = (
+        f"Predicting {quote_class(verdict, gain.label)} above a probability of {gain.threshold} "
+        f"would take the accuracy from {before:.0%} to {after:.0%}. It would miss {misses[1]} such "
+        f"images instead of {misses[0]}, with {false_alarms[1]} false alarms instead of "
+        f"{false_alarms[0]}."
+    )
+    if gain.is_trade_off:
+        title = "another threshold offers a trade-off"
+        text = f"Another threshold is a trade-off between two kinds of mistake. {text}"
+        return Problem(severity="note", title=title, text=text)
+    severity: Severity = "blocker" if after - before >= MIN_BLOCKING_GAIN else "risk"
+    worst, rate = next(iter(verdict.class_accuracies.items()))
+    return Problem(
+        severity=severity,
+        title="the decision threshold is wrong for these images",
+        text=text,
+        cost=1 - rate.value,
+        pictures=show_misses(verdict, worst),
+        step=advise_on_threshold(verdict)[0],
+    )
+
+
+def _describe(verdict: Measurements, gain: ThresholdGain) -> str:
+    """Return the sentences on the cross-validation of one threshold."""
+    judgement = "offers a trade-off" if gain.is_trade_off else "does not suit these images"
+    return (
+        f"The decision threshold {judgement}. Predicting {quote_class(verdict, gain.label)} above "
+        f"a probability of {gain.threshold} would take "
+        f"{'its' if verdict.is_multi_label else 'the'} accuracy from {gain.accuracy[0]:.1%} to "
+        f"{gain.accuracy[1]:.1%}, and the balanced accuracy from {gain.balanced_accuracy[0]:.1%} "
+        f"to {gain.balanced_accuracy[1]:.1%}, in cross-validation."
+    )

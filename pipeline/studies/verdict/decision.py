@@ -1,0 +1,160 @@
+"""Run the checks of a verdict, rank their problems, and decide whether the model can be shipped."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Literal, get_args
+
+from ...analysis.statistics.units import ImageName
+from ...core.system.counts import format_count
+from ...errors import UsageError
+from .checks.base import Check, CheckResult, Problem, Question, Severity
+from .checks.registry import CHECKS, build_checks
+from .measurements import Measurements
+from .requirements import RequirementResult, RequirementStatus, judge_requirements
+
+Decision = Literal["blocked", "risks", "clear", "undecided"]
+
+BLOCKING_REASONS: dict[Question, str] = {
+    "validity": "these images cannot show how good the model is",
+    "requirements": "it misses your requirements",
+    "risks": "its accuracy hides a serious problem",
+}
+EXIT_STATUSES: dict[RequirementStatus | None, int] = {
+    None: 0,
+    "met": 0,
+    "failed": 3,
+    "undecided": 4,
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Assessment:
+    """The results of all checks and requirements, from which every output is written.
+
+    Attributes:
+        checks: The checks themselves, also those that do not apply.
+        results: The result of each check that applies, by its name.
+        requirements: The result of each of the user's requirements.
+        problems: The problems of both, the heaviest first.
+        is_final: False for a first answer, whose checks are not complete.
+    """
+
+    checks: Sequence[Check]
+    results: Mapping[str, CheckResult]
+    requirements: Sequence[RequirementResult] = ()
+    problems: Sequence[Problem]
+    is_final: bool
+
+    @property
+    def unfit_images(self) -> frozenset[ImageName]:
+        """The images that cannot show the model's quality, according to any check."""
+        return frozenset().union(*(result.unfit_images for result in self.results.values()))
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether the figures can be believed."""
+        return not any(x.severity == "blocker" and x.question == "validity" for x in self.problems)
+
+    @property
+    def requirement_status(self) -> RequirementStatus | None:
+        """The worst status of the requirements, or None without any."""
+        statuses = {result.status for result in self.requirements}
+        order: tuple[RequirementStatus, ...] = ("failed", "undecided", "met")
+        return next((status for status in order if status in statuses), None)
+
+    @property
+    def exit_status(self) -> int:
+        """The status of the command, which only the requirements decide."""
+        return EXIT_STATUSES[self.requirement_status]
+
+    @property
+    def decision(self) -> Decision:
+        """`blocked` by any blocker, or else `undecided`, or else `risks` for any risk."""
+        severities = {problem.severity for problem in self.problems}
+        if "blocker" in severities:
+            return "blocked"
+        if self._explain_indecision():
+            return "undecided"
+        return "risks" if "risk" in severities else "clear"
+
+    def state_decision(self) -> str:
+        """Say whether the model can be shipped. Only the user knows which accuracy is enough."""
+        is_met = self.requirement_status == "met"
+        if self.decision == "blocked":
+            met = " It meets your requirements, which do not cover that." if is_met else ""
+            return f"Do not ship it yet: {BLOCKING_REASONS[self.problems[0].question]}.{met}"
+        if self.decision == "undecided":
+            return f"It is unknown whether the model can be shipped. {self._explain_indecision()}"
+        found = "No problem was found"
+        if self.decision == "risks":
+            found = "Nothing blocks it, but risks remain"
+        if n_untested := sum(result.status == "not_tested" for result in self.results.values()):
+            conjunction = "but" if self.decision == "clear" else "and"
+            found += f", {conjunction} {format_count(n_untested, 'checks')} could not be made"
+        if is_met:
+            return f"{found}. It meets your requirements."
+        return f"{found}. Ship it only if this accuracy is enough for your use."
+
+    def _explain_indecision(self) -> str:
+        """Return a sentence on what prevents a decision, or an empty string."""
+        if not self.is_final:
+            return "This is a first answer."
+        for check in self.checks:
+            result = self.results.get(check.name)
+            if check.is_essential and result and result.status == "not_tested":
+                return result.reason
+        if self.requirement_status == "undecided":
+            return "These images cannot tell whether it meets your requirements."
+        return ""
+
+
+def assess(verdict: Measurements) -> Assessment:
+    """Run the built-in checks and those of the audit's plugins, and judge the requirements."""
+    results: dict[str, CheckResult] = {}
+    try:
+        checks = build_checks(verdict.setup.checks, verdict.plugins)
+    except UsageError as error:  # A later command may lack the plugins of the audit.
+        checks = list(CHECKS)
+        results["plugins"] = CheckResult(name="plugins", title="your own checks", reason=str(error))
+    results = {x.name: _run_check(x, verdict) for x in checks if x.applies_to(verdict)} | results
+    problems = [problem for result in results.values() for problem in result.problems]
+    draft = Assessment(
+        checks=checks, results=results, problems=problems, is_final=not verdict.pending
+    )
+    requirements = judge_requirements(verdict, results, draft.unfit_images, is_valid=draft.is_valid)
+    if draft.is_final:
+        problems += [_describe_requirement(x) for x in requirements if x.status != "met"]
+    return replace(draft, requirements=requirements, problems=sorted(problems, key=_rank_problem))
+
+
+def _run_check(check: Check, verdict: Measurements) -> CheckResult:
+    """Run a check if it has what it needs, and label its result and its problems."""
+    reason = next(filter(None, (need(verdict) for need in check.needs)), "")
+    result = CheckResult(reason=reason) if reason else check.run(verdict)
+    for problem in result.problems:
+        if problem.severity not in get_args(Severity):
+            raise UsageError(
+                f"checks: The check {check.name} gives a problem the severity "
+                f"{problem.severity!r}. Use one of {', '.join(get_args(Severity))}."
+            )
+    problems = [replace(x, check=check.name, question=check.question) for x in result.problems]
+    return replace(result, name=check.name, title=check.title, problems=problems)
+
+
+def _describe_requirement(result: RequirementResult) -> Problem:
+    """Return the problem of a requirement that is missed, or that the images cannot decide."""
+    is_failed = result.status == "failed"
+    return Problem(
+        severity="blocker" if is_failed else "risk",
+        title=f"it misses {result.setting}" if is_failed else f"{result.setting} is undecided",
+        text=f"{result.setting} is {'missed' if is_failed else 'undecided'}. {result.text}",
+        cost=1.0,
+        check="requirements",
+        question="requirements",
+    )
+
+
+def _rank_problem(problem: Problem) -> tuple[int, int, float]:
+    """Order by severity and then by cost. Among blockers, the three questions come in turn."""
+    question = get_args(Question).index(problem.question) if problem.severity == "blocker" else 0
+    return get_args(Severity).index(problem.severity), question, -problem.cost
