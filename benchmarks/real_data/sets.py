@@ -53,7 +53,7 @@ class RealSet:
                         link.symlink_to(file)
 
 
-def _group(files: Iterable[Path], read_class: Callable[[Path], str]) -> Classes:
+def group_files(files: Iterable[Path], read_class: Callable[[Path], str]) -> Classes:
     """Shuffle files, and sort them into classes."""
     shuffled = sorted(files)
     random.Random(0).shuffle(shuffled)
@@ -63,13 +63,13 @@ def _group(files: Iterable[Path], read_class: Callable[[Path], str]) -> Classes:
     return classes
 
 
-def _read_folders(root: Path, *names: str) -> Classes:
+def read_folders(root: Path, *names: str) -> Classes:
     """Read the named class folders, or else all of them."""
-    files = (file for name in names or ["*"] for file in root.glob(f"{name}/*.[jJpP]*[gG]"))
-    return _group(files, lambda file: file.parent.name)
+    files = (file for name in names or ["*"] for file in root.glob(f"{name}/*.[jJpP]*[gGm]"))
+    return group_files(files, lambda file: file.parent.name)
 
 
-def _take_images(classes: Classes, start: int, stop: int | None) -> Classes:
+def take_images(classes: Classes, start: int, stop: int | None) -> Classes:
     """Keep the same positions of each class."""
     return {name: files[start:stop] for name, files in classes.items()}
 
@@ -82,53 +82,53 @@ def _take_share(classes: Classes, start: float, stop: float) -> Classes:
     }
 
 
-def _read_named_files(folder: Path) -> Classes:
+def read_named_files(folder: Path) -> Classes:
     """Read files such as `diving_7.jpg`."""
-    return _group(folder.glob("*.jpg"), lambda file: file.name.rpartition("_")[0])
+    return group_files(folder.glob("*.jpg"), lambda file: file.name.rpartition("_")[0])
 
 
-def _read_roboflow(folder: Path) -> Classes:
+def read_roboflow(folder: Path) -> Classes:
     """Read a split whose list has a column for each class."""
     with (folder / "_classes.csv").open(encoding="utf-8") as file:
         rows = list(csv.DictReader(file, skipinitialspace=True))
     labels = {folder / row["filename"]: name for row in rows for name in row if row[name] == "1"}
-    return _group(filter(Path.exists, labels), labels.__getitem__)
+    return group_files(filter(Path.exists, labels), labels.__getitem__)
 
 
 def _divide_actions(root: Path) -> Parts:
-    usual, unusual = _read_named_files(root / "train"), _read_named_files(root / "test")
+    usual, unusual = read_named_files(root / "train"), read_named_files(root / "test")
     train, audit = _take_share(usual, 0, 0.6), _take_share(usual, 0.6, 0.85)
     return {"train": train, "audit": audit, "test": unusual}
 
 
 def _divide_covid(root: Path) -> Parts:
-    classes = _read_folders(root, "Covid-19", "No_findings")
+    classes = read_folders(root, "Covid-19", "No_findings")
     return {"train": _take_share(classes, 0, 0.5), "audit": _take_share(classes, 0.5, 1)}
 
 
 def _divide_pneumonia(root: Path) -> Parts:
-    train = _take_share(_read_folders(root / "train"), 0, 0.15)
-    return {"train": train, "audit": _read_folders(root / "test")}
+    train = _take_share(read_folders(root / "train"), 0, 0.15)
+    return {"train": train, "audit": read_folders(root / "test")}
 
 
 def _divide_bones(root: Path) -> Parts:
-    return {"train": _take_images(_read_roboflow(root / "train"), 0, 600)}
+    return {"train": take_images(read_roboflow(root / "train"), 0, 600)}
 
 
 def _divide_leaves(root: Path) -> Parts:
-    classes = _read_folders(root)
-    return {"train": _take_images(classes, 0, 200), "audit": _take_images(classes, 200, 300)}
+    classes = read_folders(root)
+    return {"train": take_images(classes, 0, 200), "audit": take_images(classes, 200, 300)}
 
 
 def _divide_malaria(root: Path) -> Parts:
-    return {"train": _take_images(_read_folders(root / "train"), 0, 400)}
+    return {"train": take_images(read_folders(root / "train"), 0, 400)}
 
 
 def _divide_styles(root: Path) -> Parts:
     animals = ("dog", "elephant", "horse")
-    photos, paintings = (_read_folders(root / kind, *animals) for kind in ("photo", "art_painting"))
+    photos, paintings = (read_folders(root / kind, *animals) for kind in ("photo", "art_painting"))
     audit = {name: photos[name][:99] + paintings[name][:20] for name in animals}
-    return {"train": _take_images(photos, 99, None), "audit": audit}
+    return {"train": take_images(photos, 99, None), "audit": audit}
 
 
 class Face(NamedTuple):
@@ -159,7 +159,7 @@ def _divide_faces(root: Path) -> Parts:
     people = sorted({face.person for face in faces.values()})
     trained = set(random.Random(0).sample(people, len(people) // 3))
     train, audit = (
-        _group(
+        group_files(
             (file for file, face in faces.items() if (face.person in trained) == is_trained),
             lambda file: faces[file].label,
         )
@@ -169,9 +169,9 @@ def _divide_faces(root: Path) -> Parts:
 
 
 PUBLISHED_SPLITS = {
-    "bones": _read_roboflow,
-    "pneumonia": _read_folders,
-    "actions": _read_named_files,
+    "bones": read_roboflow,
+    "pneumonia": read_folders,
+    "actions": read_named_files,
 }
 """The reader of the folders `train` and `test`, for the data sets that are searched for copies."""
 

@@ -1,0 +1,94 @@
+"""Audit sound and flawed models, and count how often the decision is right.
+
+    python -m benchmarks.real_data.panel clones/ work/ --prepare
+    python -m benchmarks.real_data.panel clones/ work/
+
+Each model is a last layer on a released ResNet-18. The first command prints its accuracy on
+separate images, which shows whether it is sound before any audit. The second command audits the
+models and prints the decisions. It keeps the rows, so a repetition only applies the present rules.
+"""
+
+import argparse
+import csv
+from pathlib import Path
+
+import numpy as np
+
+from benchmarks.commands import measure_command
+from pipeline.api.audits import load_audit_result
+
+from .audits import ROOT, build_command, build_parser
+from .last_layers import FeatureStore, fit_last_layer, flatten, locate, read_lesions, save_network
+from .panel_cases import CASES
+from .sets import Parts
+
+SETTINGS = ("findings.concepts=0", "findings.groups=1")
+"""To save time, the audits look for no concepts, and for cues only in the largest group."""
+BACKGROUND_CASES = ("objects", "scenery", "machines", "actions")
+"""Only these audits locate the objects and test the backgrounds, which takes most of their time."""
+AUDITED_PARTS = ("train", "val")
+
+
+def lay_out(options: argparse.Namespace, name: str, parts: Parts) -> Path:
+    """Return class folders of links, or for the lesions a list that has their IDs too."""
+    folder = options.work / "panel" / name / "images"
+    images = [
+        (part, label, file)
+        for part in AUDITED_PARTS
+        for label, files in parts[part].items()
+        for file in files
+    ]
+    for part, label, file in images:
+        (folder / part / label).mkdir(parents=True, exist_ok=True)
+        if not (link := folder / part / label / file.name).is_symlink():
+            link.symlink_to(file)
+    if name != "lesions":
+        return folder
+    _, lesions = read_lesions(locate(options.sources, name))
+    with folder.with_suffix(".csv").open("w", newline="", encoding="utf-8") as stream:
+        rows = [(file, label, part, lesions[file]) for part, label, file in images]
+        csv.writer(stream).writerows([("path", "label", "split", "lesion_id"), *rows])
+    return folder.with_suffix(".csv")
+
+
+def prepare_model(store: FeatureStore, parts: Parts, weights: Path) -> str:
+    """Fit and save a model, and return its accuracy and lowest recall on the separate images."""
+    (train_files, train_label_N), (test_files, label_N) = map(
+        flatten, (parts["train"], parts["test"])
+    )
+    layer = fit_last_layer(store.read(train_files), train_label_N)
+    if not weights.exists():
+        save_network(layer, weights)
+    is_right_N = layer.predict(store.read(test_files)) == label_N
+    lowest_recall = min(is_right_N[label_N == label].mean() for label in np.unique(label_N))
+    return f"{is_right_N.mean():.0%}, {lowest_recall:.0%}"
+
+
+def main() -> None:
+    """Print a row for each model."""
+    parser = build_parser(__doc__)
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
+    parser.add_argument("--prepare", action="store_true", help="Fit the models, but audit none.")
+    options = parser.parse_args()
+    store = FeatureStore(options.work)
+    print("| half | model | known flaw | accuracy, lowest recall | decision | first problem |")
+    print("|---|---|---|---|---|---|")
+    for name in options.cases:
+        case, folder = CASES[name], options.work / "panel" / name
+        parts = case.divide(options.sources)
+        data, weights, out = lay_out(options, name, parts), folder / "weights.pth", folder / "run"
+        cells = [case.half, case.description, " or ".join(case.flaws) or "none"]
+        cells.append(prepare_model(store, parts, weights))
+        if not options.prepare:
+            if not (out / "report" / "verdict.json").exists():
+                locating = [] if name in BACKGROUND_CASES else ["findings.image_text_model=null"]
+                command = build_command(data, weights, out, *SETTINGS, *locating)
+                measure_command(ROOT, command, folder / "log")
+            verdict = load_audit_result(str(out))
+            first = next((x for x in verdict.problems if x.severity != "note"), None)
+            cells += [verdict.decision, f"{first.check}: {first.title}" if first else ""]
+        print(f"| {' | '.join(cells)} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
