@@ -40,7 +40,7 @@ GROUPS = {
 """Folders of conf/ with a page each."""
 
 RECOMMENDED = {
-    "methods": "moxi_fast moxi_robust smdl_fast kernel_shap lime rise_players gradcam "
+    "methods": "moxi_robust moxi_fast smdl_fast kernel_shap lime rise_players gradcam "
     "integrated_gradients lrp "
     "legrad chefer",
 }

@@ -30,7 +30,9 @@ def test_every_old_member_resolves_to_the_current_member(path):
         if hasattr(cls, new_name):
             assert getattr(cls, old_name) is getattr(cls, new_name)
         else:
-            assert re.search(rf"self\.{new_name} =| {new_name}: ", inspect.getsource(cls))
+            is_field = new_name in getattr(cls, "__dataclass_fields__", ())  # It may be inherited.
+            pattern = rf"self\.{new_name} =| {new_name}: "
+            assert is_field or re.search(pattern, inspect.getsource(cls))
             assert vars(cls)[old_name].name == new_name
 
 

@@ -194,3 +194,8 @@ def test_added_method_joins_the_default_candidates():
 def test_the_curves_use_a_masking_that_no_search_has_used(tmp_path, masking, expected):
     settings = recommend.main.settings(["dataset=demo", f"masking={masking}", f"out={tmp_path}"])
     assert recommend.choose_curve_masking(settings)["_target_"].endswith(expected)
+
+
+def test_a_search_under_two_maskings_is_scored_under_a_third(tmp_path):
+    settings = recommend.main.settings(["dataset=demo", "+methods=moxi_robust", f"out={tmp_path}"])
+    assert recommend.choose_curve_masking(settings)["_target_"].endswith("LinearImputation")
