@@ -107,7 +107,7 @@ class Robust(Component, place="moxi_robust"):
         return self._count_forwards(n_players, min(self.shortlist, 2))
 
     def explain(self, game: Game) -> MethodCoroutine:
-        """Return an insertion order and a deletion order, which share their first estimates."""
+        """Estimate each player's importance once, and search an insertion and a deletion order."""
         if self.masking == game.masking:
             raise UsageError(
                 f"moxi_robust.masking: The search needs two maskings, but the run's masking is "

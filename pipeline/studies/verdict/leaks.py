@@ -55,7 +55,7 @@ class Leaks:
 
     @property
     def share(self) -> float:
-        """The share of those images that have leaked."""
+        """The fraction of the searched images that are copies or show a subject of the training."""
         return len(self.images) / max(1, self.n_searched)
 
     @property

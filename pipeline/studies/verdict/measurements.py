@@ -26,7 +26,7 @@ from .thresholds import ThresholdGain, estimate_thresholds
 
 @dataclass(frozen=True, kw_only=True)
 class Measurements:
-    """What an audit has measured. The checks read this.
+    """A model's metrics, leaks, failure groups and shortcuts on one dataset, before any decision.
 
     Attributes:
         out: The run directory.
@@ -145,14 +145,14 @@ class Measurements:
 
     @cached_property
     def bias_forecast(self) -> Forecast | None:
-        """What other biases would achieve, or None if these images cannot tell."""
+        """The cross-validated gain from refitting the classes' biases, or None if it is unknown."""
         if self.is_multi_label or not self.labelled.outcomes.list_thresholded_classes():
             return forecast_biases(self.labelled)
         return next((gain.to_forecast() for gain in self.threshold_estimates), None)
 
     @cached_property
     def refit_forecast(self) -> Forecast | None:
-        """What a new layer on the model's features would achieve, or None if that is unknown."""
+        """The cross-validated gain from refitting the last layer, or None if it is unknown."""
         if not has_all_classes(self.labelled):
             return None
         features_mD = read_matrix(self.labelled.sampled.rows, "embedding")

@@ -143,7 +143,7 @@ class Check(ABC):
     is_essential: ClassVar[bool] = False
 
     def applies_to(self, verdict: Measurements) -> bool:
-        """Say whether the check is listed at all. By default, it always is.
+        """Return False to leave the check out of the verdict, for a model that it does not suit.
 
         Args:
             verdict: The audit's measurements.

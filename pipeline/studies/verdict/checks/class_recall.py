@@ -19,7 +19,7 @@ second after the correction for the number of classes."""
 
 
 class ClassRecall(Check):
-    """Passes only if the interval of every class's recall lies above one half."""
+    """Checks each class's recall. It passes only if every interval lies above 50%."""
 
     name = "classes"
     title = "recall of each class"

@@ -23,7 +23,7 @@ lowers the overall accuracy by the second."""
 
 
 class FailureGroups(Check):
-    """Blocks for a group on which the model is mostly wrong. Any other group is a risk."""
+    """Checks for data slices with a high error rate. A slice that is mostly wrong is a blocker."""
 
     name = "failure_groups"
     title = "failure groups"

@@ -23,7 +23,7 @@ MEANINGS = {
 
 
 class Giveaways(Check):
-    """Weighs the properties of the data that predict the label."""
+    """Checks for confounders: file properties, corners or columns that predict the label."""
 
     name = "giveaways"
     title = "confounders"
@@ -68,7 +68,7 @@ class Giveaways(Check):
 
 
 def describe_giveaway(giveaway: Giveaway) -> str:
-    """Return the sentences on one property, with the value that sets a class apart."""
+    """Say how well a confounder predicts the label, and which of its values marks a class."""
     return (
         f"{giveaway.example} From {giveaway.description} alone, the label is guessed with a "
         f"balanced accuracy of {format_percent(giveaway.balanced_accuracy)}, where chance is "

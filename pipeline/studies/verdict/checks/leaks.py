@@ -27,7 +27,7 @@ PAIR_CAPTIONS = ("audited image", "training image")
 
 
 class TrainingLeaks(Check):
-    """Weighs a leak by the share of all images, and of each class, that it covers."""
+    """Checks for leaks from the training, and weighs them by their share overall and by class."""
 
     name = "leaks"
     title = "leaks from the training"

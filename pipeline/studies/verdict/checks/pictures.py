@@ -11,7 +11,7 @@ N_PICTURES = 3
 
 
 def show_mistakes(verdict: Measurements, mistakes: Sequence[ImageName]) -> list[Picture]:
-    """Caption the first mistakes with their labels and their predictions."""
+    """Return pictures of the first few mistakes, captioned with their labels and predictions."""
     images, pictures = verdict.labelled, []
     for image in mistakes[:N_PICTURES]:
         index = images.names.index(image)
@@ -27,6 +27,6 @@ def show_mistakes(verdict: Measurements, mistakes: Sequence[ImageName]) -> list[
 
 
 def show_misses(verdict: Measurements, label: int) -> list[Picture]:
-    """Caption the first misclassified images of a class."""
+    """Return captioned pictures of the first few misclassified images of a class."""
     confusions = (entry for entry in verdict.confusions if entry.label == label)
     return show_mistakes(verdict, [x for entry in confusions for x in entry.images[:N_PICTURES]])

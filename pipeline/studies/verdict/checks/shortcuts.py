@@ -64,7 +64,7 @@ class ShortcutCheck(Check):
 
 
 class Backgrounds(ShortcutCheck):
-    """Passes only if the context of every class was tested. It also reports on the whole search."""
+    """Checks for reliance on backgrounds. It also writes the summary of all shortcut findings."""
 
     name = "backgrounds"
     title = "reliance on backgrounds"
@@ -105,7 +105,7 @@ class Backgrounds(ShortcutCheck):
 
 
 class Marks(ShortcutCheck):
-    """Covers marks, colours, positions and overlaid patterns."""
+    """Checks for reliance on marks, colours, positions and overlaid patterns."""
 
     name = "marks"
     title = "reliance on stamps and tints"
@@ -116,12 +116,12 @@ class Marks(ShortcutCheck):
 
     def explain_gap(self, stored: StoredFindings) -> str:
         """Say so if no group of images was large enough for a test."""
-        is_tested = stored.checks[self.title]
+        is_tested = bool(stored.manifest.get("groups"))
         return "" if is_tested else "The images are too few to look for stamps and tints."
 
 
 class Edge(ShortcutCheck):
-    """Covers the edge of the image, where sources and devices leave their traces."""
+    """Checks for reliance on the edge of the image, where devices leave their traces."""
 
     name = "edge"
     title = "reliance on the edge"
@@ -136,7 +136,7 @@ class Edge(ShortcutCheck):
 
 
 class OtherShortcuts(ShortcutCheck):
-    """Covers the concepts that are not the object, and the kinds of plugins."""
+    """Checks for reliance on concepts beside the object, and on plugins' kinds of shortcut."""
 
     name = "other_shortcuts"
     title = "reliance on other things"

@@ -18,7 +18,7 @@ MIN_BLOCKING_GAIN = 0.1
 
 
 class Threshold(Check):
-    """Tells a wrong threshold from one that only trades one kind of mistake for the other."""
+    """Checks for a better decision threshold. A mere trade-off between mistakes is a note."""
 
     name = "threshold"
     title = "decision threshold"
