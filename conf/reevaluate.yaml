@@ -11,7 +11,7 @@ baselines: baselines  # The directory of promoted names, as a path or an fsspec 
 promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
 where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
 model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
-  weights: null  # The new checkpoint: a file, or a folder that timm or transformers has saved.
+  weights: null  # The new checkpoint: a file, a folder that timm or transformers has saved, or a table if the baseline is a table of predictions.
   label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
 threshold: null  # The decision threshold of the checkpoint. null takes that of the baseline, except for the weights of its repair.
 shards: null  # The new location of the baseline's images. null means that they have not moved.

@@ -10,6 +10,9 @@ the images cannot tell.
 Of a dataset with splits, the held-out images are judged. The training split, or train=<path>, is
 searched for copies of them and for their subjects, which dataset.identity names.
 
+Instead of a model, a table with each image's predicted class or scores will do. The verdict then
+lists the shortcuts as not tested, and there is no evidence.
+
 The evidence of single images follows, beginning with the misclassified ones. It is a small set of
 patches that alone gives the predicted class, and is tested under another fill and against a wrong
 class. A trial on a few images chooses the fill first. After Ctrl-C, the report covers the finished
@@ -22,13 +25,14 @@ With evidence.enabled=false, the command ends after the verdict.
     pixel-quorum audit -m photos/ model=resnet18 model.weights=a.pth,b.pth evidence.enabled=false
     pixel-quorum audit photos/ model=resnet18 require.classes.recall=0.8 'require.checks=[leaks]'
     pixel-quorum audit val.csv train=train.csv model=mine.onnx dataset.identity=patient
+    pixel-quorum audit val.csv train=train.csv model=predictions.csv
     pixel-quorum audit photos/ model=resnet18 'findings.phrases.n042=sea bird'
     pixel-quorum audit photos/ model=resnet50 findings.enabled=false tracking=online
 """
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -163,6 +167,10 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
     from pixel_quorum.runtime.run.stopping import listen_for_stop
     from pixel_quorum.studies.audit.rows import AUDIT
 
+    is_table = settings["model"]["_target_"].endswith(".PredictionTable")
+    if is_table:  # The evidence needs the network, and the first pass is all that is left.
+        switches = {"evidence": False, "findings": True}
+        settings = settings | {x: settings[x] | {"enabled": switches[x]} for x in switches}
     config = read_options(AuditConfig, settings)
     if not (config.findings.enabled or config.evidence.enabled):
         raise UsageError(
@@ -182,6 +190,8 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
     with share_listings():
         parts = _divide_data(settings)
         settings = {**settings, "dataset": parts.computed}
+        if is_table:
+            settings, parts = _import_table(settings, parts)
         data = build_dataset(settings)
         n_images, is_counted = _count_images(data)
     is_new = not RunDir(config.out, AUDIT).list_parts()
@@ -305,6 +315,23 @@ def _divide_data(settings: Mapping[str, Any]) -> "AuditedData":
     return divide_data(settings, None if path in (None, NO_TRAINING) else compose_dataset(path))
 
 
+def _import_table(
+    settings: dict[str, Any], parts: "AuditedData"
+) -> "tuple[dict[str, Any], AuditedData]":
+    """Match a table of predictions to the images, and leave out the images that it lacks."""
+    from pixel_quorum.studies.similarity.build import select_images
+    from pixel_quorum.studies.verdict.prediction_import import import_predictions
+
+    table = import_predictions(settings)
+    for warning in table.warnings:
+        print(f"warning: {warning}", flush=True)
+    settings = {**settings, "model": table.model}
+    if table.images is not None:
+        settings = select_images(settings, table.images)
+    dataset, warnings = settings["dataset"], [*parts.warnings, *table.warnings]
+    return settings, replace(parts, computed=dataset, held_out=dataset, warnings=warnings)
+
+
 def _count_images(data: "Shards") -> tuple[int, bool]:
     """Count the images of the first shards, and return whether the dataset has no further shard.
 
@@ -353,13 +380,22 @@ def _check_and_record_settings(
     """Complete the settings for the model and check them, and return the doubts about them too."""
     with collect_warnings(*SETUP_LOGGERS) as warnings:
         model = session.load_model(settings)
+        from pixel_quorum.models.prediction_table import TableModel
         from pixel_quorum.studies.audit.build import build, choose_masking, keep_stored_definition
-        from pixel_quorum.studies.verdict.steps import check_threshold
+        from pixel_quorum.studies.verdict.steps import (
+            build_table_work,
+            check_class_count,
+            check_threshold,
+        )
 
-        settings = choose_masking(keep_stored_definition(settings), model)
-        work = build(settings, model=model)
+        if isinstance(model, TableModel):
+            work = build_table_work(settings, model)
+        else:
+            settings = choose_masking(keep_stored_definition(settings), model)
+            work = build(settings, model=model)
     work.check_settings()
     check_threshold(settings["threshold"], model)
+    warnings += check_class_count(settings, work)
     announcer.introduce(model)
     warnings += [work.classes.warning, *session.check_labels(settings, work)]
     session.lock_run_directory(settings, record_settings=False)
@@ -417,7 +453,13 @@ def _compute_evidence(
     """Compute the missing evidence, and log it to the tracker in a run that has the verdict."""
     from pixel_quorum.runtime import tracking
 
-    known_values = {**verdict.numbers, **verdict.texts} if verdict else None
+    known_values = None
+    if verdict:
+        is_private = settings["tracking"].get("private")
+        known_values = {
+            **(verdict.anonymous_numbers if is_private else verdict.numbers),
+            **verdict.texts,
+        }
     with tracking.track_evaluation(settings, known_values) as log_outcome:
         outcome = session.complete_after_preview(settings, preview)
         if outcome.computed_images:

@@ -9,7 +9,8 @@ baseline's settings, and compares them with the baseline image by image. The ver
 status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
 The accuracy is tested overall, for each class or label and for each failure group, and so are the
 verdict's other metrics. The findings of a baseline are tested again, and a shortcut that returns or
-grows is a regression. The baseline may also be the directory of an audit. See docs/comparing.md.
+grows is a regression. The baseline may also be the directory of an audit. If that audit has judged
+a table of predictions, model.weights names the new table. See docs/comparing.md.
 """
 
 import dataclasses
@@ -195,6 +196,7 @@ def _compare_findings(
 ) -> "tuple[NightlyResult, bool]":
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
     from pixel_quorum.data.moving import relocate_dataset
+    from pixel_quorum.models.prediction_table import is_prediction_table
     from pixel_quorum.results.reevaluation.checkpoint_model import match_baseline, override_model
     from pixel_quorum.results.reevaluation.nightly import (
         NightInputs,
@@ -202,6 +204,7 @@ def _compare_findings(
     )
     from pixel_quorum.results.reevaluation.predictions import Predictions
     from pixel_quorum.studies.repair.retests import Reference
+    from pixel_quorum.studies.verdict.prediction_import import import_predictions
 
     config = read_options(ReevaluateConfig, settings)
     reference = Reference.load(baseline.run, baseline.weights, config.plugins)
@@ -214,15 +217,24 @@ def _compare_findings(
     stored_settings = reference.sources[-1].settings
     dataset = relocate_dataset(stored_settings["dataset"], config.shards)
     model = override_model(reference.checkpoint.settings, config.model)
+    table_notes = []
+    if is_prediction_table(model):
+        model, _, table_notes = import_predictions({**settings, "dataset": dataset, "model": model})
     model, notes = match_baseline(
         {**stored_settings, "dataset": dataset, "model": model},
         before,
         config.model,
         config.label_check,
     )
+    if table_notes:  # An image without a prediction is reported as not compared.
+        settings = {**settings, "max_failed": 1.0}
     retest = _retest(settings, reference, model, with_predictions=True)
     night = NightInputs(
-        before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
+        before=before,
+        dataset=dataset,
+        reference=reference,
+        retest=retest,
+        notes=[*table_notes, *notes],
     )
     return compare_with_findings_baseline(_build_nightly_options(config), baseline, night)
 

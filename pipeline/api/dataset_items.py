@@ -14,6 +14,8 @@ from .images import extract_batch_images
 
 IMAGE_KEYS = ("pixel_values", "image", "img", "images")
 LABEL_KEYS = ("label", "labels", "fine_label", "target", "targets", "y")
+FIELD_PREFIX = "item_"
+"""The further fields of a tuple become columns of this name, followed by their position."""
 N_SAMPLER_TRIALS = 4
 N_COMPARED_LABELS = 32
 
@@ -76,8 +78,27 @@ def iterate_items(dataset: Any) -> Iterator[Item]:
             f"dataset: An object of type {type(dataset).__name__} is not a data set. Pass a "
             "folder, tars, or a PyTorch or Hugging Face data set."
         )
+    later_fields: dict[str, list[int]] = {}
     for value in map(dataset.__getitem__, range(len(dataset))) if is_indexed(dataset) else dataset:
-        yield from _read_items(value)
+        for item in _read_items(value):
+            if isinstance(item.label, str) and item.label.startswith("["):
+                for name, cell in item.columns.items():
+                    if name.startswith(FIELD_PREFIX) and type(cell) is int:
+                        later_fields.setdefault(name, []).append(cell)
+            yield item
+    _check_label_position(later_fields)
+
+
+def _check_label_position(later_fields: Mapping[str, list[int]]) -> None:
+    """Refuse tuples in which a vector, which may be metadata, precedes what looks like a class."""
+    for name, cells in later_fields.items():
+        values = set(cells)
+        if 1 < len(values) <= len(cells) / 2 and min(values) >= 0 and max(values) < 2 * len(values):
+            raise UsageError(
+                f"dataset: The label is unclear, because field 1 of each item is a vector, and "
+                f"field {name.removeprefix(FIELD_PREFIX)} looks like a class index. Return "
+                '(image, class index, ...), or a dictionary with the keys "image" and "label".'
+            )
 
 
 def find_attribute(dataset: Any, name: str) -> Any:
@@ -167,7 +188,7 @@ def _split_fields(value: Any) -> tuple[Any, Any, dict[Any, Any]]:
         return value[image_key], value.get(label_key), columns
     if isinstance(value, tuple | list):
         image, label, *others = *value, None
-        columns = {f"item_{place}": cell for place, cell in enumerate(others, start=2)}
+        columns = {f"{FIELD_PREFIX}{place}": cell for place, cell in enumerate(others, start=2)}
         return extract_batch_images(image), label, columns
     return value, None, {}
 

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 from .decoding.dicom_columns import read_dicom_columns
@@ -20,7 +21,7 @@ def parse_columns(member: bytes) -> dict[str, Any]:
     """Return the single values in a sample's JSON and in its field `attributes`, by name."""
     try:
         record = json.loads(member)
-    except ValueError:  # The reader of boxes reports a damaged member.
+    except (ValueError, RecursionError):  # The reader of boxes reports a damaged member.
         return {}
     if not isinstance(record, Mapping):
         return {}
@@ -33,18 +34,18 @@ def parse_columns(member: bytes) -> dict[str, Any]:
     }
 
 
-def read_columns(refs: Sequence[SampleRef]) -> list[dict[str, Any]]:
-    """Read the columns of each sample without its image."""
+def read_columns(refs: Sequence[SampleRef], *, with_headers: bool = True) -> list[dict[str, Any]]:
+    """Read the columns of each sample without its image, and optionally those of DICOM headers."""
     with ThreadPoolExecutor(READER_THREADS, thread_name_prefix="columns") as pool:
-        return list(pool.map(_read_sample_columns, refs))
+        return list(pool.map(partial(_read_sample_columns, with_header=with_headers), refs))
 
 
-def _read_sample_columns(ref: SampleRef) -> dict[str, Any]:
+def _read_sample_columns(ref: SampleRef, with_header: bool) -> dict[str, Any]:
     if ref.error:
         return {}
     try:
         member = read_sample_members(ref, ["json"]).get("json", b"{}")
-        return _read_header_columns(ref) | parse_columns(member)
+        return (_read_header_columns(ref) if with_header else {}) | parse_columns(member)
     except (ValueError, FileNotFoundError, PermissionError):  # The sample becomes a failed row.
         return {}
 

@@ -20,7 +20,7 @@ from ..errors import UsageError
 from .archive_names import COMPRESSED_TAR_SUFFIXES, hash_text, is_archive, is_pipe, name_archive
 from .description import SourceDescription
 from .file_types import CHECKPOINT_TAR_SUFFIXES
-from .folders.path_conventions import is_same_split, match_split_in_path
+from .folders.path_conventions import is_same_split, select_split_paths
 from .locations import to_local_path
 from .parsing.number_parsing import parse_integer
 from .parsing.text_reading import read_optional_text
@@ -195,7 +195,9 @@ def find_tars_below(folder: str, split: str | None) -> tuple[list[str], bool]:
     if not split:
         return urls, split is None
     prefix = folder.rpartition("/")[2] + "/"
-    split_urls = [url for url in urls if match_split_in_path(url.partition(prefix)[2], split, 0)]
+    paths = {url: url.partition(prefix)[2] for url in urls}
+    chosen = select_split_paths(set(paths.values()), split, 0)
+    split_urls = [url for url in urls if paths[url] in chosen]
     return split_urls or urls, bool(split_urls)
 
 

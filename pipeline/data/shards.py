@@ -46,14 +46,16 @@ from .decoding.images import describe_decoding
 from .description import SourceDescription
 from .file_types import ANNOTATION_SUFFIXES, IMAGE_EXTENSIONS
 from .folders.folder_layout import ClassLevel, FolderLayout
-from .folders.path_conventions import match_split_in_name, match_split_in_path
+from .folders.path_conventions import is_held_out_split, is_training_split, select_split_paths
 from .key_lists import KeyList
 from .listings import shared_listing
 from .locations import to_local_path
 from .members import read_sample_members
 from .packers.boxes.coordinates import BoxConvention
+from .parsing.strings import normalize_name
 from .parsing.text_reading import read_optional_text, read_required_text
 from .patterns import NoMatchError, expand_braces, expand_glob
+from .sample_columns import read_columns
 from .samples import Sample, SampleRef
 from .selection import ShardSelection
 from .shard_index import ShardIndex
@@ -63,6 +65,16 @@ from .shard_listing import (
     find_tars_below,
     is_directory,
     list_declared_tars,
+)
+from .split_columns import (
+    NO_SPLIT_COLUMN,
+    SPLIT_SEPARATOR,
+    choose_split_names,
+    collect_column_values,
+    find_fold_column,
+    find_split_column,
+    mixes_splits,
+    name_split,
 )
 from .tar_description import describe_tars
 
@@ -78,6 +90,8 @@ MAX_SUMMARIZED_SAMPLES = 20_000
 """A summary indexes no further shard once it has seen this many samples."""
 MAX_SAMPLED_RECORDS = 256
 """`sample_labels` reads the JSON of at most this many samples of a shard."""
+N_PROBED_SHARDS, N_PROBED_SAMPLES = 5, 500
+"""The column with the splits is recognised from this many samples in each of this many shards."""
 _MAX_LISTED_MEMBERS = 9
 
 
@@ -121,7 +135,8 @@ class Shards:
     label: str | list[str] = "cls"
     # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
     class_names: str | None = None
-    # Use only this split, as given by a directory, manifest, list or JSON.
+    # Use only this split or fold, as given by a directory, manifest, list or JSON. train+val
+    # joins two.
     split: str | None = None
     # Use only the images in this list: from `pixel-quorum select`, or lines of <path> <label>.
     keys: str | None = None
@@ -167,6 +182,9 @@ class Shards:
     # folder), or a regular expression for the file name, such as '^(.+)_IMG'. null recognises the
     # usual columns, such as patient_id, and none does not.
     identity: str | None = setting(None, later=True)
+    # The column, or the field of the JSON, with each image's split or fold. null recognises it by
+    # its values. none says that all images are held out, whatever their columns say.
+    split_column: str | None = setting(None, later=True)
     _has_columns: ClassVar[bool] = False
     """Whether `label` may name columns."""
     _model_class_names: ClassVar[Sequence[str]] = ()
@@ -217,6 +235,11 @@ class Shards:
             return [spellings[0] for spellings in load_imagenet_spellings()]
         return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
 
+    def list_unmatched_names(self) -> list[str]:
+        """Return the data's own class names, if `class_names` has none of them and renames them."""
+        is_renamed = self.class_names is not None and self._class_mapping is None
+        return self._data_class_names if is_renamed else []
+
     def with_model_class_names(self, names: Sequence[str]) -> Self:
         """Copy the dataset, so that textual labels are looked up among a model's classes."""
         dataset = copy(self)
@@ -262,8 +285,7 @@ class Shards:
         beyond `limit` are not opened.
         """
         shards = self._list_shards()
-        paths = [self._get_split_path(shard.url) for shard in shards] if self.split else []
-        n_shared_directories = _count_shared_directories(paths)
+        split_paths = self._select_split_paths(shards)
         if (key_list := self._read_key_list(shards)) is not None:
             shards = [shard for shard in shards if key_list.may_include_shard(shard.name)]
         n_wanted = np.inf
@@ -277,7 +299,7 @@ class Shards:
             if key_list is not None:
                 positions = key_list.find_positions(index)
             if not shard.is_within_split:
-                positions = positions[self._match_split(index, positions, n_shared_directories)]
+                positions = positions[self._match_split(index, positions, split_paths)]
             n_wanted -= len(positions)
             if self._label_member != "cls":
                 positions = rng.permutation(positions)[:MAX_SAMPLED_RECORDS]
@@ -285,6 +307,49 @@ class Shards:
             is_streamed = index.source and self._archived_folder is None
             if n_wanted <= 0 or (is_streamed and len(positions)):
                 return
+
+    @shared_listing
+    def column_values(self) -> dict[str, set[str]]:
+        """Some values of each column, from samples that are spread over the dataset.
+
+        Further shards are read only if the first one has a column that may hold splits or folds.
+        """
+        shards = self._list_shards()
+        numbers = np.linspace(0, len(shards) - 1, min(len(shards), N_PROBED_SHARDS), dtype=int)
+        records: list[dict[str, Any]] = []
+        for number in numbers:
+            (index,) = self._load_indexes([shards[number]])
+            n_samples = min(len(index), N_PROBED_SAMPLES)
+            positions = np.linspace(0, len(index) - 1, n_samples, dtype=int)
+            records += read_columns(list(index.iter_refs(positions)), with_headers=False)
+            values = collect_column_values(records)
+            cells = set().union(*values.values())
+            is_promising = any(is_held_out_split(x) or is_training_split(x) for x in cells)
+            if not (is_promising or self._choose_split_column(values)):
+                break
+        return collect_column_values(records, limit=len(records))
+
+    def find_split_column(self) -> str | None:
+        """Return the column with the splits or the folds, if there is one.
+
+        Raises:
+            UsageError: If `split_column` names a column that the samples lack.
+        """
+        column = self._choose_split_column(self.column_values)
+        if column is not None and column not in self.column_values:
+            raise UsageError(
+                f"dataset.split_column={column}: The images have no such column. Their columns "
+                f"are: {_join_first(list(self.column_values), _MAX_LISTED_MEMBERS) or 'none'}."
+            )
+        return column
+
+    def _choose_split_column(self, values: Mapping[str, Collection[str]]) -> str | None:
+        if self.split_column is None:
+            return find_split_column(values) or find_fold_column(values)
+        if self.split_column == NO_SPLIT_COLUMN:
+            return None
+        wanted = normalize_name(self.split_column)
+        return next((x for x in values if normalize_name(x) == wanted), self.split_column)
 
     def count_selected(self) -> int:
         """Return the number of chosen samples in all slices together."""
@@ -545,6 +610,8 @@ class Shards:
         if not is_directory(path):
             return expand_glob(path), self.split is None
         directory = path.rstrip("/")
+        if self.split and (self.split_column or SPLIT_SEPARATOR in self.split):
+            return list_declared_tars(directory, None) or find_tars_below(directory, None)[0], False
         if declared := list_declared_tars(directory, self.split):
             return declared, True
         return find_tars_below(directory, self.split)
@@ -636,10 +703,7 @@ class Shards:
         """
         shards = self._list_shards()
         key_list = self._read_key_list(shards)
-        n_shared_directories = 0
-        if self.split:
-            paths = [self._get_split_path(shard.url) for shard in shards]
-            n_shared_directories = _count_shared_directories(paths)
+        split_paths = self._select_split_paths(shards)
         if key_list is not None:
             shards = [shard for shard in shards if key_list.may_include_shard(shard.name)]
 
@@ -651,7 +715,7 @@ class Shards:
             else:
                 positions = key_list.find_positions(index)
             if not shard.is_within_split:
-                positions = positions[self._match_split(index, positions, n_shared_directories)]
+                positions = positions[self._match_split(index, positions, split_paths)]
             has_samples |= len(positions) > 0
             if self.only_with_boxes:
                 boxes = _read_json_fields(index, positions, "boxes")
@@ -664,7 +728,7 @@ class Shards:
             raise UsageError(
                 f"dataset.split={self.split}: No manifest, no field split and no file or directory "
                 f"name assigns a sample to this split{among_keys}. Set dataset.split to a value of "
-                "the samples' JSON field or column `split`, or to a split in the names of their "
+                "the column that dataset.split_column names, or to a split in the names of their "
                 "files or directories, such as train, validation or test (the first shard is "
                 f"{shards[0].url}). If the data has no splits, set dataset.split=null to use all "
                 "samples."
@@ -699,20 +763,41 @@ class Shards:
                 logged_topics.add(topic)
                 logger.warning("%s: %s", index.shard, warning)
 
-    def _match_split(
-        self, index: ShardIndex, positions: np.ndarray, n_shared_directories: int
-    ) -> np.ndarray:
-        """Return for each position whether its JSON, or else the shard's path, names `split`.
+    def _select_split_paths(self, shards: Sequence[ShardLocation]) -> set[str]:
+        """Return the paths of the shards whose names assign them to `split`.
 
-        If some of these samples have exactly that name, similar names do not count.
+        A name that all shards have says nothing, if a column divides their images into splits.
         """
+        if not self.split:
+            return set()
+        paths = [self._get_split_path(shard.url) for shard in shards]
+        shared = _count_shared_directories(paths)
+        chosen = select_split_paths(paths, self.split, shared) or {
+            path
+            for split in filter(None, self.split.split(SPLIT_SEPARATOR))
+            for path in select_split_paths(paths, split, shared)
+        }
+        if len(chosen) < len(paths) or all(shard.is_within_split for shard in shards):
+            return chosen
+        values = self.column_values.get(self.find_split_column() or "", ())
+        return set() if mixes_splits(values) else chosen
+
+    def _match_split(
+        self, index: ShardIndex, positions: np.ndarray, split_paths: Collection[str]
+    ) -> np.ndarray:
+        """Return for each position whether its column, or else the shard's path, names `split`."""
         split = str(self.split)
-        path = self._get_split_path(index.source or index.url)
-        path_matches = bool(match_split_in_path(path, split, n_shared_directories))
-        names = [str(value or "") for value in _read_json_fields(index, positions, "split")]
-        chosen = {name for name in set(names) if name.casefold() == split.casefold()}
-        chosen = chosen or {name for name in set(names) if match_split_in_name(name, split)}
-        return np.array([name in chosen if name else path_matches for name in names], dtype=bool)
+        is_in_path = self._get_split_path(index.source or index.url) in split_paths
+        is_named_by_paths = bool(split_paths) and not self.split_column
+        column = (None if is_named_by_paths else self.find_split_column()) or "split"
+        cells = _read_json_fields(index, positions, column, is_split=True)
+        name_by_cell = {cell: name_split(column, cell) for cell in set(map(str, cells))}
+        names = [name_by_cell[str(cell)] if cell is not None else "" for cell in cells]
+        # Another shard may have the exact name.
+        is_settled = all(name.casefold() in ("", split.casefold()) for name in set(names))
+        elsewhere = () if is_settled else self.column_values.get(column, ())
+        chosen = choose_split_names({*names, *elsewhere}, split)
+        return np.array([name in chosen if name else is_in_path for name in names], dtype=bool)
 
     def _get_split_path(self, url: str) -> str:
         """Return the path of a shard in which to look for the name of a split."""
@@ -879,8 +964,13 @@ def _join_first(names: Sequence[str], count: int) -> str:
     return ", ".join(names[:count]) + (", ..." if len(names) > count else "")
 
 
-def _read_json_fields(index: ShardIndex, positions: np.ndarray, field: str) -> list[Any]:
-    """Read one field of each sample's JSON, or None if it is missing. Each sample costs a read."""
+def _read_json_fields(
+    index: ShardIndex, positions: np.ndarray, field: str, *, is_split: bool = False
+) -> list[Any]:
+    """Read one field of each sample's JSON, or None if it is missing. Each sample costs a read.
+
+    A split may also be one of the JSON's `attributes`.
+    """
     unreadable_keys: list[str] = []
 
     def read_field(ref: SampleRef) -> Any:
@@ -892,11 +982,14 @@ def _read_json_fields(index: ShardIndex, positions: np.ndarray, field: str) -> l
         except (ValueError, RecursionError):  # The error is reported when the sample is read.
             unreadable_keys.append(ref.key)
             return None
-        return record.get(field) if isinstance(record, dict) else None
+        if not isinstance(record, dict):
+            return None
+        attributes = record.get("attributes") if is_split else None
+        return record.get(field, attributes.get(field) if isinstance(attributes, dict) else None)
 
     with ThreadPoolExecutor(_count_read_threads(index.url), thread_name_prefix="json") as pool:
         values = list(pool.map(read_field, index.iter_refs(positions)))
-    if unreadable_keys and field == "split":  # A sample that is left out is never read.
+    if unreadable_keys and is_split:  # A sample that is left out is never read.
         logger.warning(
             "%s: The JSON of %s is unreadable, so dataset.split may leave such samples out.",
             index.shard,

@@ -1,7 +1,8 @@
 """Load networks and wrap them in a `Model`: a classifier in eval mode with its preprocessing.
 
 Loaders, which the setting `model` chooses from:
-    timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file.
+    timm, torchvision, transformers, clip, dual_encoder, own_network, functions, onnx_file,
+    prediction_table.
 Steps that the loaders share:
     weight_files, recorded_options, loading, examination.
 Faster fp32 passes of CNNs in the workers:

@@ -14,6 +14,7 @@ from ..data.classes.labels import group_similar_names
 from ..data.shards import Shards
 from ..errors import UsageError
 from ..models import Model
+from ..models.prediction_table import TableModel
 from ..studies.base import load_row_kinds
 from .checks import check_batching, check_label_range, check_softmax
 from .classified_sample import ClassifiedSample
@@ -63,6 +64,8 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
 def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> LabelCheck:
     """Classify a sample from all classes, and look for a set-up that explains it far better."""
     if settings["label_check"] == "skip" or settings.get("answer") or model.output == "scalar":
+        return LabelCheck()
+    if isinstance(model, TableModel):  # All its rows were compared with the labels on reading.
         return LabelCheck()
     sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
     if warning := _describe_misspelt_class(sample):

@@ -190,3 +190,10 @@ def test_an_audit_finds_the_failing_scanner_and_stores_no_personal_data(
     output = "".join(texts)
     assert "patient-" in output and "less than expected" in output
     assert not any(secret in output for secret in ("RECORD-", "Quill^", "19510317"))
+
+
+def test_a_private_salt_gives_other_pseudonyms(monkeypatch):
+    content = encode(np.zeros((4, 4), np.uint8), PatientID="RECORD-1")
+    public = read_dicom_columns(content)["patient_id"]
+    monkeypatch.setenv("PIXEL_QUORUM_SALT", "a secret")
+    assert read_dicom_columns(content)["patient_id"] != public

@@ -20,6 +20,9 @@ N_COMPONENTS = 32
 MAX_PCA_VECTORS = 20_000
 FLANN_TREES = {"algorithm": 1, "trees": 4}
 FLANN_SEARCH = {"checks": 48}
+FLANN_EXHAUSTIVE = {"algorithm": 0}
+MAX_EXHAUSTIVE_VECTORS = 64
+"""FLANN's trees can fail to find `N_NEIGHBOURS` among hardly more vectors, and then raise."""
 MAX_THUMBNAIL_DISTANCE = 0.04
 """The squared distance of standardised thumbnails whose correlation is 0.98."""
 MAX_DISTANCE_RATIO = 0.8
@@ -51,7 +54,10 @@ class _NeighbourSearch:
         if len(self._owner_N):
             cv2.setRNGSeed(0)
             reduced_NC = np.concatenate([vectors_PD @ self._basis_DC for vectors_PD in vectors])
-            self._trees = cv2.flann.Index(reduced_NC, dict(FLANN_TREES))
+            is_small = len(reduced_NC) <= MAX_EXHAUSTIVE_VECTORS
+            self._trees = cv2.flann.Index(
+                reduced_NC, dict(FLANN_EXHAUSTIVE if is_small else FLANN_TREES)
+            )
 
     def query(self, vectors_PD: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
         """Return the pictures (P, k) that own the nearest vectors, and the squared distances."""

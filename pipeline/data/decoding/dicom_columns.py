@@ -1,6 +1,7 @@
 """Read the few elements of a DICOM header that become columns. No other element is ever stored."""
 
 import hashlib
+import os
 import re
 from functools import lru_cache
 
@@ -14,6 +15,8 @@ _PLACEHOLDER_ID = re.compile(
 )
 """Matches what anonymisers write for every patient."""
 _HASH_ITERATIONS = 20_000
+SALT_VARIABLE = "PIXEL_QUORUM_SALT"
+"""The environment variable with a secret, without which nobody can try which ID a pseudonym is."""
 
 
 def read_dicom_columns(encoded: bytes) -> dict[str, str]:
@@ -30,12 +33,13 @@ def read_dicom_columns(encoded: bytes) -> dict[str, str]:
     # The raw bytes are used, because pydicom would quote a malformed ID in a warning.
     patient = (getattr(dataset.get_item("PatientID"), "value", None) or b"").strip(b" \0")
     if not _PLACEHOLDER_ID.fullmatch(patient):
-        columns["patient_id"] = _derive_pseudonym(patient)
+        columns["patient_id"] = _derive_pseudonym(patient, os.environ.get(SALT_VARIABLE, ""))
     return {column: text for column, text in columns.items() if text}
 
 
 @lru_cache(maxsize=1 << 16)
-def _derive_pseudonym(patient: bytes) -> str:
+def _derive_pseudonym(patient: bytes, secret: str) -> str:
     """Hash an ID alike on every machine. The hash is slow, so that trying all IDs is expensive."""
-    digest = hashlib.pbkdf2_hmac("sha256", patient, b"pixel-quorum", _HASH_ITERATIONS, 8)
+    salt = b"pixel-quorum" + os.fsencode(secret)
+    digest = hashlib.pbkdf2_hmac("sha256", patient, salt, _HASH_ITERATIONS, 8)
     return f"patient-{digest.hex()}"

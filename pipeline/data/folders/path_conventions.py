@@ -11,13 +11,22 @@ from pathlib import PurePosixPath
 from typing import NamedTuple
 
 _SPLIT_SYNONYMS = {
-    "train": ("train", "training"),
-    "validation": ("validation", "valid", "val", "dev"),
-    "test": ("test", "testing"),
+    "train": ("train", "training", "trn"),
+    "validation": ("validation", "validate", "valid", "val", "dev"),
+    "test": ("test", "testing", "tst"),
 }
 _SPLIT_BY_WORD = {word: split for split, words in _SPLIT_SYNONYMS.items() for word in words}
-_TRAINING_WORD = re.compile(r"train|train(ing)?(and)?(val|valid|validation|dev)\d*")
-_HELD_OUT_WORDS = frozenset({"holdout", "heldout", "eval", "evaluation"})
+_JOINED_WORD = re.compile(
+    rf"(public|private)?({'|'.join(_SPLIT_BY_WORD)})(set|data|dataset|images|imgs|split)?"
+)
+"""Matches a split that is written together with another word, as in `PublicTest` or `trainset`."""
+_TRAINING_WORD = re.compile(r"tr|train|train(ing)?(and)?(val|valid|validation|dev)\d*")
+_HELD_OUT_WORD = re.compile(r"validation|test|h[oe]ldout|eval(uation)?|va|te|ts")
+_FURTHER_SPLIT = re.compile(
+    r"(?<![a-z])(train(ing)?[-_ ]?(and[-_ ]?)?val(id|idation)?|h[oe]ld[-_ ]?out|eval(uation)?)"
+    r"(?![a-z])"
+)
+"""Finds the splits in the name of a shard that are none of the three usual ones."""
 _GENERIC_DIRECTORY = re.compile(
     r"images?|imgs?|jpegimages|data|voc\d{4}|(.*[ _-])?images[ _-]?(part[ _-]?)?\d+", re.IGNORECASE
 )
@@ -52,8 +61,12 @@ def normalize_split_words(split: str) -> tuple[str, ...]:
 
     For example, `COCO_val2017` gives `("coco", "validation")`.
     """
-    words = re.findall(r"[^\W_]+", split.casefold())
-    return tuple(_SPLIT_BY_WORD.get(word.rstrip("0123456789")) or word for word in words)
+    words: list[str] = []
+    for word in re.findall(r"[^\W_]+", split.casefold()):
+        joined = _JOINED_WORD.fullmatch(word.rstrip("0123456789"))
+        parts = (joined[1], _SPLIT_BY_WORD[joined[2]], joined[3]) if joined else (word,)
+        words += filter(None, parts)
+    return tuple(words)
 
 
 def is_same_split(name: object, other: str) -> bool:
@@ -67,13 +80,11 @@ def is_training_split(name: object) -> bool:
     return "test" not in words and any(map(_TRAINING_WORD.fullmatch, words))
 
 
-def are_split_values(values: Collection[str]) -> bool:
-    """Return whether the values of a column name a training split and others, and nothing else."""
-    held_out = [value for value in values if not is_training_split(value)]
-    return 0 < len(held_out) < len(values) and all(
-        any(word in _SPLIT_SYNONYMS or word in _HELD_OUT_WORDS for word in words)
-        for words in map(normalize_split_words, held_out)
-    )
+def is_held_out_split(name: str) -> bool:
+    """Return whether a name is one such as `val`, `PublicTest`, `hold-out` or `eval`."""
+    words = normalize_split_words(name)
+    is_named = any(map(_HELD_OUT_WORD.fullmatch, (*words, "".join(words))))
+    return is_named and not is_training_split(name)
 
 
 def match_split_in_name(name: str, split: str) -> bool | None:
@@ -111,6 +122,29 @@ def match_split_in_path(path: str, split: str, shared: int) -> bool | None:
             return is_match
     last_shared = parts[shared - 1] if shared else ""
     return is_same_split(last_shared, split) if is_split_name(last_shared) else None
+
+
+def select_split_paths(paths: Collection[str], split: str, shared: int) -> set[str]:
+    """Select the files of a split, as `match_split_in_path` does, but prefer the exact name.
+
+    Beside `test-0.tar`, the file `test_simple-0.tar` belongs to another split. So does
+    `validation/0.tar` beside `val/0.tar`, if the split is `val`.
+    """
+    words = {
+        path: frozenset(re.findall(r"[^\W\d_]+", _find_split_part(path, split).casefold()))
+        for path in paths
+        if match_split_in_path(path, split, shared)
+    }
+    literal = set(re.findall(r"[^\W\d_]+", split.casefold()))
+    spellings = {own for own in words.values() if literal <= own} or set(words.values())
+    shortest = {own for own in spellings if not any(other < own for other in spellings)}
+    return {path for path, own in words.items() if own in shortest}
+
+
+def _find_split_part(path: str, split: str) -> str:
+    """Return the innermost name on a path that mentions a split, without its extensions."""
+    names = (part for part in reversed(path.split("/")) if match_split_in_name(part, split))
+    return re.sub(r"-of-\d+|(\.[a-z]\w{1,6})+$", "", next(names, ""))
 
 
 def find_split_directory(path: PurePosixPath) -> str:
@@ -365,14 +399,22 @@ def derive_key(path: str | PurePosixPath) -> str:
 
 
 def find_splits_in_names(paths: Iterable[str]) -> dict[str, None]:
-    """Find the usual splits that the names of shards, or of their own directories, mention.
+    """Find the splits that the names of shards, or of their own directories, mention.
 
     Returns:
         The splits as `SourceDescription.splits` takes them, without their sizes.
     """
     series = {re.sub(r"[-_]?\d+(\.|-of-)", ".", "/".join(path.split("/")[-2:])) for path in paths}
-    return {
+    # A directory of all shards, such as `my_test`, counts only if its whole name is a split.
+    shared = int(len({path.rpartition("/")[0] for path in series}) == 1 and "/" in min(series))
+    splits: dict[str, None] = {
         split: None
         for split in _SPLIT_SYNONYMS
-        if any(match_split_in_path(path, split, 0) for path in series)
+        if any(match_split_in_path(path, split, shared) for path in series)
     }
+    for path in sorted(series):
+        is_usual = any(match_split_in_path(path, split, shared) for split in _SPLIT_SYNONYMS)
+        further = _FURTHER_SPLIT.search(path.split("/", shared)[-1].casefold())
+        if further and not is_usual:
+            splits[further[0]] = None
+    return splits

@@ -23,6 +23,10 @@ CLASS_NAME_COLUMN_NAMES = ("classname", "labelname", "labeltext", "categoryname"
 LABEL_COLUMN_NAMES = (
     "label",
     "labels",
+    "truelabel",
+    "trueclass",
+    "ytrue",
+    "groundtruth",
     "cls",
     "classid",
     "classindex",

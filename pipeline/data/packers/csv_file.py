@@ -11,7 +11,7 @@ from ...core.components.limits import setting
 from ..classes.labels import check_labels_setting
 from ..description import SourceDescription, join_examples
 from ..folders.path_conventions import find_split_directory
-from ..parsing.number_parsing import is_missing_value
+from ..split_columns import name_split
 from .boxes.columns import BoxColumns, find_box_columns
 from .boxes.coordinates import BoxConvention, UnclearBoxesError, convert_to_corners
 from .boxes.records import BoxClass, BoxSet
@@ -234,7 +234,7 @@ class CsvFile:
         else:
             entry = Entry.of_file(root / path, derive_key(path))
         if "split" in columns:
-            split = fields[columns["split"]]
+            split = name_split(self._table.header[columns["split"]], fields[columns["split"]])
         else:
             split = find_split_directory(PurePosixPath(path))
         if split in _WATERBIRDS_SPLITS and _WATERBIRDS_COLUMNS.issubset(self._table.header):
@@ -243,7 +243,7 @@ class CsvFile:
         return replace(
             entry.with_labels(self._labels.get_labels(fields)),
             details={UNKNOWN_LABELS_FIELD: unknown} if unknown else {},
-            split="" if is_missing_value(split) else split,
+            split=split,
             identity=fields[columns["identity"]] or None if "identity" in columns else None,
             attributes={
                 name: fields[i] for name, i in self._attribute_columns.items() if fields[i]

@@ -4,8 +4,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from ..folders.path_conventions import are_split_values
-from ..parsing.number_parsing import is_missing_value
+from ..split_columns import collect_column_values, find_split_column
 from .column_names import (
     CLASS_NAME_COLUMN_NAMES,
     PATH_COLUMN_NAMES,
@@ -18,8 +17,6 @@ from .table import MissingHeaderError, SourceTable, parse_source_table
 
 OPTIONAL_COLUMNS = {"label": (), "class_name": CLASS_NAME_COLUMN_NAMES, "split": (), "identity": ()}
 """The columns besides `path` that have a meaning, each with its other accepted names."""
-MAX_SPLITS = 20
-"""A column with more different values is not examined further for splits."""
 
 
 def read_list_table(
@@ -32,6 +29,19 @@ def read_list_table(
         `label`, and one whose values are splits for a missing `split`. That one stays among the
         other columns too.
     """
+    table = find_list_header(path, path_column=path_column, encoding=encoding, group=group)
+    known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
+    if "label" not in known_columns and (name := find_label_column(other_columns)):
+        known_columns["label"] = other_columns.pop(name)
+    if "split" not in known_columns:
+        known_columns |= _find_split_column(table, other_columns.values())
+    return replace(table, known_columns=known_columns, other_columns=other_columns)
+
+
+def find_list_header(
+    path: Path, *, path_column: str | None, encoding: str | None, group: str
+) -> SourceTable:
+    """Open a list as a table with the known column `path`, without parsing its rows."""
     text = read_as_csv_text(path, encoding, f"{group}.encoding")
     needed = path_column or "path"
     for synonyms in [()] if path_column else [PATH_COLUMN_NAMES, *UNCERTAIN_PATH_COLUMN_NAMES]:
@@ -48,26 +58,14 @@ def read_list_table(
         first_line = text.lstrip().partition("\n")[0]
         error = build_line_error(path, 1, first_line, f"a header with the column {needed}", fix)
         raise MissingHeaderError(str(error))
-    known_columns, other_columns = dict(table.known_columns), dict(table.other_columns)
+    known_columns = dict(table.known_columns)
     known_columns["path"] = known_columns.pop(needed)
-    if "label" not in known_columns and (name := find_label_column(other_columns)):
-        known_columns["label"] = other_columns.pop(name)
-    if "split" not in known_columns:
-        known_columns |= _find_split_column(table, other_columns.values())
-    return replace(table, known_columns=known_columns, other_columns=other_columns)
+    return replace(table, known_columns=known_columns)
 
 
 def _find_split_column(table: SourceTable, columns: Iterable[int]) -> dict[str, int]:
     """Return `split` with the first of these columns whose values are splits, or nothing."""
-    values: dict[int, set[str]] = {column: set() for column in columns}
-    for _, fields in table:
-        if not values:
-            break
-        for column in list(values):
-            values[column].add(fields[column])
-            if len(values[column]) > MAX_SPLITS:
-                del values[column]
-    for column, cells in values.items():
-        if are_split_values([cell for cell in cells if not is_missing_value(cell)]):
-            return {"split": column}
-    return {}
+    names = {table.header[column]: column for column in columns}
+    records = ({name: fields[column] for name, column in names.items()} for _, fields in table)
+    name = find_split_column(collect_column_values(records if names else ()))
+    return {} if name is None else {"split": names[name]}

@@ -118,7 +118,12 @@ def _locate_weights(model: Mapping[str, Any], weights: str) -> dict[str, str]:
     loader, is_remote = model["_target_"].rpartition(".")[2], "://" in weights
     path = Path(fetch_checkpoint(weights) if is_remote else weights).expanduser()
     location = weights if is_remote else path
-    if loader in ("OnnxFile", "SavedProgram"):
+    if loader != "PredictionTable" and path.suffix.lower() in (".csv", ".tsv", ".parquet"):
+        raise UsageError(
+            f"model.weights={weights}: A table of predictions can only be compared with another. "
+            "Audit the baseline's table first, with model=<table>."
+        )
+    if loader in ("OnnxFile", "SavedProgram", "PredictionTable"):
         return {"name": weights}
     if (path / "config.json").is_file() and not find_adapter_directory(str(path)):
         if loader == "TimmModel":

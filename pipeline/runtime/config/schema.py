@@ -129,3 +129,4 @@ class TrackingConfig:
     group: str | None = _TRACKING_DEFAULTS["group"]
     tags: list[str] = field(default_factory=_TRACKING_DEFAULTS["tags"].copy)
     samples: int = setting(_TRACKING_DEFAULTS["samples"], at_least(0))
+    private: bool = _TRACKING_DEFAULTS["private"]

@@ -37,6 +37,8 @@ from .override_values import split_at_commas
 
 SHORTHAND_GROUPS = ("model", "dataset")
 CHECKPOINT_SUFFIXES = (".safetensors", ".pth", ".pt", ".bin", ".ckpt", ".pth.tar", ".pt.tar")
+PREDICTION_SUFFIXES = (".csv", ".tsv", ".txt", ".jsonl", ".parquet", ".xlsx", ".xls", ".ods")
+"""The reader of tables asks for CSV if it meets one of the last three."""
 SAVED_MODEL_FILES = ("model.safetensors", "pytorch_model.bin")
 """The names under which timm and transformers save weights beside a `config.json`."""
 TORCHVISION_KEYS = {"best_acc1", "val_resize_size"}
@@ -125,6 +127,8 @@ def _resolve_model(text: str) -> Shorthand | None:
         raise MultilineUsageError(f"model={text}: {advice}")
     if os.path.isdir(path):
         return _resolve_model_directory(path)
+    if text.lower().endswith(PREDICTION_SUFFIXES):
+        return Shorthand("predictions", {"name": path})
     if text.lower().endswith(".onnx"):
         return Shorthand("onnx", {"name": path})
     file_kind = detect_torch_file_kind(path)

@@ -18,6 +18,7 @@ from ...core.counters import Counters
 from ...core.storage import RunDir
 from ...core.storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
 from ...core.system.error_messages import format_one_line
+from ...data.decoding.dicom_columns import SALT_VARIABLE
 from ...errors import UsageError
 from .embedded_ray import PREPARED_RESOURCE
 from .errors import translate_write_errors
@@ -128,7 +129,8 @@ class ActorPool:
         group = max(self.layout.groups, key=lambda group: group.actors - n_actors[id(group)])
         options: dict[str, Any] = dict(group.resources)
         if PREPARED_RESOURCE not in ray.cluster_resources():
-            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT}
+            salt = {name: os.environ[name] for name in [SALT_VARIABLE] if name in os.environ}
+            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT | salt}
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )

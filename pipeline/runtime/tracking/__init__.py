@@ -5,7 +5,8 @@ online mode it continues the evaluation's W&B run, and in offline mode it create
 Results are written to disk before they are logged, and a tracking error never fails a command.
 
 - `evaluation_run` and `summaries` decide what is logged, and under which run ID.
-- `tracker` defines the interface that `wandb_run` and `tensorboard_run` implement.
+- `tracker` opens `wandb_run` or `tensorboard_run`, which implement the `interface`.
+- `private` keeps names away from either.
 - `sync` uploads offline runs later.
 """
 

@@ -19,6 +19,7 @@ class TrackingOptions:
         group: The W&B group, or None for the name of the run directory.
         tags: The tags of the W&B run.
         samples: The number of images that an aggregation logs.
+        private: Whether only numbers, curves and decisions are logged.
     """
 
     mode: str
@@ -28,6 +29,7 @@ class TrackingOptions:
     group: str | None = None
     tags: Sequence[str] = ()
     samples: int = 0
+    private: bool = False
 
     @classmethod
     def from_settings(cls, settings: Mapping[str, Any]) -> Self:

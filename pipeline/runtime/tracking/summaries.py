@@ -114,6 +114,8 @@ def log_verdict(
     options = TrackingOptions.from_settings(settings)
     values = {name: verdict[name] for name in ("verdict", "images", "needed")}
     for quantity in verdict["quantities"]:
+        if options.private and quantity["subject"]:  # It can be a class or a group.
+            continue
         name = "/".join(filter(None, (quantity["kind"], quantity["subject"])))
         for suffix, field in VERDICT_FIELDS_BY_SUFFIX.items():
             values[f"{name}{suffix}"] = quantity[field]
@@ -138,6 +140,8 @@ def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[st
     options = TrackingOptions.from_settings(settings)
     run_id = compute_fingerprint([metadata.resolve_location(options.out), fingerprint])
     config = {"repair": metadata.select_logged_settings(settings)}
+    if options.private:  # The longer keys name classes and groups.
+        values = {name: value for name, value in values.items() if name.count("/") < 2}
     _log_values(options, "repair", run_id, config, values)
 
 

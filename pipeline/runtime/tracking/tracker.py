@@ -1,49 +1,18 @@
-"""The interface of a tracker, and functions that check, open and close the configured tracker."""
+"""Check, open and close the configured tracker."""
 
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from importlib.util import find_spec
-from typing import Any, Protocol
+from typing import Any
 
 from ...core.storage import Storage
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
-from ...studies.base import StudySummary
+from .interface import Tracker
 from .options import TrackingOptions
+from .private import PrivateTracker, select_numeric_settings
 
 logger = logging.getLogger(__name__)
-
-
-class Tracker(Protocol):
-    """An open run of an experiment tracker."""
-
-    def log_progress(self, progress: Mapping[str, Any]) -> None:
-        """Log the content of `<out>/progress.json`."""
-        ...
-
-    def numbers(self, values: Mapping[str, Any]) -> None:
-        """Log final numbers or short texts, by which runs can be compared."""
-        ...
-
-    def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
-        """Log references to files of the run directory, without copying the files.
-
-        `kind` is a type such as "rows" or "report", and `paths` are relative to the run directory.
-        `uses` names the artifacts that this artifact was computed from.
-        """
-        ...
-
-    def log_study(self, summary: StudySummary, n_samples: int) -> None:
-        """Log the curves, the summary table, sample images and the final values of a study."""
-        ...
-
-    def send_alert(self, title: str, text: str, level: str) -> None:
-        """Notify the user of an event. `level` is "INFO", "WARN" or "ERROR"."""
-        ...
-
-    def close(self, *, failed: bool = False) -> None:
-        """Write or upload the remaining data and end the run."""
-        ...
 
 
 def check_tracker_available(settings: Mapping[str, Any]) -> None:
@@ -92,12 +61,12 @@ def open_tracker(
     The mode must not be "disabled", and the caller must close the run.
     """
     if options.mode == "tensorboard":
-        from .tensorboard_run import TensorBoardRun
-
-        return TensorBoardRun(options, job, run_id, config)
-    from .wandb_run import WandbRun
-
-    return WandbRun(options, job, run_id, config)
+        from .tensorboard_run import TensorBoardRun as Run
+    else:
+        from .wandb_run import WandbRun as Run
+    if options.private:
+        return PrivateTracker(Run(options, job, run_id, select_numeric_settings(config)))
+    return Run(options, job, run_id, config)
 
 
 def close_without_raising(tracker: Tracker, *, failed: bool) -> None:

@@ -33,6 +33,8 @@ PATIENCE_S = 30
 """The timeout for starting a run. The upload at the end may take four times as long. Data that is
 not uploaded in time stays on disk for `pixel-quorum sync`."""
 ELAPSED_TIME_KEY = "run/seconds"
+PRIVATE_SETTINGS: dict[str, Any] = {"x_disable_meta": True, "disable_git": True, "save_code": False}
+"""With these, W&B does not describe the process, its repository and its code."""
 
 
 class WandbRun:
@@ -63,12 +65,12 @@ class WandbRun:
         }
         if self._is_online:
             try:
-                self.run = _init_run("online", name, arguments)
+                self.run = _init_run("online", name, arguments, options.private)
             except Exception as error:
                 self._switch_to_offline("W&B could not start an online run", error)
                 _shut_down_service()  # The service would refuse a second run with the same ID.
         if not self._is_online:
-            self.run = _init_run("offline", f"{name}-{job}", arguments)
+            self.run = _init_run("offline", f"{name}-{job}", arguments, options.private)
         self.run.config.update(redact_secrets(config), allow_val_change=True)
         self.run.define_metric("run/*", step_metric=ELAPSED_TIME_KEY)
         self._entity = (self.run.entity if self._is_online else None) or entity
@@ -231,7 +233,9 @@ class WandbRun:
         self.run.define_metric(key.replace(".", r"\."), hidden=True, **metric_options)
 
 
-def _init_run(mode: Literal["online", "offline"], name: str, arguments: Mapping[str, Any]) -> Any:
+def _init_run(
+    mode: Literal["online", "offline"], name: str, arguments: Mapping[str, Any], is_private: bool
+) -> Any:
     """Start a W&B run and return it. Only an online run is resumed, because that needs a server.
 
     Offline, this sets `WANDB_ERROR_REPORTING=false` for the rest of the process.
@@ -240,7 +244,8 @@ def _init_run(mode: Literal["online", "offline"], name: str, arguments: Mapping[
         # W&B's error reports would open connections, which an offline run must not do.
         os.environ["WANDB_ERROR_REPORTING"] = "false"
     original_argv = sys.argv
-    sys.argv = redact_secrets(sys.argv)  # W&B stores the command line.
+    # W&B stores the command line.
+    sys.argv = sys.argv[:1] if is_private else redact_secrets(sys.argv)
     try:
         return wandb.init(
             mode=mode,
@@ -252,6 +257,7 @@ def _init_run(mode: Literal["online", "offline"], name: str, arguments: Mapping[
                 init_timeout=PATIENCE_S,
                 finish_timeout=4 * PATIENCE_S,
                 finish_timeout_raises=True,
+                **(PRIVATE_SETTINGS if is_private else {}),
             ),
             **arguments,
         )

@@ -1,6 +1,6 @@
 """The result of aggregating one study, in the form that files, reports and trackers consume."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
@@ -95,6 +95,7 @@ class StudySummary:
             them. They are written as nulls, so that the files of several runs share one schema.
         linked_images: The (dataset, shard, key) of each image that the section links to. The
             gallery must contain these images.
+        named_numbers: The keys of `numbers` that hold the name of a class, a group or an image.
         results: The study's own form of its results, from which the verdict is built.
     """
 
@@ -116,3 +117,9 @@ class StudySummary:
     optional_columns: Sequence[str] = ()
     linked_images: Sequence[tuple[str, ...]] = ()
     results: Any = None
+    named_numbers: Collection[str] = ()
+
+    @property
+    def anonymous_numbers(self) -> dict[str, float]:
+        """The `numbers` that a private tracker may log."""
+        return {name: x for name, x in self.numbers.items() if name not in self.named_numbers}

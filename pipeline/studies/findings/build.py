@@ -13,6 +13,7 @@ from ...core.storage import RunDir
 from ...data import build_dataset
 from ...errors import UsageError
 from ...models import Model
+from ...models.prediction_table import NEEDS_NETWORK, TableModel
 from ..base.work import load_configured_model, open_dataset_for_model
 from .census import CensusWork, PresenceWork
 from .concepts.editor import ConceptEditor, ContextEditor
@@ -32,6 +33,7 @@ from .rows import DESCRIPTION_COLUMNS, EVIDENCE, METHOD, ROWS_VERSION, ImageReco
 from .stress_work import StressWork
 from .swaps.editor import SwapEditor
 from .swaps.work import SwapWork, build_kinds
+from .table_pass import TablePassWork
 from .trial_images import TrialImageLoader
 from .trials import TrialWork
 from .work import StepWork
@@ -74,6 +76,10 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     arguments["maps"] = MapStore(
         f"{options.out} {first_pass} {model.weights_hash} {model.cam_layer}"
     )
+    if isinstance(model, TableModel):
+        if options.step != "evidence":
+            raise UsageError(NEEDS_NETWORK)
+        return TablePassWork(**arguments)
     return _BUILDERS[options.step](_StepInput(settings, options, arguments))
 
 

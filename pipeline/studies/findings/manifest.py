@@ -80,6 +80,7 @@ class Manifest(TypedDict):
         seeks_foregrounds: Whether foregrounds may stand in for the detector's boxes.
         corrects_contexts_apart: Whether the tests of contexts are corrected only for each other.
         object_problems: The result of `check_objects`.
+        not_searched: Why no step has followed the first pass.
     """
 
     version: int
@@ -102,6 +103,7 @@ class Manifest(TypedDict):
     seeks_foregrounds: NotRequired[bool]
     corrects_contexts_apart: NotRequired[bool]
     object_problems: NotRequired[dict[str, str]]
+    not_searched: NotRequired[str]
 
 
 def create_manifest(**values: Any) -> Manifest:

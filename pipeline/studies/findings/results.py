@@ -204,6 +204,12 @@ def load_findings(
             verdict=f"The search for shortcuts is unfinished or outdated. Run {EVIDENCE.job} again."
         )
     evidence = read_images(run, manifest) if with_images else EVIDENCE.schema.empty_table()
+    reader = RunImageReader(manifest["evidence"], run.index_provenance(), options.plugins)
+    units = Units.load(run)
+    if reason := manifest.get("not_searched"):
+        return StoredFindings(
+            verdict=reason, manifest=manifest, evidence=evidence, image_reader=reader, units=units
+        )
     trials, census, cures, stress = (
         read_step_rows(run, manifest, step) for step in ("trials", "census", "cures", "stress")
     )
@@ -211,7 +217,6 @@ def load_findings(
     significant = cue_findings.select_significant_cues(
         manifest["groups"], trials, manifest.get("classes", 0), options.confidence
     )
-    units = Units.load(run)
     has_labels = evidence["label"].null_count < len(evidence)
     n_mistakes = _count_mistakes(evidence, units)
     stress_rows = {row["finding"]: row for row in stress.to_pylist()}
@@ -239,8 +244,6 @@ def load_findings(
     ]
     findings = select_findings(cues, concepts, swaps)
     untested_contexts = explain_untested_contexts(manifest, evidence, concepts)
-    provenance = run.index_provenance()
-    reader = RunImageReader(manifest["evidence"], provenance, options.plugins)
     coverage = describe_coverage(manifest, evidence, trials, len(significant), concepts, swaps)
     return StoredFindings(
         verdict=state_result(manifest, len(findings), trials, concepts, len(untested_contexts)),

@@ -55,6 +55,7 @@ from .stress_work import MAX_EXAMINED_MISTAKES, plan_stress
 from .swaps.work import build_kinds, describe_kind, plan_swaps
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
+NO_NETWORK = "Shortcuts cannot be tested on a table of predictions, because that needs the network."
 MAX_MARK_SHARE = 0.5
 """A cue that covers more of an image is no mark, but a property of the whole image."""
 MAX_CURES_PER_FINDING = 8
@@ -302,6 +303,13 @@ class Search:
         self._profile_concepts({finding.id for finding in findings})
         self._save()
         self.evidence = self.evidence.select(["pixels"])  # The verdict reads the rows anew.
+
+    def finish_without_network(self) -> None:
+        """Save the first pass of a table of predictions, on which no shortcut can be tested."""
+        n_classes = len(pc.unique(self.evidence["prediction"]))
+        self.manifest.update({"groups": [], "untried": 0, "classes": n_classes})
+        self.manifest["not_searched"] = NO_NETWORK
+        self._save()
 
     def describe_concepts(self) -> None:
         """Test and name the concepts that are no findings, and delete the replaced rows."""

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 import torch
 
 from ...analysis.report.image_reader import RunImageReader
+from ...analysis.statistics.class_order import describe_better_order
 from ...analysis.statistics.classifications import NO_CLASS
 from ...analysis.statistics.intervals import estimate_mean
 from ...analysis.statistics.units import ImageName, Units, group_images
@@ -67,11 +68,13 @@ class FieldImages:
         settings: Mapping[str, Any],
         model: Model,
         max_images: int,
+        label_check: str,
     ) -> Self:
         """Let the workers compute the features of the dataset that `field=<path>` names.
 
         Raises:
-            UsageError: If it cannot be read like the audited images, or has no usable label.
+            UsageError: If it cannot be read like the audited images, has no usable label, or seems
+                to have its classes in another order.
         """
         stored = source.stored
         if not is_written_by_api(dataset, source.run.out):
@@ -95,6 +98,7 @@ class FieldImages:
             )
         if n_left_out := len(names) - len(rows):
             notes.append(f"{n_left_out} field images have no label or failed, and were left out.")
+        notes += _check_class_order(rows, model, label_check)
         provenance = RunDir(settings["out"], REPAIR).index_provenance()
         reader = RunImageReader(rows["fingerprint"][0].as_py(), provenance, settings["plugins"])
         shards = [FIELD_SHARD_PREFIX + shard for shard in rows["shard"].to_pylist()]
@@ -124,6 +128,25 @@ def check_raw_images_will_do(source: FindingsSource) -> None:
             "field: The audit has read the results of your own transform, which these images need "
             "too. Pass both to pixel_quorum.repair, as field= and transform=."
         )
+
+
+def _check_class_order(rows: pa.Table, model: Model, label_check: str) -> list[str]:
+    """Return a warning, or raise UsageError, if the labels seem to stand for other outputs."""
+    if label_check == "skip":
+        return []
+    features_ND = torch.tensor(
+        [views[0] for views in rows["features"].to_pylist()], dtype=model.dtype
+    )
+    with torch.inference_mode():
+        prediction_N = model.classify(features_ND.to(model.device)).argmax(1).cpu().numpy()
+    if not (doubt := describe_better_order(rows["label"].to_numpy(), prediction_N)):
+        return []
+    if label_check == "stop":
+        raise UsageError(
+            f"field: {doubt} Label these images as the audited ones are labelled. If their labels "
+            "are right, and the model fails this badly on them, add label_check=warn."
+        )
+    return [f"The labels of the field images are in doubt. {doubt}"]
 
 
 def _match_classes(

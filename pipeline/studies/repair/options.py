@@ -3,7 +3,7 @@
 import dataclasses
 from dataclasses import dataclass
 
-from ...core.components.limits import at_least, between, inside, setting
+from ...core.components.limits import at_least, between, inside, one_of, setting
 
 DEFAULT_LIMITS = {"accuracy": 0.01, "recall": 0.1}
 LIMITS_WITH_GAIN = {"accuracy": 0.1, "recall": 1.0}
@@ -41,6 +41,7 @@ class RepairOptions:
         field: The path of labelled images from the place of use, which then judge the repair.
         to: The directory of the outcome, or None for a numbered directory in `<out>/repairs`.
         export: Whether to write training images instead of refitting the last layer.
+        label_check: `stop`, `warn` or `skip`, for field labels that seem to be in another order.
         images: The size of the random sample of the run's images, and of the field images.
         tolerance: What the repair may cost.
         confidence: The confidence level of the intervals.
@@ -54,3 +55,4 @@ class RepairOptions:
     tolerance: RepairTolerance = dataclasses.field(default_factory=RepairTolerance)
     confidence: float = setting(0.95, inside(0, 1))
     field: str | None = None
+    label_check: str = setting("stop", one_of("stop", "warn", "skip"))

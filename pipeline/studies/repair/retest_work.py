@@ -10,11 +10,13 @@ from ...core.storage import RowKind
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
+from ...models.prediction_table import TableModel
 from ..base.work import Row
 from ..findings.class_probe import ClassProbe
 from ..findings.class_scores import describe_scores
 from ..findings.replay import FindingReplay
 from ..findings.rows import METHOD
+from ..findings.table_pass import look_up_prediction
 from ..findings.work import StepWork
 from .rows import REPAIR
 
@@ -53,6 +55,8 @@ class PredictionWork(StepWork):
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Record the top class, and the scores of all classes."""
+        if isinstance(self.model, TableModel):
+            return [look_up_prediction(self, image)]
         probe = ClassProbe(self.model, 0)
         logits_1K = yield from probe.run_model(image.image_CHW[None])
         if not logits_1K.isfinite().all():

@@ -113,7 +113,9 @@ def repair_model(
     if field_dataset is not None:
         if network is None:
             raise UsageError(f"field: These images refit the last layer, but {export_reason}.")
-        field = FieldImages.compute(field_dataset, source, session, settings, model, options.images)
+        field = FieldImages.compute(
+            field_dataset, source, session, settings, model, options.images, options.label_check
+        )
     units = field.units if field else verdict.units
     records = field.records if field else ()
     plan = plan_images(source.stored, chosen, groupings, options.images, records, units)

@@ -24,6 +24,8 @@ class AuditSetup:
         weights: Their column `weights`.
         split: The audited split, if the dataset has splits.
         other_splits: The further held-out splits.
+        split_choice: A sentence on why that split was chosen among several.
+        split_column: The setting `dataset.split_column`.
         identity_source: Where the subjects come from, such as "the column patient_id".
         threshold: The user's decision threshold, if any.
         warnings: The doubts about the model, the labels and the subjects.
@@ -40,6 +42,8 @@ class AuditSetup:
     weights: str = ""
     split: str | None = None
     other_splits: Sequence[str] = ()
+    split_choice: str = ""
+    split_column: str | None = None
     identity_source: str = ""
     threshold: float | None = None
     warnings: Sequence[str] = ()

@@ -1,7 +1,8 @@
 """Decide which images an audit judges, and which it searches for leaks. No model is needed."""
 
 import json
-from collections.abc import Mapping, Sequence
+import shlex
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
@@ -10,9 +11,21 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...data import build_dataset
-from ...data.folders.path_conventions import is_split_name, is_training_split
+from ...data.folders.path_conventions import (
+    is_held_out_split,
+    is_split_name,
+    is_training_split,
+    normalize_split_words,
+)
 from ...data.listings import SELECTION_SETTINGS
-from ...data.splits import find_splits, has_labels
+from ...data.shards import Shards
+from ...data.split_columns import (
+    NO_SPLIT_COLUMN,
+    collect_column_values,
+    find_split_column,
+    name_split,
+)
+from ...data.splits import Splits, find_splits, has_labels
 from ...errors import UsageError
 from ..findings.rows import EVIDENCE
 
@@ -20,6 +33,7 @@ NO_TRAINING = "none"
 TRAINING_WARNING = (
     "These seem to be training images, on which a model does better than on new ones."
 )
+FOLD_WARNING = "Training images may be among these images"
 _DECODING_SETTINGS = ("exif", "window", "cache_gb")
 _LAYOUT_SETTINGS = (
     *("label", "labels", "label_separator", "class_level", "class_in_name", "all_images"),
@@ -40,6 +54,7 @@ class AuditedData:
         held_out: The images that the verdict is about.
         training: The training images, if there are any.
         other_splits: The further held-out splits.
+        choice: A sentence on which of several splits are judged and why, unless the user chose.
         warnings: Sentences on why the images may not be held out.
     """
 
@@ -47,6 +62,7 @@ class AuditedData:
     held_out: DatasetSettings
     training: DatasetSettings | None
     other_splits: Sequence[str]
+    choice: str
     warnings: Sequence[str]
 
 
@@ -54,11 +70,20 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
     """Choose the first held-out split with labels. `train` describes the path `train=<path>`."""
     dataset, data = settings["dataset"], build_dataset(settings)
     splits, split = find_splits(data), data.split
-    if splits.training and splits.held_out and split is None and data.keys is None:
-        names = [*splits.held_out, splits.training]
-        split = next((name for name in names if has_labels(data, name)), names[0])
+    is_open, choice, warnings = split is None and data.keys is None, "", []
+    if is_open and splits.training and splits.held_out:
+        split, choice = _choose_split(data, splits)
+    elif is_open and splits.fold_column and train is None and not is_held_out_split(data.name):
+        warnings.append(_warn_about_folds(splits))
+    elif is_open and not splits.fold_column and len(splits.held_out) > 1:
+        choice = (
+            f"The splits {_quote(splits.held_out)} are judged together, because none of them is "
+            "named as a training split. dataset.split chooses one."
+        )
     held_out = {**dataset, "split": split} if split else dataset
     is_training = is_training_split(split or (is_split_name(data.name) and data.name))
+    if is_training or (is_open and splits.training and not splits.held_out):
+        warnings.append(TRAINING_WARNING)
     training = None
     if train is not None:
         training = _adapt_training(settings, train)
@@ -72,21 +97,64 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
         other_splits=[name for name in splits.held_out if name != split]
         if split != data.split
         else [],
-        warnings=[TRAINING_WARNING] if is_training else [],
+        choice=choice,
+        warnings=[] if data.split_column == NO_SPLIT_COLUMN else warnings,
     )
 
 
-def drop_training_rows(rows: pa.Table, split: str | None) -> tuple[pa.Table, list[str]]:
-    """Keep the held-out images of rows from several splits, and return the warnings about that."""
-    if "attributes" not in rows.column_names:
+def _choose_split(data: Shards, splits: Splits) -> tuple[str, str]:
+    """Return the first split with labels, and the reason if several splits are held out."""
+    names = [*splits.held_out, str(splits.training)]
+    split = next((name for name in names if has_labels(data, name)), names[0])
+    others = [name for name in splits.held_out if name != split]
+    if not others:
+        return split, ""
+    reason = "a test split has the least influence on a model"
+    if unlabelled := names[: names.index(split)]:
+        reason = f"{_quote(unlabelled)} {'has' if len(unlabelled) == 1 else 'have'} no labels"
+    elif "test" not in normalize_split_words(split) or "test" in normalize_split_words(others[0]):
+        reason = "it has the most usual name of a held-out split"
+    choices = " or ".join(shlex.quote(f"dataset.split={name}") for name in others)
+    sentence = f"Only the split “{split}” is judged, because {reason}."
+    return split, f"{sentence} For another, add {choices}."
+
+
+def _warn_about_folds(splits: Splits) -> str:
+    setting = shlex.quote(f"dataset.split_column={splits.fold_column}")
+    return (
+        f"{FOLD_WARNING}, because the column “{splits.fold_column}” divides them into "
+        f"{len(splits.held_out)} folds. Name the held-out fold, as in {setting} "
+        f"{shlex.quote(f'dataset.split={splits.held_out[0]}')}. If the model was trained on none "
+        f"of them, set dataset.split_column={NO_SPLIT_COLUMN}."
+    )
+
+
+def _quote(names: Iterable[str]) -> str:
+    return " and ".join(f"“{name}”" for name in names)
+
+
+def drop_training_rows(
+    rows: pa.Table, split: str | None, named_column: str | None = None
+) -> tuple[pa.Table, list[str]]:
+    """Keep the held-out images of rows from several splits, and return the warnings about that.
+
+    This sees all images, whereas `divide_data` has only probed some. If the user has named the
+    column, no other column counts.
+    """
+    if "attributes" not in rows.column_names or named_column:
         return rows, []
-    splits = [json.loads(text or "{}").get("split") for text in rows["attributes"].to_pylist()]
+    texts = rows["attributes"].fill_null("{}").to_pylist()
+    column = find_split_column(collect_column_values(map(json.loads, dict.fromkeys(texts))))
+    if column is None or (split and column != "split"):
+        return rows, []
+    name_by_text = {x: name_split(column, json.loads(x).get(column)) for x in dict.fromkeys(texts)}
+    splits = [name_by_text[text] for text in texts]
     training = set(filter(is_training_split, set(splits)))
     if not training or training == set(splits):
         return rows, [TRAINING_WARNING] if training else []
     held_out = {split} if split and split in splits else set(splits) - training
     kept = rows.filter(pa.array([name in held_out for name in splits]))
-    names = " and ".join(sorted(f"“{name or ''}”" for name in held_out))
+    names = _quote(sorted(held_out))
     return kept, [
         f"The figures are those of the split {names}. The shortcuts, repairs and nightly checks "
         "of this run also use training images, so audit that split into a new out."

@@ -82,13 +82,15 @@ def _share_a_model(search_rows: pa.Table, audit_rows: pa.Table) -> bool:
 def summarize_verdict(verdict: Verdict, run: RunDir, *, has_gallery: bool) -> StudySummary:
     """Present a verdict like the summary of a study. Its rows become failure_groups.parquet."""
     statements = [entry for entries in list_answers(verdict).values() for entry in entries]
+    numbers = build_tracker_numbers(verdict)
     return StudySummary(
         run=run,
         name="failure_groups",
         rows=[build_group_record(verdict, group) for group in verdict.failure_groups],
         terminal_text=format_screen(verdict),
         tables=build_tables(verdict),
-        numbers=build_tracker_numbers(verdict),
+        numbers=numbers,
+        named_numbers={name for name in numbers if name.count("/") > 1},
         texts=build_tracker_texts(verdict),
         build_section=partial(build_section, verdict, has_gallery),
         build_samples=partial(_build_tracker_samples, verdict, statements),

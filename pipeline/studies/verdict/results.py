@@ -80,7 +80,7 @@ def build_verdict(
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
     setup = setup or AuditSetup.load(Storage(out), rows)
-    rows, warnings = drop_training_rows(rows, setup.split)
+    rows, warnings = drop_training_rows(rows, setup.split, setup.split_column)
     if n_failed:
         warnings.append(f"The figures leave out {format_count(n_failed, 'images')} that failed.")
     images = LabelledImages.select(rows, stored.units, options.confidence, setup.threshold)

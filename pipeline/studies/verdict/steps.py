@@ -5,16 +5,23 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
+from ...core.components.options import read_options
 from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
 from ...data.identities import NO_IDENTITY, Identities, read_identities
 from ...errors import UsageError
 from ...models import Model
+from ...models.prediction_table import TableModel, is_prediction_table
 from ..base import AggregationOptions
+from ..base.work import Work
+from ..base.work.class_matching import describe_surplus_classes
+from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
+from ..findings.options import FindingsOptions
 from ..findings.results import NOT_SEARCHED, StoredFindings
 from ..findings.step_runner import SwitchingSession
+from ..findings.step_settings import build_step_settings
 from ..findings.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
 from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
@@ -38,6 +45,20 @@ def check_threshold(threshold: float | None, model: Model) -> None:
             f"threshold={threshold}: A threshold decides between two classes, or on each label of "
             f"a model with model.output=sigmoid. This model has {model.n_classes} classes."
         )
+
+
+def check_class_count(settings: Mapping[str, Any], work: Work) -> list[str]:
+    """Return a warning, or raise UsageError, if the data has classes that cannot be the model's."""
+    doubt = describe_surplus_classes(work.data, work.model)
+    if doubt and settings["label_check"] == "stop":
+        raise UsageError(f"{doubt} To audit these labels as they are, add label_check=warn.")
+    return [doubt] if doubt and not work.classes.warning else []
+
+
+def build_table_work(settings: Mapping[str, Any], model: TableModel) -> Work:
+    """Build the first pass of a table of predictions, which has no other work."""
+    options = read_options(FindingsOptions, settings["findings"])
+    return build_findings_work(build_step_settings(settings, options), model=model)
 
 
 def check_gate_settings(settings: Mapping[str, Any]) -> None:
@@ -66,6 +87,8 @@ def describe_setup(
         weights=model.weights_hash[:8],
         split=data.held_out.get("split"),
         other_splits=data.other_splits,
+        split_choice=data.choice,
+        split_column=settings["dataset"].get("split_column"),
         identity_source=identities.source,
         threshold=settings["threshold"],
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
@@ -99,14 +122,15 @@ class AuditSteps:
 
     def list_steps(self) -> list[Step]:
         """Return all steps in their order. A step without a title only reports."""
+        tests = [*TEST_STEPS, Step("", lambda _: self.on_verdict()), *LAST_STEPS]
+        if is_prediction_table(self.settings["model"]):
+            tests = [Step("", Search.finish_without_network)]
         return [
             *FIRST_STEPS,
             Step("", self._give_first_answer),
             Step("copies of training images" if self.data.training else "", self._search_leaks),
             Step("groups of similar images", self._group_by_look),
-            *TEST_STEPS,
-            Step("", lambda _: self.on_verdict()),
-            *LAST_STEPS,
+            *tests,
         ]
 
     def record_leaks(self, stage: str = "Leaks") -> None:

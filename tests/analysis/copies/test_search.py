@@ -49,3 +49,15 @@ def test_copies_that_hide_each_other_or_bear_a_date_are_at_least_suspected(has_d
     comparisons = compare_with_candidates(training, index, copies.__getitem__)
     suspected = select_suspected_copies(comparisons)
     assert suspected and sorted([*select_copies(comparisons), *suspected]) == [0, 1, 2]
+
+
+def test_an_index_of_hardly_more_pictures_than_neighbours_answers_every_query():
+    rng = np.random.default_rng(0)
+    for n_pictures in range(1, 12):
+        pictures = [
+            find_keypoints(rng.integers(256, size=(16, 16), dtype=np.uint8))
+            for _ in range(n_pictures)
+        ]
+        index = PictureIndex(pictures)
+        for number, picture in enumerate(pictures):
+            assert number in {proposal.number for proposal in index.propose(picture)}

@@ -11,6 +11,7 @@ import torch
 from PIL import Image, ImageOps
 
 import pixel_quorum
+from pipeline.api.dataset_items import iterate_items
 from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
@@ -190,3 +191,37 @@ def test_a_faultless_model_gets_no_clean_headline_if_the_image_size_tells_the_la
     verdict = audit("val")
     assert verdict["accuracy"] == 1
     assert "of 60 images, but the data gives the label away" in verdict["headline"]
+
+
+def test_folders_beyond_the_outputs_of_the_model_are_refused():
+    for day in range(4):
+        save(f"days/2024-05-0{day}", [CAT] * 2, seed=day)
+    Path("classes.txt").write_text("good\nscratched\n")
+    settings = ("days", *pets.SETTINGS, *QUICK, "dataset.class_names=classes.txt", "out=run")
+    for path in Path("days").glob("*/cat/*.png"):
+        path.rename(path.parent.parent / path.name)
+    with pytest.raises(UsageError, match=r"4 classes \(2024-05-00.*dataset.class_level=0"):
+        run_job_inline("audit", *settings)
+    assert (
+        audit("days", "dataset.class_names=classes.txt", "dataset.class_level=0")["accuracy"]
+        is None
+    )
+
+
+def test_field_images_with_swapped_labels_stop_a_repair():
+    save("val", [CAT, DOG] * 20)
+    audit("val")
+    paths = save("field", [CAT, DOG] * 10, seed=1)
+    swapped = [(path, "dog" if path.parent.name == "cat" else "cat") for path in paths]
+    write_list("field.csv", "path label", swapped)
+    with pytest.raises(UsageError, match=r"is 0%, but would be 100%.*label_check=warn"):
+        run_job_inline("repair", "out=run", "field=field.csv", "plugins=[tests]")
+
+
+def test_a_vector_before_a_class_index_is_not_taken_for_the_label():
+    images, label_N = torch.rand(8, 3, 32, 32), torch.arange(8) % 2
+    data = torch.utils.data.TensorDataset(images, torch.eye(2)[1 - label_N], label_N)
+    with pytest.raises(UsageError, match="field 2 looks like a class index"):
+        list(iterate_items(data))
+    numbered = torch.utils.data.TensorDataset(images, torch.eye(2)[label_N], torch.arange(8))
+    assert [item.label for item in iterate_items(numbered)] == ["[1, 0]", "[0, 1]"] * 4

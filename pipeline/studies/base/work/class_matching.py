@@ -81,6 +81,31 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
     return _match_by_name(dataset_names, named_classes, model_names, spellings)
 
 
+def describe_surplus_classes(data: Shards, model: Model) -> str:
+    """Say so if the data has more classes than the model, and no name shows which are the model's.
+
+    Such folders are often dates or cameras, and such numbers are often the grades of one output.
+    """
+    own_names = [name for name in data.list_unmatched_names() if name.strip()]
+    names = own_names or [name for name in read_dataset_names(data) if name.strip()]
+    has_names = not all(map(str.isdecimal, model.class_names)) or model.has_imagenet_classes
+    is_matched_by_name = has_names and not own_names and not all(map(str.isdecimal, names))
+    if len(names) <= model.n_classes or is_matched_by_name or data.class_outputs is not None:
+        return ""
+    layer = model.last_layer
+    outputs = (
+        "a single output, which decides between 2 classes"
+        if layer is not None and layer.out_features == 1
+        else f"{model.n_classes:,} outputs"
+    )
+    advice = " If the folders are no classes, add dataset.class_level=0."
+    return (
+        f"The data has {len(names):,} classes ({_format_names(names)}), but the model has "
+        f"{outputs}. Give the output of each class in dataset.class_outputs, with -1 for a class "
+        f"that the model lacks.{advice if data.get_folder_layout() else ''}"
+    )
+
+
 def resolve_target(target: str, class_names: Sequence[str]) -> Any:
     """Convert the text of the setting `target` to the value that `Work.target` takes.
 

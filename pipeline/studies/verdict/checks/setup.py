@@ -2,7 +2,8 @@
 
 import shlex
 
-from ..audited_data import TRAINING_WARNING
+from ..audit_setup import AuditSetup
+from ..audited_data import FOLD_WARNING, TRAINING_WARNING
 from ..measurements import Measurements
 from ..statements import Statement
 from .base import Check, CheckResult, Problem
@@ -17,21 +18,26 @@ class Setup(Check):
 
     def run(self, verdict: Measurements) -> CheckResult:
         """Return a problem for each warning, and name the held-out splits that were not judged."""
-        setup, details = verdict.setup, []
-        if setup.other_splits:
-            choices = " or ".join(shlex.quote(f"dataset.split={x}") for x in setup.other_splits)
-            text = f"Only the split “{setup.split}” was judged. For another, add {choices}."
-            details.append(Statement(text))
-        return CheckResult(problems=list(map(_weigh_warning, setup.warnings)), details=details)
+        setup = verdict.setup
+        problems = list(map(_weigh_warning, setup.warnings))
+        if choice := setup.split_choice or _describe_other_splits(setup):
+            title = "several splits could be the held-out images"
+            problems.append(Problem(severity="note", title=title, text=choice))
+        return CheckResult(problems=problems, details=[Statement(choice)] if choice else [])
+
+
+def _describe_other_splits(setup: AuditSetup) -> str:
+    """Return the sentence for an audit of an earlier release, which has stored no reason."""
+    choices = " or ".join(shlex.quote(f"dataset.split={name}") for name in setup.other_splits)
+    return choices and f"Only the split “{setup.split}” was judged. For another, add {choices}."
 
 
 def _weigh_warning(warning: str) -> Problem:
-    if warning != TRAINING_WARNING:
+    if warning == TRAINING_WARNING:
+        title = "these seem to be training images"
+    elif warning.startswith(FOLD_WARNING):
+        title = "training images may be among them"
+    else:
         return Problem(severity="risk", title="the set-up of the audit is in doubt", text=warning)
-    return Problem(
-        severity="blocker",
-        title="these seem to be training images",
-        text=warning,
-        cost=1.0,
-        step=Statement("Audit images that the model was not trained on."),
-    )
+    step = Statement("Audit images that the model was not trained on.")
+    return Problem(severity="blocker", title=title, text=warning, cost=1.0, step=step)

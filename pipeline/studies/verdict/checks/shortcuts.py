@@ -48,7 +48,7 @@ class ShortcutCheck(Check):
     def run(self, verdict: Measurements) -> CheckResult:
         """Return one problem for the findings that differ only in their class."""
         stored = verdict.stored
-        if not stored.manifest.get("evidence"):  # The search has not run, or is unfinished.
+        if not stored.manifest.get("evidence") or "not_searched" in stored.manifest:
             return CheckResult(reason=stored.verdict)
         ids = {candidate.id for candidate in self.list_candidates(stored)}
         by_subject: dict[str, list[AnyFinding]] = {}

@@ -1,0 +1,38 @@
+"""The interface of a tracker."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Protocol
+
+from ...studies.base import StudySummary
+
+
+class Tracker(Protocol):
+    """An open run of an experiment tracker."""
+
+    def log_progress(self, progress: Mapping[str, Any]) -> None:
+        """Log the content of `<out>/progress.json`."""
+        ...
+
+    def numbers(self, values: Mapping[str, Any]) -> None:
+        """Log final numbers or short texts, by which runs can be compared."""
+        ...
+
+    def log_artifact(self, name: str, kind: str, paths: Sequence[str], uses: Sequence[str]) -> None:
+        """Log references to files of the run directory, without copying the files.
+
+        `kind` is a type such as "rows" or "report", and `paths` are relative to the run directory.
+        `uses` names the artifacts that this artifact was computed from.
+        """
+        ...
+
+    def log_study(self, summary: StudySummary, n_samples: int) -> None:
+        """Log the curves, the summary table, sample images and the final values of a study."""
+        ...
+
+    def send_alert(self, title: str, text: str, level: str) -> None:
+        """Notify the user of an event. `level` is "INFO", "WARN" or "ERROR"."""
+        ...
+
+    def close(self, *, failed: bool = False) -> None:
+        """Write or upload the remaining data and end the run."""
+        ...
