@@ -21,6 +21,7 @@ import torch
 from torch import Tensor
 
 from pipeline.attribution.methods import Attribution, MethodCoroutine
+from pipeline.attribution.methods.fast import Fast
 from pipeline.attribution.methods.subset import Subset
 from pipeline.attribution.metrics.regions import Regions
 from pipeline.attribution.scores.target import Target
@@ -114,6 +115,15 @@ class _TimedSearch(Subset):
 
 
 @dataclass(frozen=True, kw_only=True)
+class _TimedFast(Fast):
+    """`moxi_fast`, whose host time is recorded. Its probes cannot look into the null model."""
+
+    def explain(self, game: Game) -> MethodCoroutine:
+        """Run the searches, and count their time towards the search stage."""
+        return _TIMER.wrap(super().explain(game), SEARCH_STAGE)
+
+
+@dataclass(frozen=True, kw_only=True)
 class _TimedMetric(Regions):
     """The default metric, whose host time is recorded."""
 
@@ -124,15 +134,17 @@ class _TimedMetric(Regions):
         return _TIMER.wrap(super().judge(attribution, objective, game), METRIC_STAGE)
 
 
-def build_null_work(grid: int) -> CurvesWork:
+def build_null_work(grid: int, is_exact: bool = True) -> CurvesWork:
     """Build the evaluation that a worker runs, with MoXI's two searches but no model or data.
 
     Its methods and its metric are wrapped in timers.
     """
-    methods = {
+    methods: dict[str, Any] = {
         "moxi_insertion": _TimedSearch(score=Target(visible="picked"), search=Greedy()),
         "moxi_deletion": _TimedSearch(score=Target(visible="others", sign=-1), search=Greedy()),
     }
+    if not is_exact:
+        methods = {"moxi_fast": _TimedFast()}
     side = PATCH_PIXELS * grid
     preprocessing = {"input_size": (3, side, side), "mean": (0.5,) * 3, "std": (0.5,) * 3}
     fingerprints = dict.fromkeys(methods, "")
@@ -199,9 +211,10 @@ def main() -> None:
         "--tokens", type=int, default=32768, help="The tokens of a batch (default: as on a GPU)."
     )
     parser.add_argument("--repeats", type=int, default=3, help="The number of measurements.")
+    parser.add_argument("--fast", action="store_true", help="Use moxi_fast, not exact search.")
     options = parser.parse_args()
     torch.set_num_threads(1)
-    work = build_null_work(options.grid)
+    work = build_null_work(options.grid, is_exact=not options.fast)
     repeats = []
     for _ in range(options.repeats):
         engine = Engine(work.model, tokens_per_batch=options.tokens)
@@ -213,7 +226,7 @@ def main() -> None:
         f"batches of {options.tokens} tokens, torch {torch.__version__}, one thread"
     )
     print(f"forwards/image {counters.forwards / options.images:.0f}")
-    print(f"batches/image {counters.batches / options.images:.1f}")
+    print(f"calls/image {counters.batches / options.images:.1f}")
     for stage, seconds in stages.items():
         print(f"{stage:14} {1e3 * seconds / options.images:7.1f} ms/image")
 

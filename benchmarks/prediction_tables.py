@@ -3,7 +3,7 @@
     python -m benchmarks.prediction_tables work/ --rows 100000 1000000
 
 Each table has the probabilities of ten classes, and names the samples of one tar. The time covers
-everything from the file to its matched copy in the run directory, but not the index of the tar.
+everything from the file to its matched copy in the run directory. The tar is indexed before.
 """
 
 import argparse
@@ -20,7 +20,7 @@ import pyarrow.csv
 import pyarrow.parquet as pq
 from scipy.special import softmax
 
-from pipeline.data import build_dataset
+from pipeline.data.shards import Shards
 from pipeline.studies.verdict.prediction_import import import_predictions
 
 N_CLASSES = 10
@@ -44,10 +44,11 @@ def write_inputs(folder: Path, n_rows: int) -> None:
     table = table.take(rng.permutation(n_rows))
     pyarrow.csv.write_csv(table, folder / "table.csv")
     pq.write_table(table, folder / "table.parquet")
+    Shards(name="images", shards=str(folder / "images.tar")).read_labels()  # This caches the index.
 
 
 def measure_import(table: Path) -> str:
-    """Import a table, and return the CPU time and the rise of the process's peak memory."""
+    """Import a table, and return the CPU time and the peak memory of the whole process."""
     shards = str(table.with_name("images.tar"))
     settings = {
         "dataset": {"_target_": "pipeline.data.shards.Shards", "name": "images", "shards": shards},
@@ -58,10 +59,9 @@ def measure_import(table: Path) -> str:
         "out": str(table.with_name("run")),
         "label_check": "stop",
     }
-    build_dataset(settings).read_labels()
-    start, kilobytes = time.process_time(), resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    start = time.process_time()
     assert import_predictions(settings).images is None
-    megabytes = (resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - kilobytes) / 1024
+    megabytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024
     return f"{time.process_time() - start:.1f} CPU s, {megabytes:.0f} MB"
 
 

@@ -177,8 +177,9 @@ def main() -> None:
         default=FindingsOptions.concepts,
         help="The concepts of each class. Without boxes they cannot be findings, so 0 saves time.",
     )
+    parser.add_argument("--budget", default="auto", choices=["auto", "unlimited"])
     options = parser.parse_args()
-    search_options = FindingsOptions(concepts=options.concepts)
+    search_options = FindingsOptions(concepts=options.concepts, budget=options.budget)
     torch.set_num_threads(1)
     results: list[dict[str, Any]] = []
     for seed in range(options.first, options.first + options.networks):

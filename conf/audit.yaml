@@ -17,6 +17,7 @@ require: {}  # Minima of metrics, and checks that must pass, as in require.accur
 checks: []  # Further checks, from packages in plugins, as in 'checks=[mypkg.unsure.Unsure]'.
 evidence:
   enabled: true  # Whether to search for the evidence of each image after the verdict, which takes seconds for each image.
+  images: null  # The largest number of images whose evidence is searched, beginning with the mistakes. null takes all.
   log_odds_share: 0.5  # Evidence must keep this share of the whole image's log-odds, and half of its probability, under two fills.
   share: null  # If given, evidence only has to keep this share of the whole image's probability, under one fill.
   max_size: 0.5  # The largest share of an image's patches that counts as evidence.
@@ -25,6 +26,7 @@ evidence:
   seed: 0  # Chooses those images and their wrong classes.
 findings:
   enabled: true  # Whether to look for failure groups and shortcuts. They come before the evidence.
+  budget: auto  # The forward passes for the tests of shortcuts, or unlimited. auto is 4 for each image, and at least 2,000, or 4,500 for inputs of up to 128 pixels. A larger budget continues from the stored rows.
   concepts: 5  # The number of concepts for each class. With 0, no concepts are looked for.
   encoder: null  # A timm model by whose features regions are grouped. null uses the model's own features, or DINOv2 if it exposes none.
   objects: null  # The IDs of concepts that are the object, such as 'findings.objects=[concept-0-3fa2]'. null keeps your earlier marks.

@@ -5,6 +5,7 @@ defaults:
 
 out: ???  # The run directory, which must hold results of `audit`, `run` or `evaluate`.
 method: null  # Use the model and the images with which this method last ran. null uses those of the last command.
+budget: unlimited  # The forward passes for the tests. auto is the default of audit. A larger budget continues from the stored rows.
 concepts: 5  # The number of concepts for each class. With 0, no concepts are looked for.
 encoder: null  # A timm model by whose features regions are grouped. null uses the model's own features, or DINOv2 if it exposes none.
 objects: null  # The IDs of concepts that are the object, such as 'objects=[concept-0-3fa2]'. null keeps your earlier marks.

@@ -5,7 +5,8 @@ the accuracy, the groups of images on which the model fails, and the shortcuts b
 It is printed, and written to the report and to <out>/report/verdict.json. Without boxes, a detector
 locates each object from its class name. With -m, several checkpoints are audited and compared.
 With require.<metric>=<minimum>, the exit status is 3 if the model misses a requirement, and 4 if
-the images cannot tell.
+the images cannot tell. findings.budget limits the forward passes of the tests of shortcuts, and the
+verdict says which tests it has not covered.
 
 Of a dataset with splits, the held-out images are judged. The training split, or train=<path>, is
 searched for copies of them and for their subjects, which dataset.identity names.
@@ -17,7 +18,8 @@ The evidence of single images follows, beginning with the misclassified ones. It
 patches that alone gives the predicted class, and is tested under another fill and against a wrong
 class. A trial on a few images chooses the fill first. After Ctrl-C, the report covers the finished
 images, and the same command continues the audit. There is one row for each image in <out>/audit.
-With evidence.enabled=false, the command ends after the verdict.
+evidence.images limits their number, and with evidence.enabled=false, the command ends after the
+verdict.
 
     pixel-quorum audit photos/ model=resnet50
     pixel-quorum audit photos/ model=google/vit-base-patch16-224 dataset.limit=100
@@ -43,6 +45,7 @@ from pixel_quorum.core.system.counts import format_count, format_subject
 from pixel_quorum.core.system.logged_warnings import collect_warnings
 from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
+from pixel_quorum.runtime.config.history import get_single_command
 from pixel_quorum.runtime.config.schema import (
     LABEL_CHECK_MODE,
     WRITABLE_DIRECTORY,
@@ -53,7 +56,7 @@ from pixel_quorum.runtime.config.schema import (
 )
 from pixel_quorum.runtime.sweep import Sweep
 from pixel_quorum.runtime.sweep.grid import run_in_turn
-from pixel_quorum.studies.findings.options import FindingsOptions
+from pixel_quorum.studies.findings.options import AUTO_BUDGET, BUDGET, FindingsOptions
 
 from . import aggregate, evaluate, run
 
@@ -89,6 +92,7 @@ class EvidenceConfig:
     controls: float = setting(0.1, between(0, 1))
     seed: int = setting(0, at_least(0))
     enabled: bool = True
+    images: int | None = setting(None, at_least(1))
 
 
 @dataclass
@@ -96,6 +100,7 @@ class AuditFindingsConfig(FindingsOptions):
     """The search for failure groups and shortcuts. conf/audit.yaml describes it."""
 
     enabled: bool = True
+    budget: int | str = setting(AUTO_BUDGET, BUDGET)
 
 
 @dataclass
@@ -229,11 +234,13 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
             from pixel_quorum.studies.verdict.steps import AuditSteps, describe_setup
 
             located = reuse_earlier_audit(earlier, settings, work)
+            setup, identities = describe_setup(settings, parts, work.model, warnings)
             steps = AuditSteps(
                 session,
                 settings,
                 parts,
-                *describe_setup(settings, parts, work.model, warnings),
+                replace(setup, command=get_single_command("audit")),
+                identities,
                 work.model.transform.channels,
                 on_first_answer=_announce_first_answer,
                 on_verdict=announce_verdict if config.evidence.enabled else lambda: None,
@@ -254,7 +261,9 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
 
             log = partial(print, flush=True)
             settings = choose_fill(session, settings | requested_fills, work, n_images, log)
-            if is_new and verdict_summary is None:
+            if config.evidence.images and (config.evidence.images < n_images or not is_counted):
+                settings = _limit_evidence(session, settings, verdict_summary)
+            elif is_new and verdict_summary is None:
                 preview = _plan_preview(settings, n_images, is_counted, report_so_far)
                 session.images = n_images if preview else 0
             outcome = _compute_evidence(session, settings, preview, verdict_summary)
@@ -422,7 +431,7 @@ def _compute_findings(
 
 
 def _announce_first_answer(verdict: "Verdict") -> None:
-    """Print what the first pass shows, and write it as the report. verdict.json waits for more."""
+    """Print an unfinished verdict, and write it as the report. verdict.json waits for the rest."""
     from pixel_quorum.analysis.report.page import write_report
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.studies.verdict.presentation import build_section
@@ -430,7 +439,8 @@ def _announce_first_answer(verdict: "Verdict") -> None:
 
     section = build_section(verdict, has_gallery=False, gallery_size=1)
     report_path = write_report(Storage(verdict.out), [section], confidence=verdict.confidence)
-    print(f"\n{format_screen(verdict)}\n\nThe first answer is in {report_path}", flush=True)
+    subject = "provisional verdict" if verdict.stored.manifest else "first answer"
+    print(f"\n{format_screen(verdict)}\n\nThe {subject} is in {report_path}", flush=True)
 
 
 def _announce_verdict(session: "RunSession", settings: dict[str, Any]) -> "StudySummary | None":
@@ -442,6 +452,22 @@ def _announce_verdict(session: "RunSession", settings: dict[str, Any]) -> "Study
     confusions = summary.results.confusions
     session.first_images = {image for confusion in confusions for image in confusion.images}
     return summary
+
+
+def _limit_evidence(
+    session: "RunSession", settings: dict[str, Any], verdict: "StudySummary | None"
+) -> dict[str, Any]:
+    """Select `evidence.images` images. The run directory still records the whole dataset."""
+    from pixel_quorum.data import build_dataset
+    from pixel_quorum.studies.similarity.build import select_images
+    from pixel_quorum.studies.verdict.evidence_images import choose_evidence_images
+
+    confusions = verdict.results.confusions if verdict else ()
+    limit = settings["evidence"]["images"]
+    images = choose_evidence_images(build_dataset(settings), confusions, limit)
+    print(f"The evidence is searched for {format_count(len(images), 'images')}.", flush=True)
+    session.record = lambda *_: record_command([settings], is_repeat=True)
+    return select_images(settings, images)
 
 
 def _compute_evidence(

@@ -33,6 +33,8 @@ MAX_IN_FLIGHT_BY_DEVICE = {"cpu": 16}
 """The number of images that are processed at the same time, by device type."""
 DEFAULT_MAX_IN_FLIGHT = 64
 """The same number for all other devices, which gain more from large batches."""
+MIN_IMAGES_FOR_PACKING = 2
+"""Packing a CNN takes about as long as it saves on the two curves of one image."""
 PROGRESS_DELAY_S = 5
 """The time before a progress bar appears in a terminal."""
 CURVE_COLUMNS = tuple(field.name for field in fields(Curve))
@@ -60,6 +62,8 @@ def explain_stream(
     masking = resolve_component("masking", masking)
     if ranking := ranking or ("auto" if model.verified else None):
         model = _apply_ranking(model, ranking, masking)
+    if _is_worth_packing(model, n_images):
+        model = model.with_packed_convolutions()
     explainer = Explainer(
         model=model,
         players=players,
@@ -94,6 +98,12 @@ def explain_stream(
         names=class_names,
         gains=[result.gains for result in results],
     )
+
+
+def _is_worth_packing(model: Model, n_images: int | None) -> bool:
+    """Return whether to use the workers' faster passes, which a caller's hooks would not see."""
+    has_hooks = any(x._forward_hooks or x._forward_pre_hooks for x in model.module.modules())
+    return not has_hooks and (n_images is None or n_images >= MIN_IMAGES_FOR_PACKING)
 
 
 def _apply_ranking(model: Model, ranking: str, masking: Masking) -> Model:

@@ -135,7 +135,8 @@ class Model:
     def with_packed_convolutions(self) -> "Model":
         """Return this model with faster fp32 passes on a CPU, if it is a CNN.
 
-        The weights must not change afterwards. Passes with gradients are not affected.
+        The module is not changed, and its weights must not change afterwards. Passes with gradients
+        are not affected.
 
         Returns:
             A model that shares its module with this one, and holds a second copy of the weights.

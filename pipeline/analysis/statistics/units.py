@@ -44,14 +44,16 @@ class Units:
         self._representatives = {image: unit[0] for unit in units for image in unit}
 
     @classmethod
-    def load(cls, run: Storage, copies: ImageGroups | None = None) -> "Units":
+    def load(
+        cls, run: Storage, copies: ImageGroups | None = None, *, with_siblings: bool = True
+    ) -> "Units":
         """Read the stored groups, if any. `copies` replaces those of the last search."""
 
         def read(path: str) -> Any:
             return run.read_optional_json(path, dict).get("groups", ())
 
         own = read(COPIES_PATH) if copies is None else copies
-        return cls([*own, *read(SIBLINGS_PATH)], read(SUBJECTS_PATH))
+        return cls([*own, *(read(SIBLINGS_PATH) if with_siblings else ())], read(SUBJECTS_PATH))
 
     def get_representative(self, shard: str, key: str) -> ImageName:
         """Return the image that stands for the unit of an image."""

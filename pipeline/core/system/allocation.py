@@ -49,6 +49,15 @@ def read_memory_limit() -> int | None:
     return min((limit for limit in limits if limit < NO_MEMORY_LIMIT_BYTES), default=None)
 
 
+def measure_free_memory() -> int:
+    """Return the bytes that are free on the host, but at most half of a container's limit."""
+    import psutil
+
+    available = psutil.virtual_memory().available
+    limit = read_memory_limit()
+    return available if limit is None else min(available, limit // 2)
+
+
 def _list_cgroups(controller: str) -> Iterator[Path]:
     """Yield the directories of this process's cgroups for a controller, and of their ancestors."""
     path_by_file_system = {}

@@ -136,6 +136,15 @@ class Engine:
         n_images = -(-2 * self.tokens_per_batch // tokens_per_request)  # Rounded up.
         return max(2, min(MAX_IMAGES_IN_FLIGHT, n_images))
 
+    def forget_programs_with_networks(self) -> None:
+        """Drop what is known about the programs that hold a network, so that it can be freed."""
+        for program in list(self._budgets):
+            if any(
+                isinstance(x, torch.nn.Module) for x in getattr(program, "__dict__", {}).values()
+            ):
+                del self._budgets[program]
+                self._flops_per_row.pop(program, None)
+
     def run(self, tasks: Iterable[Task], *, in_flight: int) -> Iterator[Any]:
         """Run tasks to completion.
 

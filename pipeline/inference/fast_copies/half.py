@@ -14,7 +14,8 @@ from .features import FeatureNetwork
 
 HALF_DTYPES = {"bf16": torch.bfloat16, "fp16": torch.float16}
 CPU_TOKENS_PER_CALL, MAX_CPU_ROWS_PER_CALL = 784, 8
-GPU_TOKENS_PER_CALL, MAX_GPU_ROWS_PER_CALL = 8192, 256
+GPU_SIGNIFICANT_BITS = 4
+"""The rows of a call are rounded up to this precision, which adds less than an eighth."""
 BF16_CAPABILITIES = ("avx512_bf16", "amx_bf16", "bf16")
 """The names under which PyTorch reports bf16 instructions of x86 and ARM processors."""
 
@@ -24,7 +25,8 @@ class HalfNetwork:
 
     PyTorch chooses its kernels by the batch size, and each kernel rounds differently. On a CPU, all
     calls for rows of one length are therefore padded to the same size, so that a row gets the same
-    result in any batch. A GPU gets the next power of two, so that it needs only a few kernels.
+    result in any batch. A GPU computes each of the engine's batches in one call, because the engine
+    fits them to the device's memory. Their sizes are rounded, so that few kernels are needed.
 
     Args:
         model: The model in fp32, which is not changed.
@@ -64,8 +66,8 @@ def plan_call_sizes(n_rows: int, n_tokens: int, device: torch.device) -> list[in
     if device.type == "cpu":
         size = max(1, min(CPU_TOKENS_PER_CALL // n_tokens, MAX_CPU_ROWS_PER_CALL))
         return [size for _ in range(0, n_rows, size)]
-    size = max(1, min(GPU_TOKENS_PER_CALL // n_tokens, MAX_GPU_ROWS_PER_CALL))
-    return [min(size, 2 ** (remaining - 1).bit_length()) for remaining in range(n_rows, 0, -size)]
+    step = 1 << max(0, n_rows.bit_length() - GPU_SIGNIFICANT_BITS)
+    return [n_rows + -n_rows % step]
 
 
 def read_cpu_capabilities() -> dict[str, Any]:

@@ -28,19 +28,10 @@ def cache_coalitions(
     The cache holds all outputs, including features, until the coroutine returns. It starts with
     `ends`, the outputs for the empty and the full coalition, if they are given.
     """
-    cache = _CoalitionCache()
+    cache = CoalitionCache()
     if ends is not None:
         cache.store(_build_cache_keys(build_end_coalitions(n_players)), ends)
-    answer = None
-    while True:
-        try:
-            query = coroutine.send(answer)
-        except StopIteration as stop:
-            return stop.value
-        if isinstance(query, Coalitions):
-            answer = yield from cache.answer(query)
-        else:
-            answer = yield query
+    return cache.serve(coroutine)
 
 
 class _CacheEntry(NamedTuple):
@@ -56,7 +47,7 @@ class _CacheEntry(NamedTuple):
         return not query.features or self.outputs.features_CD is not None
 
 
-class _CoalitionCache:
+class CoalitionCache:
     """The outputs of all coalitions that were evaluated so far.
 
     Answers are stored whole, and their rows are numbered consecutively across answers. A search
@@ -78,6 +69,19 @@ class _CoalitionCache:
         self._row_numbers.update(zip(keys, range(start, stop), strict=True))
         self._answers.append(outputs)
         self._first_row_numbers.append(stop)
+
+    def serve(self, coroutine: Generator[Query, Any, Result]) -> Generator[Query, Any, Result]:
+        """Run a coroutine, and pass on only its other queries and its uncached coalitions."""
+        answer = None
+        while True:
+            try:
+                query = coroutine.send(answer)
+            except StopIteration as stop:
+                return stop.value
+            if isinstance(query, Coalitions):
+                answer = yield from self.answer(query)
+            else:
+                answer = yield query
 
     def answer(self, query: Coalitions) -> Generator[Query, Any, Outputs]:
         """Return the outputs for a query, after yielding a query for its uncached coalitions.

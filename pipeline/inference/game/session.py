@@ -9,6 +9,7 @@ coroutines as well, so call them with `yield from` inside an engine task::
     explanation, cost = yield from session.play(method.explain(game), masking)
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Generator
 from typing import Any, NamedTuple, TypeVar
 
@@ -22,6 +23,7 @@ from ..masking import Masking
 from ..masking.donors import begin_masking
 from ..masking.token_drop import TokenDrop, supports_frozen_tokens
 from ..players import View, compute_area_fractions
+from .cache import CoalitionCache
 from .definition import Game
 from .outputs import Outputs
 from .program import (
@@ -67,6 +69,8 @@ class ImageSession:
         program_factory: Builds the program that evaluates coalitions under a masking. A dry run
             replaces it with a program that returns random outputs.
         prior_heatmap: The heatmap (H, W) from which the players were just derived, with its cost.
+        curve_caches: For each masking, the outputs that the metric has already seen. The curves of
+            two orders share every point at which they have picked the same players.
     """
 
     def __init__(
@@ -87,6 +91,7 @@ class ImageSession:
         self.program_factory: Callable[[Masking], CoalitionProgram] = CoalitionProgram
         self.classes: tuple[int, ...] = ()
         self.prior_heatmap: tuple[Tensor, CoroutineCost] | None = None
+        self.curve_caches = defaultdict[Masking, CoalitionCache](CoalitionCache)
         self._masking_inputs = dict(masking_inputs or {})
         self._prepared: dict[Masking, Any] = {}
         self._full_outputs: Outputs | None = None

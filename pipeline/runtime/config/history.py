@@ -58,3 +58,10 @@ def read_command_history(out: str) -> str:
     if not storage.fs.exists(path):
         return ""
     return storage.fs.cat_file(path).decode("utf8", "surrogateescape")
+
+
+def get_single_command(job: str) -> list[str]:
+    """Return the present command without secrets, unless it is a sweep or another job."""
+    is_own = CURRENT_COMMAND[:2] == ["pixel-quorum", job]
+    is_sweep = not {"-m", "--multirun"}.isdisjoint(CURRENT_COMMAND)
+    return redact_secrets(CURRENT_COMMAND.copy()) if is_own and not is_sweep else []

@@ -48,6 +48,7 @@ class PoolActor:
         node: The ID of its Ray node, once it is ready.
         host: The name of its host, once it is ready.
         is_ready: Whether its `begin` call has returned.
+        is_spare: Whether it gets no images, because its node lacks the memory for this work.
         report: Its latest report.
         pending_call: The Ray reference of its unanswered `exchange` call, if any.
     """
@@ -59,6 +60,7 @@ class PoolActor:
     node: str = ""
     host: str = ""
     is_ready: bool = False
+    is_spare: bool = False
     report: ActorReport | None = None
     pending_call: Any = None
 

@@ -315,7 +315,9 @@ class Driver:
         An actor without unfinished images gets no request. It is closed if it was asked to leave,
         unless the whole run is stopping.
         """
-        spans = self.schedule.assign_images(member.name, time.monotonic())
+        spans = (
+            [] if member.is_spare else self.schedule.assign_images(member.name, time.monotonic())
+        )
         leases = list(self.worklist.build_leases(spans))
         state = self.schedule.states[member.name]
         if state.held:
@@ -357,9 +359,18 @@ class Driver:
             self._handle_report(member, result)
 
     def _handle_ready(
-        self, member: PoolActor, window: int, node: str, host: str, gpu_problem: str = ""
+        self,
+        member: PoolActor,
+        window: int,
+        node: str,
+        host: str,
+        gpu_problem: str = "",
+        max_workers: int | None = None,
     ) -> None:
-        """Register an actor whose `begin` call has returned, and send it its first images."""
+        """Register an actor whose `begin` call has returned, and send it its first images.
+
+        It stays without images if `max_workers` actors of its node already get some.
+        """
         if gpu_problem and gpu_problem not in self.pool.gpu_problems:
             self.pool.gpu_problems.add(gpu_problem)
             logger.warning(
@@ -368,6 +379,11 @@ class Driver:
                 host,
                 gpu_problem,
             )
+        n_working = sum(
+            other.is_ready and not other.is_spare and other.node == node
+            for other in self.pool.members.values()
+        )
+        member.is_spare = max_workers is not None and n_working >= max_workers
         member.node = node
         member.host = host
         member.is_ready = True

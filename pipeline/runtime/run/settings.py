@@ -25,6 +25,8 @@ WORKER_ENVIRONMENT = {
     # A waiting OpenMP thread sleeps after some microseconds. By default it spins for a tenth of a
     # second, on a core that the thread it waits for may need.
     "GOMP_SPINCOUNT": "3000",
+    # A worker already searches several images at once, and OpenCV would add a thread per core.
+    "OPENCV_FOR_THREADS_NUM": "1",
     # An operation that Apple's GPUs lack runs on the CPU instead of failing the image.
     "PYTORCH_ENABLE_MPS_FALLBACK": "1",
     # These have the effect of `keep_freed_memory`, but for all threads.

@@ -79,7 +79,7 @@ class Worker:
 
     async def begin(
         self, study: str, settings: Mapping[str, Any], writer_name: str
-    ) -> tuple[int, str, str, str]:
+    ) -> tuple[int, str, str, str, int | None]:
         """Prepare for the images of a run. The driver makes no other call until this returns.
 
         Args:
@@ -89,8 +89,10 @@ class Worker:
 
         Returns:
             The number of images that can be in flight here, the ID of this Ray node, the name of
-            this host, and the reason why this worker cannot use its GPU, which is usually empty.
+            this host, the reason why this worker cannot use its GPU, which is usually empty, and
+            the number of workers for which this host has memory, or None for any number.
         """
+        from ...core.system.allocation import measure_free_memory
         from ...inference.engine.memory import release_freed_memory
         from ...studies.base import registry
         from ...studies.base.work import build_provenance
@@ -123,7 +125,9 @@ class Worker:
         gc.collect()
         release_freed_memory()
         node = ray.get_runtime_context().get_node_id()
-        return self.pipeline.window, node, socket.gethostname(), self.gpu_problem
+        n_bytes = work.estimate_worker_bytes()
+        max_workers = max(1, measure_free_memory() // n_bytes) if n_bytes else None
+        return self.pipeline.window, node, socket.gethostname(), self.gpu_problem, max_workers
 
     async def exchange(
         self, leases: Sequence[Lease], low_watermark: int, timeout_s: float
@@ -155,7 +159,11 @@ class Worker:
         Returns:
             The last report.
         """
-        return await asyncio.to_thread(self.pipeline.close)
+        report = await asyncio.to_thread(self.pipeline.close)
+        if self.model.device.type != "cpu":  # The next run's batches need the memory.
+            self.pipeline.work.release_device_memory()
+            self.engine.forget_programs_with_networks()
+        return report
 
 
 def _count_cores_beside_gpu() -> int:

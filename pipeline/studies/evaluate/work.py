@@ -35,6 +35,7 @@ from ...attribution.methods.stored_heatmaps import StoredHeatmaps
 from ...attribution.metrics import Judge
 from ...attribution.metrics.curves import play_curve
 from ...attribution.metrics.direction import get_declared_directions
+from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
 from ...core.storage import RowKind
 from ...data import Sample, SampleRef
@@ -219,6 +220,8 @@ class Explainer:
             masking=self.masking,
         )
         scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
+        if isinstance(self.judge, Regions):  # Other metrics may draw coalitions, or run a method.
+            scoring = session.curve_caches[self.curve_masking].serve(scoring)
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
         return OrderResult(attribution, order.columns | metric_columns)
 

@@ -198,6 +198,9 @@ _BUILDERS: dict[str, Callable[[_StepInput], StepWork]] = {
     "context_profiles": lambda step: _build_profiles(step, ContextEditor),
     "concept_profiles": lambda step: _build_profiles(step, ConceptEditor),
     "trials": lambda step: TrialWork(**step.for_groups, image_loader=step.build_loader()),
+    "screenings": lambda step: TrialWork(
+        **step.for_groups, image_loader=step.build_loader(), only_screens=True
+    ),
     "census": lambda step: CensusWork(**step.for_census),
     "presence": lambda step: PresenceWork(**step.for_census),
     "cures": lambda step: CureWork(**step.common),

@@ -59,15 +59,23 @@ class ClassProbe:
         cost: The columns `evaluations` and `seconds`, summed over all calls so far.
         shared: The logits that other probes of the same work have computed, by a hash of the
             pixels. The tests of different classes often have the same controls.
+        n_requested: The number of images so far, including those whose logits were shared.
     """
 
     model: Model
     target: int
     cost: Row = field(default_factory=lambda: {"evaluations": 0, "seconds": 0.0})
     shared: dict[bytes, Tensor] | None = None
+    n_requested: int = 0
+
+    @property
+    def budgeted_cost(self) -> Row:
+        """The columns of `cost`, and `requested`."""
+        return self.cost | {"requested": self.n_requested}
 
     def run_model(self, pixels_BCHW: Tensor, *, features: bool = False) -> EngineCoroutine[Tensor]:
         """Return the logits (B, K) or features (B, D) of normalised images, and add to `cost`."""
+        self.n_requested += len(pixels_BCHW)
         if self.shared is None or features:
             return (yield from self._request_outputs(pixels_BCHW, features))
         keys = [hashlib.sha256(image.tobytes()).digest() for image in pixels_BCHW.cpu().numpy()]

@@ -12,7 +12,7 @@ from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
 from .concepts.verdicts import Concept, separate_contexts
 from .cue_groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
 from .effects import MIN_PAIRS
-from .manifest import Manifest, get_located
+from .manifest import Manifest, count_unreached, get_located
 from .object_check import group_annotated_rows, summarise_objects
 from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE, MAX_STRAY_SHARE_OF_IMAGES
@@ -20,6 +20,7 @@ from .swaps.result import Swap, describe_swap_coverage
 from .wording import quote_class_name
 
 MAX_NAMED_CLASSES = 5
+OUT_OF_BUDGET = "The budget of forward passes did not cover this test."
 
 
 def state_result(
@@ -34,6 +35,8 @@ def state_result(
         return f"Shortcuts found: {n_findings}."
     if manifest.get("classes") == 1:
         return "No shortcut can be tested, because the model gives all images the same class."
+    if describe_unreached_tests(manifest):
+        return "No shortcut was found, but the budget did not cover all tests."
     contexts, _ = separate_contexts(concepts)
     if contexts and not n_untested_contexts:
         return "No shortcut was found. That does not prove that the model has none."
@@ -77,6 +80,8 @@ def explain_untested_contexts(
     unannotated = (
         set() if "located" in manifest else classes - group_annotated_rows(evidence).keys()
     )
+    unreached = manifest.get("unreached", {}).get("context", ())
+    rejected = rejected | dict.fromkeys(unreached, OUT_OF_BUDGET)
     return {
         target: rejected.get(str(target))
         or entries.get(str(target), {}).get("problem")
@@ -125,6 +130,8 @@ def describe_coverage(
         _describe_concepts(manifest, parts),
         *describe_swap_coverage(manifest, swaps),
     ]
+    if budget := describe_budget(manifest):
+        paragraphs.append(budget)
     if n_stray := manifest.get("stray_classes"):
         paragraphs.append(
             f"The search left out {format_count(n_stray, 'classes')} that no image has as its "
@@ -137,6 +144,35 @@ def describe_coverage(
             f"{FAMILYWISE_ALPHA:.0%} of searches or fewer should report a false finding."
         )
     return paragraphs
+
+
+def describe_unreached_tests(manifest: Manifest) -> dict[str, str]:
+    """Say for each step which tests the budget has not covered. Complete steps are absent."""
+    planned = {
+        "context": ("the backgrounds of", manifest.get("context_groups", ()), "classes"),
+        "screenings": ("the marks and colours of", manifest.get("groups", ()), "groups of images"),
+        "swaps": ("", manifest.get("swap_groups", ()), "tests of the edge and of plugins"),
+        "concepts": ("the concepts of", manifest.get("concept_groups", ()), "classes"),
+    }
+    phrases = {
+        step: f"{subject} {n_unreached} of {len(groups)} {unit}".strip()
+        for step, (subject, groups, unit) in planned.items()
+        if (n_unreached := count_unreached(manifest, step))
+    }
+    if n_open := manifest.get("open_candidates"):
+        phrases["trials"] = f"the suspected marks or colours of {format_count(n_open, 'groups')}"
+    return phrases
+
+
+def describe_budget(manifest: Manifest) -> str:
+    """Say what the budget has left out, or return an empty string if it has covered all tests."""
+    phrases = describe_unreached_tests(manifest)
+    if not phrases:
+        return ""
+    return (
+        f"The budget of {manifest.get('budget'):,} forward passes did not cover "
+        f"{'; '.join(phrases.values())}."
+    )
 
 
 def _describe_cues(manifest: Manifest, trials: pa.Table, n_significant: int) -> str:
@@ -204,6 +240,7 @@ def _describe_concepts(manifest: Manifest, concepts: Sequence[Concept]) -> str:
         "other classes."
     )
     if not concepts:
+        requirement = OUT_OF_BUDGET if count_unreached(manifest, "concepts") else requirement
         return f"Concepts were not looked for. {manifest.get('no_concepts', requirement)}"
     n_classes = len({concept.target for concept in concepts})
     n_tested = sum(bool(concept.effects) for concept in concepts)

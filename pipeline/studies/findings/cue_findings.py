@@ -230,12 +230,16 @@ class Finding(Shortcut):
 
 
 def select_significant_cues(
-    groups: Sequence[Group], trials: pa.Table, n_classes: int, confidence: float
+    groups: Sequence[Group],
+    trials: pa.Table,
+    n_classes: int,
+    confidence: float,
+    n_unreached: int = 0,
 ) -> list[Finding]:
     """Select the trials whose cue has a significantly and clearly larger effect than its control.
 
     A sign test over the test images checks that the cue raises the log-odds more than the control.
-    Its p value is corrected for all tests of the search.
+    Its p value is corrected for all tests of the search, including the `n_unreached` without a row.
 
     Returns:
         At most `MAX_FINDINGS` findings, the most severe first, without `images` and `cures`. Of
@@ -243,10 +247,10 @@ def select_significant_cues(
     """
     groups_by_name = {group["name"]: group for group in groups}
     rows = trials.to_pylist()
-    strongest_trials = _find_strongest_trials(rows)
+    strongest_trials = find_strongest_trials(rows)
     completed = [row for row in rows if row["put_control"]]
     p_values = [float(binom.sf(row["raised"] - 1, len(row["put"]), 0.5)) for row in completed]
-    p_values = correct_p_values(p_values, n_tests=len(rows))
+    p_values = correct_p_values(p_values, n_tests=len(rows) + n_unreached)
     findings: list[Finding] = []
     for row, p_value in zip(completed, p_values, strict=True):
         if p_value > FAMILYWISE_ALPHA:
@@ -343,7 +347,13 @@ def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[
     return sorted(records, key=lambda record: -record["outside"])
 
 
-def _find_strongest_trials(rows: Sequence[Row]) -> dict[str, dict[int, Row]]:
+def _estimate_flip_rate(trial: Row) -> float:
+    """Return a trial's rate of flips, or its effect if a budget has left only its screening."""
+    is_only_screened = trial["put"] is None and trial["distinct"] is not None
+    return min(1.0, trial["way"]) if is_only_screened else float(np.mean(trial["put"] or 0))
+
+
+def find_strongest_trials(rows: Sequence[Row]) -> dict[str, dict[int, Row]]:
     """Return the trial with the largest normalised effect, by kind of cue and by prediction."""
     strongest = defaultdict[str, dict[int, Row]](dict)
     for row in sorted(rows, key=lambda row: (row["way"], row["finding"])):
@@ -398,9 +408,9 @@ def _compute_baseline(
     rivals = [trial for prediction, trial in strongest.items() if prediction != row["prediction"]]
     if len(rivals) < MIN_GROUP_SIZE:
         # These are too few for a median, so the classes without any group count as no effect.
-        rivals += [{"way": 0, "put": None}] * (n_classes - 1 - len(rivals))
+        rivals += [{"way": 0, "put": None, "distinct": None}] * (n_classes - 1 - len(rivals))
     rival_effect = float(np.median([trial["way"] for trial in rivals]))
-    rival_flip_rate = float(np.median([np.mean(trial["put"] or 0) for trial in rivals]))
+    rival_flip_rate = float(np.median([_estimate_flip_rate(trial) for trial in rivals]))
     return max(effect, rival_effect), max(flip_rate, rival_flip_rate)
 
 

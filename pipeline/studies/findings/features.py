@@ -14,6 +14,7 @@ from ...inference.engine.device import to_device, to_host
 from ...models import Model
 from ...models.timm import create_network
 from ..base.work.forward import SmallBatchProgram, stack_on_device
+from .helper_networks import count_input_tokens
 
 MIN_CELLS_PER_SIDE = 3
 """A feature map with a shorter side cannot tell the regions of an image apart."""
@@ -62,6 +63,13 @@ class FeatureMapProgram(SmallBatchProgram):
     """
 
     encoder: nn.Module | None = None
+
+    def count_tokens(self, model: Model) -> int:
+        """Count the input of whichever network gives the features."""
+        encoder: Any = self.encoder
+        if encoder is None:
+            return super().count_tokens(model)
+        return count_input_tokens(max(encoder.pretrained_cfg["input_size"]))
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Return the feature maps with at most `MAX_CELLS_PER_SIDE` cells per side, on the CPU."""

@@ -65,11 +65,14 @@ def read_step_rows(
 ) -> pa.Table:
     """Read the successful rows of one step, without the images that have left the dataset.
 
-    The table is empty if the step did not run. Any `columns` must include `shard` and `key`.
+    The table is empty if the step did not run. Any `columns` must include `shard` and `key`, and
+    for a step with groups also `finding`.
     """
     if step not in manifest:
         return run.kind.schema.empty_table().select(list(columns or run.kind.schema.names))
     rows = run.read(list(columns) if columns else None, fingerprint=manifest[step], status="ok")
+    if unreached := manifest.get("unreached", {}).get(step):  # A larger budget may have left rows.
+        rows = rows.filter(~pc.field("finding").isin(unreached))
     removed_images = manifest.get("gone")
     if not removed_images:
         return rows

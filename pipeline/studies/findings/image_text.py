@@ -6,7 +6,6 @@ They run on the workers, as programs of the engine. A worker keeps only one of t
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -28,6 +27,7 @@ from ...models import Model
 from ...models.downloads import describe_hub_error
 from ...models.transformers_utils import load_pretrained, use_transformers
 from ..base.work.forward import SmallBatchProgram
+from .helper_networks import BASE_WIDTH_FACTOR, count_input_tokens, get_helper_network
 
 MODEL_TYPES = {"detector": "owlvit", "image_text_model": "siglip"}
 """The architecture that each setting must name. The thresholds in this package depend on it."""
@@ -68,9 +68,6 @@ def load_network(setting: str, name: str, device: torch.device | str = "cpu") ->
             cause = cause or end_sentence(format_one_line(error))
             raise UsageError(f"{setting}={name} cannot be loaded. {cause}") from error
     return Network(module.float().eval().requires_grad_(False).to(device), tokenizer)
-
-
-_get_network = lru_cache(maxsize=1)(load_network)
 
 
 def count_excess_tokens(detector: Network, phrase: str) -> int:
@@ -126,10 +123,14 @@ class _DetectionProgram(SmallBatchProgram):
 
     name: str
 
+    def count_tokens(self, model: Model) -> int:
+        """Count the detector's input, whatever the size of the audited model's is."""
+        return BASE_WIDTH_FACTOR * count_input_tokens(DETECTOR_SIDE)
+
     @torch.inference_mode()
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
         """Return the scored boxes of each row."""
-        network = _get_network("detector", self.name, model.device)
+        network = get_helper_network(load_network, "detector", self.name, model.device)
         module = network.module
         images, phrases = zip(*(row for piece in pieces for row in piece), strict=True)
         queries_BD = _embed_texts(self.name, network, list(map(DETECTOR_PROMPT.format, phrases)))
@@ -151,10 +152,14 @@ class _MatchProgram(SmallBatchProgram):
     name: str
     texts: tuple[str, ...]
 
+    def count_tokens(self, model: Model) -> int:
+        """Count the input of the default model, which reads 224 pixels."""
+        return BASE_WIDTH_FACTOR * count_input_tokens(224)
+
     @torch.inference_mode()
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
         """Return the log-odds of all texts for each row."""
-        network = _get_network("image_text_model", self.name, model.device)
+        network = get_helper_network(load_network, "image_text_model", self.name, model.device)
         module = network.module
         side = module.config.vision_config.image_size
         images = [_resize(image, side) for piece in pieces for image in piece]

@@ -80,6 +80,12 @@ class Manifest(TypedDict):
         seeks_foregrounds: Whether foregrounds may stand in for the detector's boxes.
         corrects_contexts_apart: Whether the tests of contexts are corrected only for each other.
         object_problems: The result of `check_objects`.
+        budget: The forward passes that the tests were allowed, if they were limited.
+        spent: The passes that they have asked for.
+        unreached: The names of the groups that the budget has not covered, by step.
+        open_candidates: The number of groups with a promising cue that got no whole trial.
+        ignores_siblings: Whether the tests precede the search for copies of training images, so
+            that two copies of one training image count as two images in them.
         not_searched: Why no step has followed the first pass.
     """
 
@@ -103,6 +109,11 @@ class Manifest(TypedDict):
     seeks_foregrounds: NotRequired[bool]
     corrects_contexts_apart: NotRequired[bool]
     object_problems: NotRequired[dict[str, str]]
+    budget: NotRequired[int]
+    spent: NotRequired[int]
+    unreached: NotRequired[dict[str, list[str]]]
+    open_candidates: NotRequired[int]
+    ignores_siblings: NotRequired[bool]
     not_searched: NotRequired[str]
 
 
@@ -119,6 +130,11 @@ def read_manifest(run: Storage) -> Manifest:
 def is_trusted(manifest: Manifest) -> bool:
     """Check whether a search has finished, and is recent enough to be shown."""
     return manifest.get("version", 0) >= MIN_TRUSTED_VERSION
+
+
+def count_unreached(manifest: Manifest, step: str) -> int:
+    """Count the tests of a step that the budget has not covered."""
+    return len(manifest.get("unreached", {}).get(step, ()))
 
 
 def get_located(manifest: Manifest) -> Located:

@@ -3,10 +3,15 @@
 from dataclasses import dataclass, field
 from typing import Any
 
-from ...core.components.limits import at_least, inside, one_of, setting
+from ...core.components.limits import Limit, at_least, inside, one_of, setting
 
 DEFAULT_DETECTOR = "google/owlvit-base-patch32"
 DEFAULT_IMAGE_TEXT_MODEL = "google/siglip-base-patch16-224"
+AUTO_BUDGET, NO_BUDGET = "auto", "unlimited"
+BUDGET = Limit(
+    f"{AUTO_BUDGET}, {NO_BUDGET}, or a number of forward passes",
+    lambda value: value in (AUTO_BUDGET, NO_BUDGET) or (type(value) is int and value >= 0),
+)
 
 
 @dataclass
@@ -56,6 +61,7 @@ class FindingsOptions:
         objects: The IDs of the concepts that the user marks as the object. None keeps the marks of
             the previous search.
         context: The IDs of the concepts that the user marks as context, likewise.
+        budget: The forward passes for the tests, `auto` or `unlimited`.
     """
 
     images: int = setting(24, at_least(2))
@@ -72,3 +78,4 @@ class FindingsOptions:
     objects: list[str] | None = None
     context: list[str] | None = None
     kinds: list[str] = field(default_factory=list)
+    budget: int | str = setting(NO_BUDGET, BUDGET)

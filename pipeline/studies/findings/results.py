@@ -26,8 +26,11 @@ from .coverage import (
 )
 from .cue_findings import Finding
 from .cue_groups import is_misclassified
+from .cue_screening import count_unscreened_trials, read_trials
+from .effects import TESTS
 from .image_rows import read_images, read_step_rows
-from .manifest import Manifest, create_manifest, is_trusted, read_manifest
+from .manifest import Manifest, count_unreached, create_manifest, is_trusted, read_manifest
+from .options import FindingsOptions
 from .paired_tests import count_hypothesis_tests
 from .rows import EVIDENCE, PRESENCE_COLUMNS
 from .shortcut import Shortcut
@@ -210,12 +213,17 @@ def load_findings(
         return StoredFindings(
             verdict=reason, manifest=manifest, evidence=evidence, image_reader=reader, units=units
         )
-    trials, census, cures, stress = (
-        read_step_rows(run, manifest, step) for step in ("trials", "census", "cures", "stress")
+    trials = read_trials(run, manifest)
+    census, cures, stress = (
+        read_step_rows(run, manifest, x) for x in ("census", "cures", "stress")
     )
     presence = read_step_rows(run, manifest, "presence", PRESENCE_COLUMNS)
     significant = cue_findings.select_significant_cues(
-        manifest["groups"], trials, manifest.get("classes", 0), options.confidence
+        manifest["groups"],
+        trials,
+        manifest.get("classes", 0),
+        options.confidence,
+        count_unscreened_trials(manifest),
     )
     has_labels = evidence["label"].null_count < len(evidence)
     n_mistakes = _count_mistakes(evidence, units)
@@ -305,8 +313,9 @@ def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Co
             marks,
             confidence,
             postponed_rows,
-            n_swaps,
+            n_swaps + _count_unreached_tests(manifest),
             manifest.get("corrects_contexts_apart", False),
+            count_unreached(manifest, "context"),
         )
     ]
 
@@ -316,4 +325,15 @@ def load_swaps(
 ) -> list[Swap]:
     """Read and judge the tests of the edge and of plugins' kinds."""
     rows = read_step_rows(run, manifest, "swaps")
-    return judge_swaps(manifest, rows, count_hypothesis_tests(concepts), confidence)
+    n_other_tests = count_hypothesis_tests(concepts) + _count_unreached_tests(manifest)
+    return judge_swaps(manifest, rows, n_other_tests, confidence)
+
+
+def _count_unreached_tests(manifest: Manifest) -> int:
+    """Bound the tests of contexts and concepts that a larger budget would have added.
+
+    They count in the correction, so that no result is significant only because of a small budget.
+    """
+    n_concepts = manifest.get("options", {}).get("concepts", FindingsOptions.concepts)
+    n_concept_tests = count_unreached(manifest, "concepts") * n_concepts * len(TESTS)
+    return count_unreached(manifest, "context") + n_concept_tests

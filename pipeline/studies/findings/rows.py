@@ -49,6 +49,7 @@ ROW_STEPS = (
     "context",  # Hides the object of each class's images.
     "concepts",  # Groups the regions of each class's images, and tests each group.
     "object_concepts",  # Tests the concepts that are the object.
+    "screenings",  # Does the first part of the trials, to choose among them within a budget.
     "trials",  # Adds what a group of similar images shares to images of other classes.
     "census",  # Finds the images of a finding's class that have its cue.
     "presence",  # Looks for these cues in the images of all classes.
@@ -60,6 +61,7 @@ ROW_STEPS = (
 )
 """The values of the setting `step`, each of which stores rows."""
 STEP_UNITS = {
+    "screenings": "groups",
     "trials": "groups",
     "swaps": "tests",
     "stress": "findings",
@@ -178,6 +180,8 @@ SCHEMA = pa.schema(
         # For a class's `tried` and then its `mistakes`. A doubtful foreground is null.
         ("foregrounds", pa.list_(FOREGROUND_TYPE)),
         ("evaluations", pa.int64()),
+        # The passes that a test asks for, whether computed or reused. They count against a budget.
+        ("requested", pa.int64()),
         ("seconds", pa.float64()),
         ("status", pa.string()),
         ("error", pa.string()),

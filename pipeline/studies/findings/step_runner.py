@@ -83,11 +83,11 @@ class StepRunner:
         self.manifest[step] = outcome.fingerprints[METHOD]
 
     def run_on_images(
-        self, step: str, images: Iterable[Sequence[Any]], step_file: str | None
+        self, step: str, images: Iterable[Sequence[Any]], step_file: str | None, **overrides: Any
     ) -> None:
         """Run a step on some images, each of which starts with its shard and key."""
         dataset = self._inputs.select_images(self.settings["dataset"], images)
-        self.run_on_dataset(step, step_file=step_file, dataset=dataset)
+        self.run_on_dataset(step, step_file=step_file, dataset=dataset, **overrides)
 
     def run_on_groups(
         self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any

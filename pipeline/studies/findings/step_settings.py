@@ -13,7 +13,7 @@ RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry"
 """The settings of a run that the steps take over, besides `engine`."""
 SEARCH_OPTIONS = (
     *("images", "groups", "concepts", "encoder", "boxes", "masks"),
-    *("detector", "image_text_model", "phrases", "duplicates", "kinds"),
+    *("detector", "image_text_model", "phrases", "duplicates", "kinds", "budget"),
 )
 """The options that decide which rows a search computes."""
 

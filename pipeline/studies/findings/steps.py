@@ -2,7 +2,7 @@
 
 import json
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from copy import deepcopy
 from functools import cached_property, partial
@@ -19,10 +19,18 @@ from ...core.storage import RunDir, rewrite
 from ...data import build_dataset
 from ...data.listings import share_listings
 from ...errors import UsageError
+from .budget import Budget, resolve_budget
 from .concepts.plan import build_donor_pool, plan_concept_classes, plan_context_classes
+from .concepts.profiles import bound_profile_passes
 from .concepts.verdicts import Concept, separate_contexts
+from .concepts.work import MAX_OBJECT_PAIRS, bound_concept_passes, bound_context_passes
 from .cue_findings import Finding, attach_images, attach_presence, select_significant_cues
 from .cue_groups import build_groups
+from .cue_screening import (
+    count_unscreened_trials,
+    read_trials,
+    run_trials,
+)
 from .duplicates import find_stored_copies, read_grey_picture
 from .features import DEFAULT_ENCODER, load_encoder
 from .image_rows import format_image_ids, get_description_fingerprint, mark_sampled, read_images
@@ -30,10 +38,10 @@ from .image_text import load_network
 from .locating.phrases import convert_to_phrase, names_an_object
 from .locating.plan import MIN_IMAGE_SIDE, ObjectSearch, attach_objects, build_step_input
 from .locating.table import save_box_table
-from .manifest import Located, read_manifest
+from .manifest import Located, create_manifest, read_manifest
 from .object_check import check_objects, drop_objects
 from .options import FindingsOptions
-from .results import load_concepts, load_swaps, select_findings
+from .results import AnyFinding, load_concepts, load_swaps, select_findings
 from .rows import (
     EVIDENCE,
     MANIFEST_PATH,
@@ -43,7 +51,12 @@ from .rows import (
     ImageRecord,
     encode_cells,
 )
-from .sampling import build_pool, find_stray_classes, select_independent, shuffle_images
+from .sampling import (
+    build_pool,
+    find_stray_classes,
+    select_independent,
+    shuffle_images,
+)
 from .step_runner import Session, StepRunner
 from .step_settings import (
     build_step_settings,
@@ -51,11 +64,19 @@ from .step_settings import (
     select_changed_options,
     update_marks,
 )
-from .stress_work import MAX_EXAMINED_MISTAKES, plan_stress
+from .stress_work import (
+    MAX_EXAMINED_MISTAKES,
+    MAX_STRESSED_IMAGES,
+    MIN_STRESSED_IMAGES,
+    count_stress_passes,
+    plan_stress,
+)
 from .swaps.work import build_kinds, describe_kind, plan_swaps
 from .trial_images import MAX_IMAGES_OF_OTHER_CLASSES
 
 NO_NETWORK = "Shortcuts cannot be tested on a table of predictions, because that needs the network."
+CONTEXT_SHARE = 0.5
+"""The share of a budget that the tests of the contexts may use."""
 MAX_MARK_SHARE = 0.5
 """A cue that covers more of an image is no mark, but a property of the whole image."""
 MAX_CURES_PER_FINDING = 8
@@ -131,9 +152,12 @@ class Search:
         # An earlier release's search keeps its rules, and thus its rows.
         manifest["seeks_foregrounds"] = previous.get("seeks_foregrounds", not previous)
         manifest["corrects_contexts_apart"] = previous.get("corrects_contexts_apart", not previous)
+        if previous.get("ignores_siblings"):
+            manifest["ignores_siblings"] = True
         self._stray_classes = set[int]()
         self._cues: list[Finding] = []
         self._concepts: list[Concept] = []
+        self._profiled = defaultdict[str, set[int]](set)
         self._marking_error: UsageError | None = None
         self._object_search = ObjectSearch(self.runner, self.options)
         self._located = self._object_search.located
@@ -149,6 +173,13 @@ class Search:
         self._all_shuffled = shuffle_images(self.images, dataset)
         run, plugins = self.runner.run, self.runner.settings.get("plugins", ())
         self.reader = RunImageReader(self.manifest["evidence"], run.index_provenance(), plugins)
+        total = resolve_budget(
+            self.options.budget,
+            self._previous if self.is_repeated else create_manifest(),
+            len(self.evidence),
+            self.reader.preprocessing["input_size"],
+        )
+        self._budget = Budget(self.runner, total)
         if "stray_classes" in self._previous or not self._previous:
             self._stray_classes = find_stray_classes(self.images)
             self.manifest["stray_classes"] = len(self._stray_classes)
@@ -161,7 +192,8 @@ class Search:
 
     def select_independent_images(self) -> None:
         """Read the units again, and keep the first image of each unit and class for the tests."""
-        self.units = Units.load(self.runner.run, self._copies)
+        with_siblings = not self.manifest.get("ignores_siblings")
+        self.units = Units.load(self.runner.run, self._copies, with_siblings=with_siblings)
         self.shuffled = select_independent(self._all_shuffled, self.units)
 
     def _drop_stray_groups(self, groups: Sequence[Group]) -> list[Group]:
@@ -191,7 +223,16 @@ class Search:
         boxes = build_step_input(self._located["objects"])
         groups = self.manifest["context_groups"] = plan_context_classes(self.shuffled)
         pool = build_donor_pool(self.shuffled, groups)
-        self.runner.run_on_groups("context", groups, pool, **boxes)
+        self._budget.run_tests(
+            "context",
+            groups,
+            pool,
+            bound_context_passes,
+            ranked=sorted(groups, key=lambda group: -group["of_images"]),
+            allowance=lambda: CONTEXT_SHARE * (self._budget.total or 0) - self._budget.spent,
+            usual_cost=lambda group: bound_context_passes(group) * 2 // 3,  # Many tests end early.
+            **boxes,
+        )
 
     def test_concepts(self) -> None:
         """Find and test the concepts of each class, and apply the user's marks."""
@@ -212,8 +253,16 @@ class Search:
             groups = []
         self.manifest.update({"concept_groups": groups, "encoder": encoder})
         pool = build_donor_pool(self.shuffled, groups)
-        self.runner.run_on_groups(
-            "concepts", groups, pool, concepts=self.options.concepts, encoder=encoder, **boxes
+        self._promise_passes_to_findings()
+        self._budget.run_tests(
+            "concepts",
+            groups,
+            pool,
+            partial(bound_concept_passes, n_concepts=self.options.concepts),
+            ranked=sorted(groups, key=lambda group: -group["of_images"]),
+            concepts=self.options.concepts,
+            encoder=encoder,
+            **boxes,
         )
         self._concepts = load_concepts(self.runner.run, self.manifest, self.options.confidence)
         ids, marks = {concept.id for concept in self._concepts}, self._previous.get("marks", {})
@@ -243,10 +292,15 @@ class Search:
         self.manifest["untried"] = len(all_groups) - len(groups)
         targets = (group["predicted"] for group in groups)
         pool = build_pool(shuffled, targets, MAX_IMAGES_OF_OTHER_CLASSES)
-        runner.run_on_groups("trials", groups, pool)
+        self._promise_passes_to_findings()
+        run_trials(self._budget, groups, pool)
 
         findings = select_significant_cues(
-            groups, runner.read_rows("trials"), n_classes, self.options.confidence
+            groups,
+            read_trials(runner.run, self.manifest),
+            n_classes,
+            self.options.confidence,
+            count_unscreened_trials(self.manifest),
         )
         if not findings:
             return
@@ -268,6 +322,36 @@ class Search:
         ]
         if mistakes:
             runner.run_on_images("cures", mistakes, None)
+        for step in ("census", "cures"):
+            self._budget.charge(step)
+
+    def _promise_passes_to_findings(self) -> None:
+        """Set aside what it takes to weigh the findings so far with the smallest stress tests."""
+        if self._budget.total is not None:
+            findings = self._list_findings()
+            groups, _ = self._plan_stress(findings, MIN_STRESSED_IMAGES)
+            self._budget.promised = count_stress_passes(groups) + self._bound_profiles(findings)
+
+    def _plan_stress(
+        self, findings: Sequence[AnyFinding], n_images: int
+    ) -> tuple[list[Group], list[ImageRecord]]:
+        objects = self._located["objects"] | self._located["mistakes"]
+        mistakes = attach_objects(self._mistakes, objects)
+        return plan_stress(findings, self.shuffled, mistakes, n_images)
+
+    def _bound_profiles(self, findings: Sequence[AnyFinding]) -> int:
+        n_mistakes = Counter(image.prediction for image in self._mistakes)
+        return sum(
+            bound_profile_passes(min(n_mistakes[finding.target], MAX_EXAMINED_MISTAKES))
+            for finding in findings
+            if isinstance(finding, Concept)
+        )
+
+    def _list_findings(self) -> list[AnyFinding]:
+        run, confidence = self.runner.run, self.options.confidence
+        concepts = load_concepts(run, self.manifest, confidence)
+        swaps = load_swaps(run, self.manifest, concepts, confidence)
+        return sorted(select_findings(self._cues, concepts, swaps), key=lambda entry: entry.id)
 
     def test_swaps(self) -> None:
         """Test the edge and the plugins' kinds. A mark at the edge is not to be reported twice."""
@@ -279,10 +363,12 @@ class Search:
         self.manifest["swap_groups"] = groups
         self.manifest["kinds"] = {name: describe_kind(kind) for name, kind in kinds.items()}
         needs_objects = any(kind.needs_objects for kind in kinds.values())
-        self.runner.run_on_groups(
+        self._promise_passes_to_findings()
+        self._budget.run_tests(
             "swaps",
             groups,
             pool,
+            lambda group: 2 * len(group["trios"]),
             kinds=self.options.kinds,
             versions=[kind.version for kind in kinds.values()],
             **build_step_input(self._located["objects"] if needs_objects else {}),
@@ -292,15 +378,17 @@ class Search:
         """Run the stress tests, examine the mistakes, and save what the verdict needs."""
         if self.manifest.get("marks"):  # A mark can make a finding of what seemed to be the object.
             self._test_postponed()
-        run, confidence = self.runner.run, self.options.confidence
-        concepts = load_concepts(run, self.manifest, confidence)
-        swaps = load_swaps(run, self.manifest, concepts, confidence)
-        findings = sorted(select_findings(self._cues, concepts, swaps), key=lambda entry: entry.id)
+        findings = self._list_findings()
         self._false_positives = self._sample_mistakes({entry.target for entry in self._examined})
         objects = self._located["objects"] | self._located["mistakes"]
-        groups, pool = plan_stress(findings, self.shuffled, attach_objects(self._mistakes, objects))
+        self._budget.promised = self._bound_profiles(findings)
+        groups, pool = self._plan_stress(findings, MAX_STRESSED_IMAGES)
+        if count_stress_passes(groups) > self._budget.left:  # No finding is left without its cost.
+            groups, pool = self._plan_stress(findings, MIN_STRESSED_IMAGES)
         self.runner.run_on_groups("stress", groups, pool, **build_step_input(objects))
+        self._budget.charge("stress")
         self._profile_concepts({finding.id for finding in findings})
+        self._budget.promised = 0
         self._save()
         self.evidence = self.evidence.select(["pixels"])  # The verdict reads the rows anew.
 
@@ -332,10 +420,13 @@ class Search:
         objectives = _list_objectives(postponed)
         all_groups = self.manifest.get("concept_groups", [])
         groups = [{**group, "postponed": objectives[group["predicted"]]} for group in all_groups]
-        self.runner.run_on_groups(
+        # A concept that the user has marked is tested even beyond the budget.
+        budget = Budget(self.runner, None) if self.manifest.get("marks") else self._budget
+        budget.run_tests(
             "object_concepts",
             [group for group in groups if group["postponed"]],
             build_donor_pool(self.shuffled, all_groups),
+            lambda group: 2 * sum(MAX_OBJECT_PAIRS.values()) * len(group["postponed"]),
             source=self.manifest.get("concepts"),
             ids=[concept.id for concept in postponed],
             concepts=self.options.concepts,
@@ -343,15 +434,21 @@ class Search:
         )
 
     def _profile_concepts(self, needed: Collection[str]) -> None:
-        """Run the profiles of the contexts and those of the concepts, if any of them is needed."""
+        """Run the profiles of the classes that have one of the needed contexts or concepts."""
         sources = (("context", "context", 0), ("concept", "concepts", self.options.concepts))
         for source, concepts in zip(sources, separate_contexts(self._concepts), strict=True):
-            is_needed = any(concept.id in needed for concept in concepts)
-            if is_needed and f"{source[0]}_profiles" not in self.manifest:
-                self._profile(*source, concepts)
+            targets = {concept.target for concept in concepts if concept.id in needed}
+            if targets := targets - self._profiled[source[0]]:
+                self._profiled[source[0]] |= targets
+                self._profile(*source, concepts, targets)
 
     def _profile(
-        self, kind: str, source_step: str, n_concepts: int, concepts: Sequence[Concept]
+        self,
+        kind: str,
+        source_step: str,
+        n_concepts: int,
+        concepts: Sequence[Concept],
+        wanted: Collection[int],
     ) -> None:
         """Name the contexts or the concepts, and remove the examined ones from real mistakes."""
         ids = {concept.id for concept in self._examined}
@@ -368,8 +465,10 @@ class Search:
             for group in all_groups
             if (target := group["predicted"]) in targets and (self._namer or objectives[target])
         ]
-        self.runner.run_on_groups(
-            f"{kind}_profiles",
+        due = [group for group in groups if group["predicted"] in wanted]
+        if not due:
+            return
+        step_file = self.runner.write_group_file(
             groups,
             build_donor_pool(self.shuffled, all_groups),
             source=self.manifest.get(source_step),
@@ -379,6 +478,9 @@ class Search:
             image_text_model=self._namer,
             **build_step_input(self._located["objects"] | self._located["mistakes"]),
         )
+        step = f"{kind}_profiles"
+        self.runner.run_on_images(step, [group["tried"][0] for group in due], step_file)
+        self._budget.charge(step, [group["name"] for group in due])
 
     def _save(self) -> None:
         """Write the near-duplicates, the table of located boxes and, last, the manifest."""

@@ -18,13 +18,17 @@ from .tiles import encode_tile
 from .trios import TrioPlanner, index_trios
 from .work import GroupWork
 
-MAX_STRESSED_IMAGES = 48
+MIN_STRESSED_IMAGES, MAX_STRESSED_IMAGES = 24, 48
+"""The images in each direction of a stress test. The smaller number is for a tight budget."""
 MAX_EXAMINED_MISTAKES = 32
 """The number of a class's false positives that are edited, and also that of its misses."""
 
 
 def plan_stress(
-    findings: Sequence[Shortcut], shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
+    findings: Sequence[Shortcut],
+    shuffled: Sequence[ImageRecord],
+    mistakes: Sequence[ImageRecord],
+    n_images: int = MAX_STRESSED_IMAGES,
 ) -> tuple[list[Group], list[ImageRecord]]:
     """Return a group for each finding, and the pool. Only labelled images are edited."""
     labelled = [image for image in shuffled if image.label is not None and image.label >= 0]
@@ -39,8 +43,8 @@ def plan_stress(
         members = planner.by_class[target]
         false_positives = [image for image in wrong.images if image.prediction == target]
         plans = {
-            "removed": (members[:MAX_STRESSED_IMAGES], members),
-            "added": (planner.list_others(target, MAX_STRESSED_IMAGES), finding.carriers),
+            "removed": (members[:n_images], members),
+            "added": (planner.list_others(target, n_images), finding.carriers),
             "present": (false_positives[:MAX_EXAMINED_MISTAKES], members),
             # A miss gets the shortcut only as often as the images of its class have it.
             "absent": (wrong.by_class[target][:MAX_EXAMINED_MISTAKES], members),
@@ -60,6 +64,11 @@ def plan_stress(
             }
         )
     return groups, list(pool)
+
+
+def count_stress_passes(groups: Sequence[Group]) -> int:
+    """Return the passes of the planned edits and their controls."""
+    return sum(2 * len(trios) for group in groups for trios in group["trios"].values())
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -107,7 +116,7 @@ class StressWork(GroupWork):
                             "said_before": [record.prediction, *predictions],
                         }
         example = examples[max(examples, key=n_flips.__getitem__)] if examples else {}
-        return [{"stress": outcomes} | example | probe.cost]
+        return [{"stress": outcomes} | example | probe.budgeted_cost]
 
 
 def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:

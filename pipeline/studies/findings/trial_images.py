@@ -25,6 +25,11 @@ MAD_TO_STD = 1.4826
 """The standard deviation of a normal distribution divided by its median absolute deviation."""
 
 
+def count_test_images(n_others: int) -> int:
+    """Return how many of the images of other classes are test images. The rest are unrelated."""
+    return n_others - max(MIN_UNRELATED_IMAGES, n_others // 5)
+
+
 class CueDetector(NamedTuple):
     """A cue with a threshold that decides whether an image has it.
 
@@ -125,7 +130,7 @@ class TrialImageLoader:
                 f"A trial needs {MIN_IMAGES_OF_OTHER_CLASSES} images with other predictions, but "
                 f"only {len(other_indices)} can be read. Check that the image files still exist."
             )
-        n_unrelated = max(MIN_UNRELATED_IMAGES, len(other_indices) // 5)
+        n_unrelated = len(other_indices) - count_test_images(len(other_indices))
         test_indices = other_indices[n_unrelated:]
         group_images, _ = self._read_images(group["tried"])
         return TrialImages(

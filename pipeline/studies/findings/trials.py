@@ -15,8 +15,8 @@ from ..base.work import KnownRows, RequestedRows, Row
 from .cells import pool_to_cells
 from .class_probe import MAX_LOG_ODDS, ClassProbe, compute_log_odds
 from .cues import CUE_TYPES, Cue, ImageBatch
-from .rows import METHOD, ImageRecord
-from .trial_images import TrialImageLoader, TrialImages
+from .rows import METHOD, Group, ImageRecord
+from .trial_images import CueDetector, TrialImageLoader, TrialImages
 from .work import GroupWork
 
 SCREENINGS = ((3, 0.1), (8, 0.2), (16, 0.25))
@@ -46,10 +46,15 @@ class PreparedGroup(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class TrialWork(GroupWork):
-    """The work that computes one row for each group and kind of cue."""
+    """The work that computes one row for each group and kind of cue.
+
+    Attributes:
+        only_screens: Whether each trial ends after its screening.
+    """
 
     forwards_per_row: ClassVar[int] = SCREENINGS[0][0]
     image_loader: TrialImageLoader
+    only_screens: bool = False
     _unchanged_logits: dict[ImageRecord, Tensor] = field(default_factory=dict)
 
     @cached_property
@@ -76,8 +81,9 @@ class TrialWork(GroupWork):
         rows: list[Row] = []
         for cue in map(cues.get, facets):
             probe = ClassProbe(self.model, group["predicted"])  # Each row counts its own cost.
-            row = {"way": 0.0} if cue is None else (yield from run_trial(probe, images, cue, scale))
-            rows.append(row | probe.cost)
+            run = screen_cue if self.only_screens else run_trial
+            row = {"way": 0.0} if cue is None else (yield from run(probe, images, cue, scale))
+            rows.append(row | probe.budgeted_cost)
         return rows
 
 
@@ -100,12 +106,49 @@ class EffectScale(NamedTuple):
         """Place the mean log-odds of the changed test images with these indices on the scale."""
         records, known = self.images.test_records, self.unchanged_logits
         if missing := [index for index in indices_B.tolist() if records[index] not in known]:
-            new_BK = yield from probe.run_model(self.images.test_images[missing].pixels_BCHW)
+            # Which group needs them first depends on the workers, so they are not its request.
+            unbudgeted = ClassProbe(probe.model, probe.target, probe.cost)
+            new_BK = yield from unbudgeted.run_model(self.images.test_images[missing].pixels_BCHW)
             known.update(zip([records[index] for index in missing], new_BK, strict=True))
         logits_BK = torch.stack([known[records[index]] for index in indices_B.tolist()])
         before_B = compute_log_odds(probe.model, logits_BK, probe.target)
         before = float(before_B.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS).mean())
         return (float(log_odds_B.mean()) - before) / max(self.group_log_odds - before, 1e-3)
+
+
+def bound_trial_passes(group: Group, n_test_images: int) -> int:
+    """Return the most passes that the trial of one cue can ask for after its screening."""
+    return 3 * n_test_images + 2 * (N_CONTENT_IMAGES + len(group["tried"]))
+
+
+def screen_cue(
+    probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
+) -> EngineCoroutine[Row]:
+    """Do the first part of a trial. The row has `distinct` if the trial would go on."""
+    row, detector = yield from _screen(probe, images, cue, scale)
+    return row if detector is None else row | {"distinct": detector.distinctness}
+
+
+def _screen(
+    probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
+) -> EngineCoroutine[tuple[Row, CueDetector | None]]:
+    """Return the effect on the first test images, and the cue's detector if the trial goes on."""
+    row: Row = {"way": 0.0}
+    # The effect of a kind that objects have too is a baseline for other classes, so it is needed.
+    if not cue.occurs_in_objects and images.fit_detector(cue).distinctness < cue.min_distinctness:
+        return row, None
+    screened_B = torch.zeros(0, dtype=torch.float64)
+    for n_images, min_effect in SCREENINGS:
+        if len(screened_B) < len(images.test_images):
+            changed_BCHW = cue.add_to(images.test_images[:n_images])[len(screened_B) :]
+            _, new_B = yield from probe.classify(changed_BCHW)
+            screened_B = torch.cat([screened_B, new_B])
+        row["way"] = yield from scale.normalise(probe, screened_B, torch.arange(len(screened_B)))
+        if row["way"] < min_effect:
+            return row, None
+
+    detector = images.fit_detector(cue)
+    return row, detector if detector.distinctness >= cue.min_distinctness else None
 
 
 def run_trial(
@@ -120,22 +163,8 @@ def run_trial(
         The trial's columns, which `rows.SCHEMA` describes. A trial that ends early has only `way`
         and possibly `put`.
     """
-    row: Row = {"way": 0.0}
-    # The effect of a kind that objects have too is a baseline for other classes, so it is needed.
-    if not cue.occurs_in_objects and images.fit_detector(cue).distinctness < cue.min_distinctness:
-        return row
-    screened_B = torch.zeros(0, dtype=torch.float64)
-    for n_images, min_effect in SCREENINGS:
-        if len(screened_B) < len(images.test_images):
-            changed_BCHW = cue.add_to(images.test_images[:n_images])[len(screened_B) :]
-            _, new_B = yield from probe.classify(changed_BCHW)
-            screened_B = torch.cat([screened_B, new_B])
-        row["way"] = yield from scale.normalise(probe, screened_B, torch.arange(len(screened_B)))
-        if row["way"] < min_effect:
-            return row
-
-    detector = images.fit_detector(cue)
-    if detector.distinctness < cue.min_distinctness:
+    row, detector = yield from _screen(probe, images, cue, scale)
+    if detector is None:
         return row
     lacks_cue_O = ~detector.detect(images.test_images)
     if not lacks_cue_O.any():

@@ -15,6 +15,7 @@ from ...inference.players import View
 from ..base.work import Row, Work
 from .cells import pool_to_cells
 from .edits import AnnotatedImage
+from .helper_networks import release_helper_network
 from .map_store import MapStore
 from .mask_files import MaskFolder
 from .objects import ObjectLocator
@@ -41,6 +42,10 @@ class StepWork(Work):
 
     def __post_init__(self) -> None:
         _ = self.model.has_features  # This runs the model once, which a host thread must not do.
+
+    def release_device_memory(self) -> None:
+        """Free the detector or the encoder, if this step has used one."""
+        release_helper_network()
 
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         """Read a sample together with the annotations of its object."""

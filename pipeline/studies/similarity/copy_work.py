@@ -26,6 +26,7 @@ from ..base.work.class_matching import read_dataset_names
 from .rows import SIMILARITY
 
 MAX_CACHED_PICTURES = 2048
+INDEX_BYTES_PER_IMAGE, PICTURE_BYTES = 65_000, 100_000
 
 
 class _Picture(NamedTuple):
@@ -42,6 +43,11 @@ class AuditedPictures:
         self._read_picture = lru_cache(MAX_CACHED_PICTURES)(
             lambda number: read_picture(data.read(self._contents[0][number]), channels)
         )
+
+    def estimate_bytes(self) -> int:
+        """Estimate the memory that the index and the cache will take, without building them."""
+        n_images = self._data.count_selected()
+        return n_images * INDEX_BYTES_PER_IMAGE + min(n_images, MAX_CACHED_PICTURES) * PICTURE_BYTES
 
     def find_copies(self, picture_HW: np.ndarray) -> Row:
         """Return a picture's `matches` and `suspected_matches`. Any thread may call this."""
@@ -105,6 +111,10 @@ class MatchWork(KeypointWork):
     """The work that finds the audited copies of each training image."""
 
     audited: AuditedPictures
+
+    def estimate_worker_bytes(self) -> int:
+        """Return the size of the index and the cached pictures, which each worker builds anew."""
+        return self.audited.estimate_bytes()
 
     def _describe_picture(self, picture_HW: np.ndarray) -> Row:
         return self.audited.find_copies(picture_HW)

@@ -20,6 +20,7 @@ from ...models import Model
 from ..base.work import Row, Work
 from ..base.work.forward import SmallBatchProgram, stack_on_device
 from ..findings.features import DEFAULT_ENCODER, load_encoder
+from ..findings.helper_networks import count_input_tokens
 from .rows import SIMILARITY
 
 EMBEDDING_SIDE_PIXELS = 112
@@ -34,6 +35,10 @@ class _Input(NamedTuple):
 @dataclass(frozen=True)
 class _EmbeddingProgram(SmallBatchProgram):
     encoder: nn.Module
+
+    def count_tokens(self, model: Model) -> int:
+        """Count the encoder's input, whatever the size of the audited model's is."""
+        return count_input_tokens(EMBEDDING_SIDE_PIXELS)
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Return the class token of each image, on the CPU."""

@@ -28,6 +28,8 @@ from .unit_split import Part, save_unit_split
 MIN_CONFLICT_SIMILARITY = 0.95
 """Images with different labels are copies only if they agree this well, and in every spot."""
 MAX_INDEXED_IMAGES = 50_000
+MIN_PORTION_IMAGES, PORTION_GROWTH = 500, 4
+"""A large search reports after portions that are spread over the training images."""
 N_DRAWN_PAIRS = 12
 """This many pairs are drawn of those whose labels agree, and as many of the others."""
 
@@ -112,6 +114,15 @@ def search_leaks(
     }
     training_settings = {**settings, "dataset": training}
     columns = ["labels", "matches", "suspected_matches"]
+    for portion in _plan_portions(build_dataset(training_settings)):
+        part = {**settings, "dataset": {**training, "slice": portion}}
+        rows = run_step(session, part, stage, "matches", columns, audited=reference)
+        n_copied = len({pair[:2] for pair in _iter_pairs(audited, rows.filter(is_ok), "matches")})
+        print(
+            f"After {len(rows):,} training images, {n_copied:,} of {len(audited):,} audited images "
+            "are known to be copies.",
+            flush=True,
+        )
     rows = run_step(session, training_settings, stage, "matches", columns, audited=reference)
     searched = rows.filter(is_ok)
     if n_failed := len(rows) - len(searched):
@@ -159,6 +170,16 @@ def search_leaks(
         shared_names={} if identities.values else _find_shared_names(audited, searched),
         has_unit_split=has_unit_split,
     )
+
+
+def _plan_portions(training: Shards) -> list[str]:
+    """Return values of `dataset.slice`, each of which holds the images of the one before."""
+    portions: list[str] = []
+    n_images, n_slices = training.count_selected(), PORTION_GROWTH
+    while training.slice is None and n_images >= n_slices * MIN_PORTION_IMAGES:
+        portions.insert(0, f"0/{n_slices}")
+        n_slices *= PORTION_GROWTH
+    return portions
 
 
 def _sample_images_for_leak_search(data: Shards) -> list[ImageName]:

@@ -36,6 +36,7 @@ class AuditSetup:
         has_no_subjects: Whether the user has said that the images show no subjects.
         requirements: The setting `require`.
         checks: The import paths of the plugins' checks.
+        command: The words of the audit's command without secrets, or nothing for a call in Python.
     """
 
     dataset: str = ""
@@ -54,6 +55,7 @@ class AuditSetup:
     has_no_subjects: bool = False
     requirements: Mapping[str, Any] = field(default_factory=dict)
     checks: Sequence[str] = ()
+    command: Sequence[str] = ()
 
     @classmethod
     def load(cls, run: Storage, rows: pa.Table) -> Self:

@@ -29,6 +29,8 @@ def state_headline(verdict: Verdict) -> str:
 def describe_pending_steps(verdict: Verdict) -> list[str]:
     """Return the sentence on what a first answer lacks, or nothing for a whole verdict."""
     text = "This is a first answer. The searches for leaks, groups and shortcuts still follow."
+    if verdict.stored.manifest:
+        text = "This verdict is provisional. A leak from the training images would change it."
     return [text] if verdict.pending else []
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
 from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
@@ -18,8 +19,9 @@ from ..base.work import Work
 from ..base.work.class_matching import describe_surplus_classes
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
+from ..findings.manifest import read_manifest
 from ..findings.options import FindingsOptions
-from ..findings.results import NOT_SEARCHED, StoredFindings
+from ..findings.results import NOT_SEARCHED, StoredFindings, load_findings
 from ..findings.step_runner import SwitchingSession
 from ..findings.step_settings import build_step_settings
 from ..findings.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
@@ -34,6 +36,11 @@ from .remedies import forecast_probe
 from .requirements import check_required_names, read_requirements
 from .results import Verdict, build_verdict, count_failed_images
 
+MAX_IMAGES_BEFORE_VERDICT = 2000
+"""The search for copies follows a provisional verdict if there are more training images."""
+UNFINISHED_SEARCH_WARNING = (
+    "The search for copies of training images has not ended. Run the audit again to continue it."
+)
 MIN_GROUP_MISTAKES = 6
 """Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
 
@@ -106,7 +113,8 @@ class AuditSteps:
 
     Attributes:
         channels: The number of channels of the model's input.
-        on_first_answer: Receives what the first pass shows, unless the search is a repetition.
+        on_first_answer: Receives what the first pass shows, unless the search is a repetition, and
+            any provisional verdict.
         on_verdict: Called as soon as the stored rows give the whole verdict.
     """
 
@@ -122,16 +130,35 @@ class AuditSteps:
 
     def list_steps(self) -> list[Step]:
         """Return all steps in their order. A step without a title only reports."""
-        tests = [*TEST_STEPS, Step("", lambda _: self.on_verdict()), *LAST_STEPS]
+        leaks = Step("copies of training images" if self.data.training else "", self._search_leaks)
+        tests, last = TEST_STEPS, [Step("", lambda _: self.on_verdict()), *LAST_STEPS]
         if is_prediction_table(self.settings["model"]):
-            tests = [Step("", Search.finish_without_network)]
+            tests, last = [Step("", Search.finish_without_network)], []
+        if self._searches_leaks_last:
+            last = [Step("", self._give_provisional_verdict), leaks, *last]
+            leaks = Step("", _ignore_siblings)
         return [
             *FIRST_STEPS,
             Step("", self._give_first_answer),
-            Step("copies of training images" if self.data.training else "", self._search_leaks),
+            leaks,
             Step("groups of similar images", self._group_by_look),
             *tests,
+            *last,
         ]
+
+    @cached_property
+    def _searches_leaks_last(self) -> bool:
+        """Whether the training images are so many that a provisional verdict comes first.
+
+        A stored audit keeps its order, on which its samples for the tests of shortcuts depend.
+        """
+        if previous := read_manifest(Storage(self.settings["out"])):
+            return bool(self.data.training) and previous.get("ignores_siblings", False)
+        if not self.data.training:
+            return False
+        first = {**self.data.training, "limit": MAX_IMAGES_BEFORE_VERDICT + 1, "seed": None}
+        n_images = build_dataset({**self.settings, "dataset": first}).count_selected()
+        return n_images > MAX_IMAGES_BEFORE_VERDICT
 
     def record_leaks(self, stage: str = "Leaks") -> None:
         """Search any training images for copies of audited ones, and store the result."""
@@ -170,12 +197,37 @@ class AuditSteps:
         steps = self.list_steps()[len(FIRST_STEPS) : -len(LAST_STEPS)]
         self.on_first_answer(replace(verdict, pending=[step.title for step in steps if step.title]))
 
+    def _give_provisional_verdict(self, search: Search) -> None:
+        run = search.runner.run
+        options = AggregationOptions(
+            confidence=search.options.confidence, plugins=self.settings["plugins"]
+        )
+        stored = load_findings(run, options)
+        if len(stored.evidence):
+            n_failed = count_failed_images(run, stored)
+            verdict = build_verdict(run.out, stored.evidence, stored, options, n_failed, self.setup)
+            self.on_first_answer(replace(verdict, pending=["copies of training images"]))
+
     def _search_leaks(self, search: Search) -> None:
         self.record_leaks(search.runner.stage)
         search.select_independent_images()  # The copies of one training image are one unit.
 
     def _group_by_look(self, search: Search) -> None:
+        if not self.has_searched_leaks:  # If that search is interrupted, the set-up says so.
+            unfinished = [*self.setup.warnings, UNFINISHED_SEARCH_WARNING]
+            replace(self.setup, warnings=unfinished).save(search.runner.run)
         record_looks(self.session, self.settings, search)
+        if len(search.evidence):
+            stored = AuditSetup.load(search.runner.run, search.evidence)
+            self.setup = replace(
+                self.setup, looks=stored.looks, backbone_forecast=stored.backbone_forecast
+            )
+
+
+def _ignore_siblings(search: Search) -> None:
+    """Let the tests of shortcuts use the same images before and after the search for copies."""
+    search.manifest["ignores_siblings"] = True
+    search.select_independent_images()
 
 
 def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search: Search) -> None:

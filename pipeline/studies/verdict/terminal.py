@@ -7,6 +7,7 @@ from itertools import islice
 from ...analysis.report.tables import format_text_table
 from ..findings.coverage import describe_untested_contexts
 from .checks.base import Problem, Status
+from .checks.shortcuts import advise_on_budget
 from .next_steps import list_advice
 from .results import Verdict
 from .sentences import TEXT_WIDTH, describe_pending_steps, state_headline
@@ -25,7 +26,9 @@ STATUS_WORDS: dict[Status, str] = {
 
 def format_screen(verdict: Verdict) -> str:
     """Return the headline, the problems, the worst classes, the checks and the next steps."""
-    title = "First answer" if verdict.pending else "Verdict"
+    title = "Verdict"
+    if verdict.pending:
+        title = "Provisional verdict" if verdict.stored.manifest else "First answer"
     lines = [f"{title} on {verdict.model}: {state_headline(verdict)}"]
     lines += _format_problems(verdict.problems)
     lines += describe_pending_steps(verdict)
@@ -39,7 +42,8 @@ def format_screen(verdict: Verdict) -> str:
     repairs = [step for step in advice if step.command.startswith("pixel-quorum repair")]
     preferred = repairs[::-1] if verdict.assessment.is_valid else []
     steps = {step.text: step for step in (advice[0], *preferred, *advice)}
-    return "\n".join([*lines, *map(_format_step, islice(steps.values(), MAX_STEPS))])
+    shown = {x.text: x for x in (*islice(steps.values(), MAX_STEPS), *advise_on_budget(verdict))}
+    return "\n".join([*lines, *map(_format_step, shown.values())])
 
 
 def _format_problems(problems: Sequence[Problem]) -> list[str]:

@@ -289,9 +289,10 @@ def test_rounded_weights_give_the_same_output_for_the_mean_input(groups):
     torch.testing.assert_close(torch.conv2d(x_CHW, weight, bias_O, groups=groups), conv(x_CHW))
 
 
-def test_padding_is_less_than_half_on_a_gpu_and_fixed_on_a_cpu():
+def test_a_gpu_gets_one_call_with_little_padding_and_a_cpu_fixed_calls():
     for n_rows in range(1, 400):
-        assert n_rows <= sum(plan_call_sizes(n_rows, 50, torch.device("cuda"))) < 2 * n_rows
+        (size,) = plan_call_sizes(n_rows, 197, torch.device("cuda"))
+        assert n_rows <= size < 1.125 * n_rows
         assert set(plan_call_sizes(n_rows, 50, torch.device("cpu"))) == {8}
 
 

@@ -426,3 +426,12 @@ def test_stopped_run_counts_only_durable_rows_as_computed(make_driver, monkeypat
     assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
         outcome.error
     )
+
+
+def test_a_node_gives_images_only_to_as_many_actors_as_its_memory_allows(make_driver):
+    driver = make_driver(images=400, actors=4, ready=False)
+    for name, node in zip(driver.pool.members, ["small", "small", "small", "other"], strict=True):
+        deliver_result(driver, name, "begin", (8, node, "host", "", 2))
+    driver._tick()
+    has_images = [bool(driver.schedule.states[name].held) for name in driver.pool.members]
+    assert has_images == [True, True, False, True]

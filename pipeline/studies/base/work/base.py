@@ -183,6 +183,16 @@ class Work:
         """
         return self.forwards_per_row * len(requested)
 
+    def release_device_memory(self) -> None:
+        """Free what the work has put on a GPU besides the model. A worker calls this at the end."""
+
+    def estimate_worker_bytes(self) -> int:
+        """Estimate the memory that a worker needs besides its model, once it gets an image.
+
+        A host gives images only to as many of its workers as its free memory allows.
+        """
+        return 0
+
     def measure_smallest_request(self) -> tuple[int, int]:
         """Measure the smallest request that an image sends to the engine. It may run the model.
 

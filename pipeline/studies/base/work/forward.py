@@ -7,7 +7,7 @@ from torch import Tensor
 
 from ....inference.engine import ForwardCounter, ObjectRows
 from ....inference.engine.device import to_device, to_host
-from ....inference.masking import WholeImageProgram
+from ....inference.masking import WholeImageProgram, count_image_tokens
 from ....models import Model
 
 CPU_BUDGET_FACTOR = 3
@@ -28,7 +28,11 @@ class SmallBatchProgram(WholeImageProgram):
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Return the tokens of the batch budget that each image takes."""
         factor = CPU_BUDGET_FACTOR if model.device.type == "cpu" else 1
-        return factor * super().lengths(model, rows)
+        return factor * self.count_tokens(model)
+
+    def count_tokens(self, model: Model) -> int:
+        """Count the tokens of one row. A program that runs another network counts those instead."""
+        return count_image_tokens(model)
 
 
 @dataclass(frozen=True)

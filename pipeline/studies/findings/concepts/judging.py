@@ -20,6 +20,7 @@ def judge_concepts(
     postponed_rows: Sequence[Row] = (),
     n_other_tests: int = 0,
     corrects_contexts_apart: bool = False,
+    n_unreached_contexts: int = 0,
 ) -> list[Concept]:
     """Estimate the effects of all contexts and concepts, and correct for the number of tests.
 
@@ -32,8 +33,9 @@ def judge_concepts(
         marks: The role that the user has given to concepts, by their ID.
         confidence: The confidence level of the intervals.
         postponed_rows: The rows of the step `object_concepts`.
-        n_other_tests: The number of swaps, which belong to the same family of tests.
+        n_other_tests: The further tests of the same family: the swaps, and all unreached tests.
         corrects_contexts_apart: Whether the contexts are corrected only for each other.
+        n_unreached_contexts: The contexts that a budget has not covered.
 
     Returns:
         The contexts, and the concepts that some image has, by class.
@@ -65,7 +67,9 @@ def judge_concepts(
         contexts = [concept for concept in concepts if isinstance(concept, Context)]
         apart = {
             context.id: context
-            for context in add_p_values(contexts, count_hypothesis_tests(contexts))
+            for context in add_p_values(
+                contexts, count_hypothesis_tests(contexts) + n_unreached_contexts
+            )
         }
         concepts = [apart.get(concept.id, concept) for concept in concepts]
     return _add_suspicion(concepts)

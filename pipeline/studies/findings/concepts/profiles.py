@@ -32,6 +32,7 @@ from .work import ClassImages
 
 N_DIRECTION_PAIRS = 32
 
+MAX_PASSES_PER_MISTAKE = 5
 N_CUT_OUTS = 4
 """A concept is named from one picture with this many cut-outs, two in each row."""
 
@@ -42,6 +43,11 @@ CUT_OUT_SIDE = 112
 
 MIN_NAME_LOG_ODDS = -8.0
 """If no word fits better than this, the concept gets no name."""
+
+
+def bound_profile_passes(n_mistakes: int) -> int:
+    """Return the most passes for one concept's direction, and for its edits of real mistakes."""
+    return 2 * N_DIRECTION_PAIRS + MAX_PASSES_PER_MISTAKE * n_mistakes
 
 
 @dataclass(frozen=True, kw_only=True)

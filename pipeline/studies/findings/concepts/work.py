@@ -46,6 +46,19 @@ CPU = torch.device("cpu")
 _ENCODER_LOCK = threading.Lock()
 
 
+def bound_context_passes(group: Group) -> int:
+    """Return the most passes that the test of a class's context can ask for."""
+    return 2 * len(group["tried"]) + 1
+
+
+def bound_concept_passes(group: Group, n_concepts: int) -> int:
+    """Return the most passes that finding and testing a class's concepts can ask for."""
+    n_images = len(group["tried"])
+    limits = (MAX_PAIRS["alone"], MAX_EXTENDED_PAIRS, MAX_EXTENDED_PAIRS)
+    n_pairs = sum(min(limit, n_images - n_images // 2) for limit in limits)
+    return n_images + 1 + n_concepts * (len(limits) * PILOT_IMAGES + 2 * n_pairs)
+
+
 class ClassImages:
     """The images of one class, and the donors and hosts of its tests, which are read on demand.
 
@@ -254,7 +267,9 @@ class ConceptWork(ClassWork):
         components_QD = fit_components(torch.stack(maps[: len(maps) // 2]), self.n_concepts)
         strength_IQhw = torch.stack([measure_strengths(map_Dhw, components_QD) for map_Dhw in maps])
         del maps
-        probe = ClassProbe(self.model, image.group["predicted"], cost)
+        probe = ClassProbe(
+            self.model, image.group["predicted"], cost, n_requested=len(image.members)
+        )
         blank = yield from self._classify_blank(probe)
         rows: list[Row] = []
         for facet in facets:
@@ -266,7 +281,7 @@ class ConceptWork(ClassWork):
                 row["pairs"] = yield from self._plan_tests(probe, image, row)
             if not _is_object(row):
                 row["pairs"] = yield from self._run_tests(probe, image, row)
-            rows.append(row | blank | probe.cost | {"component": components_QD[number]})
+            rows.append(row | blank | probe.budgeted_cost | {"component": components_QD[number]})
             probe = ClassProbe(self.model, probe.target)  # Each row has its own cost.
         return rows
 

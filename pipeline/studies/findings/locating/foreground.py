@@ -7,7 +7,7 @@ also encode their position, so the probe learns from images that are shifted cyc
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Any, ClassVar
 
 import numpy as np
@@ -26,6 +26,7 @@ from ...base.work import Row
 from ...base.work.forward import SmallBatchProgram, stack_on_device
 from ..concepts.work import SHEET_TILES
 from ..features import DEFAULT_ENCODER, ENCODER_SIDE_PIXELS, encode_pixels, load_encoder
+from ..helper_networks import get_helper_network
 from ..rows import METHOD, ImageRecord
 from ..sampling import MAX_OBJECT_SHARE
 from ..tiles import encode_tile
@@ -45,16 +46,18 @@ MIN_HIDDEN_PROBABILITY = 0.3
 N_PILOT_IMAGES, MIN_PILOT_MASKS = 16, 4
 """A class is given up if fewer of its first images have a trusted mask."""
 
-_get_encoder = lru_cache(maxsize=1)(load_encoder)
-
 
 @dataclass(frozen=True)
 class _PatchProgram(SmallBatchProgram):
     """Answers with unit features (h, w, D) for each image (3, H, W) with values from 0 to 1."""
 
+    def count_tokens(self, model: Model) -> int:
+        """Count the encoder's patches."""
+        return GRID**2
+
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
         """Run the encoder on the model's device, on a few images at a time."""
-        encoder = _get_encoder(DEFAULT_ENCODER, model.device)
+        encoder = get_helper_network(load_encoder, DEFAULT_ENCODER, model.device)
         portions = stack_on_device(model, pieces).split(IMAGES_PER_REQUEST)
         maps_BDhw = torch.cat([encode_pixels(encoder, portion) for portion in portions])
         return to_host(normalize(maps_BDhw.float()).permute(0, 2, 3, 1))

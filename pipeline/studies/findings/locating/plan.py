@@ -39,6 +39,10 @@ That happens to 0.2% of the classes whose true rate is `MIN_FOUND_SHARE`.
 """
 
 
+_OPTIONAL_STEP = {"max_failed": 1.0, "retry": "failed"}
+"""A worker may be unable to download a network that the driver has. The audit then goes on."""
+
+
 @dataclass
 class ObjectSearch:
     """The search for the objects of a dataset without boxes.
@@ -88,7 +92,9 @@ class ObjectSearch:
             for group in groups:
                 self._add_problem(group, f"Foregrounds need {DEFAULT_ENCODER} from the hub.")
             return
-        self.runner.run_on_groups("foregrounds", groups, [])
+        step_file = self.runner.write_group_file(groups, [])
+        firsts = [group["tried"][0] for group in groups]
+        self.runner.run_on_images("foregrounds", firsts, step_file, **_OPTIONAL_STEP)
         rows = self.runner.read_rows("foregrounds").to_pylist()
         foregrounds = {row["finding"]: row["foregrounds"] for row in rows}
         for group in groups:
@@ -126,7 +132,10 @@ class ObjectSearch:
         label, n_sampled = group["predicted"], len(group["tried"])
         shares = [entry["share"] for entry in foregrounds[:n_sampled] if entry]
         if len(shares) < MIN_FOUND_SHARE * n_sampled:
-            self._add_problem(group, "No clear foreground was found without a name either.")
+            failure = "" if foregrounds else self._explain_failure("foregrounds")
+            self._add_problem(
+                group, failure or "No clear foreground was found without a name either."
+            )
             return
         if sum(share < MAX_OBJECT_SHARE for share in shares) < self._count_testable()[label]:
             return
@@ -164,6 +173,12 @@ class ObjectSearch:
             for label, entry in classes
             if not entry["problem"] and not entry.get("is_foreground")
         }
+
+    def _explain_failure(self, step: str) -> str:
+        """Return a sentence with the error of one failed row of a step, or an empty string."""
+        fingerprint = self.runner.manifest.get(step)
+        errors = self.runner.run.read(["error"], fingerprint=fingerprint, status="failed")["error"]
+        return f"A worker failed to locate the objects: {errors[0]}" if len(errors) else ""
 
     def _reject_class(self, label: int, problem: str) -> None:
         """Record why a class gets no boxes."""
@@ -236,11 +251,14 @@ class ObjectSearch:
             for label, phrase in self._phrases.items()
         ]
         model = self.options.image_text_model
-        self.runner.run_on_groups("phrases", groups, [], image_text_model=model)
+        step_file = self.runner.write_group_file(groups, [], image_text_model=model)
+        firsts = [group["tried"][0] for group in groups]
+        self.runner.run_on_images("phrases", firsts, step_file, **_OPTIONAL_STEP)
         rows = self.runner.read_rows("phrases").to_pylist()
         problems = {row["prediction"]: row["object_error"] for row in rows}
+        failure = self._explain_failure("phrases") or "The check of the class's name has failed."
         for label in self._phrases:
-            if problem := problems.get(label, "The check of the class's name has failed."):
+            if problem := problems.get(label, failure):
                 self._reject_class(label, problem)
 
     def _detect_and_reject_unreliable_classes(
@@ -260,7 +278,10 @@ class ObjectSearch:
                 n_tried = len(samples[label][:n_images])
                 if n_found[label] < min_share * n_tried:
                     counts = f"{n_found[label]} of {n_tried} images"
-                    self._reject_class(label, f"The detector finds “{phrase}” in only {counts}.")
+                    problem = f"The detector finds “{phrase}” in only {counts}."
+                    self._reject_class(
+                        label, f"{problem} {self._explain_failure('objects')}".strip()
+                    )
             if not self._has_two_classes():
                 return
         trusted = self._phrases
@@ -275,7 +296,7 @@ class ObjectSearch:
         if not images:
             return {}
         step_file = self.runner.write_step_file(detector=self.options.detector, phrases=phrases)
-        self.runner.run_on_images(step, images, step_file)
+        self.runner.run_on_images(step, images, step_file, **_OPTIONAL_STEP)
         columns = ["shard", "key", "label", "boxes", "object_share"]
         rows = self.runner.read_rows(step).select(columns).drop_null().to_pylist()
         wanted = {(image.shard, image.key) for image in images}

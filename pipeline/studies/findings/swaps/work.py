@@ -120,7 +120,7 @@ class SwapWork(GroupWork):
                 for pair in self.iter_pairs(kind, flipped[:SHEET_TILES])
             ],
         }
-        return [row | probe.cost]
+        return [row | probe.budgeted_cost]
 
     def iter_pairs(self, kind: ShortcutKind, trios: Sequence[Sequence[int]]) -> Iterator[ImagePair]:
         """Build the edited image and the control of each trio."""

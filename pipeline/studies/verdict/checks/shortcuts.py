@@ -9,12 +9,18 @@ from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, zip_longest
-from typing import Any
+from typing import Any, ClassVar
 
 from ....core.system.counts import format_count
-from ...findings.coverage import describe_untested_contexts
+from ...findings.coverage import (
+    OUT_OF_BUDGET,
+    describe_budget,
+    describe_unreached_tests,
+    describe_untested_contexts,
+)
 from ...findings.locating.phrases import may_need_another_phrase
 from ...findings.manifest import get_located
+from ...findings.options import NO_BUDGET
 from ...findings.results import AnyFinding, StoredFindings
 from ...findings.rows import BOXES_FILE
 from ...findings.swaps.edge import Edge as EdgeKind
@@ -36,6 +42,8 @@ class ShortcutCheck(Check):
     """The base of the checks that each cover one family of findings."""
 
     section = "Why?"
+    steps: ClassVar[Sequence[str]] = ()
+    """The steps of the search whose unreached tests leave this check not tested."""
 
     @abstractmethod
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -58,9 +66,14 @@ class ShortcutCheck(Check):
         details = [_state_findings(verdict, findings) for findings in by_subject.values()]
         return CheckResult(
             problems=[_weigh_findings(verdict, findings) for findings in by_subject.values()],
-            reason="" if by_subject else self.explain_gap(stored),
+            reason="" if by_subject else self._explain_budget(stored) or self.explain_gap(stored),
             details=truncate_statements(details, "findings.csv"),
         )
+
+    def _explain_budget(self, stored: StoredFindings) -> str:
+        unreached = describe_unreached_tests(stored.manifest)
+        phrases = [unreached[step] for step in self.steps if step in unreached]
+        return f"The budget did not cover {' or '.join(phrases)}." if phrases else ""
 
 
 class Backgrounds(ShortcutCheck):
@@ -86,10 +99,11 @@ class Backgrounds(ShortcutCheck):
             *(result.details if stored.findings else [Statement(stored.verdict)]),
             *truncate_statements(list(map(Statement, untested)), "report/verdict.json"),
         ]
-        return replace(result, details=details, advice=_advise_on_boxes(verdict))
+        advice = [*advise_on_budget(verdict), *_advise_on_boxes(verdict)]
+        return replace(result, details=details, advice=advice)
 
     def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
-        """Return the keys `findings`, for all families, and `contexts_not_tested`."""
+        """Return the keys `findings`, for all families, `budget` and `contexts_not_tested`."""
         return {
             "findings": [
                 {"class": verdict.name_class(finding.target)}
@@ -97,6 +111,11 @@ class Backgrounds(ShortcutCheck):
                 | {"statement": describe_finding(verdict, finding)}
                 for finding in verdict.findings
             ],
+            "budget": {
+                "passes": verdict.stored.manifest.get("budget"),
+                "spent": verdict.stored.manifest.get("spent"),
+                "not_covered": list(describe_unreached_tests(verdict.stored.manifest).values()),
+            },
             "contexts_not_tested": [
                 {"class": verdict.name_class(target), "reason": reason}
                 for target, reason in verdict.stored.untested_contexts.items()
@@ -109,10 +128,24 @@ class Marks(ShortcutCheck):
 
     name = "marks"
     title = "reliance on stamps and tints"
+    steps = ("screenings", "trials")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the cues."""
         return stored.cues
+
+    def run(self, verdict: Measurements) -> CheckResult:
+        """Add a suspected risk if a promising cue got no trial, and no other is a finding."""
+        result = super().run(verdict)
+        n_open = verdict.stored.manifest.get("open_candidates")
+        if result.problems or not n_open:
+            return result
+        text = (
+            f"A mark or a colour of {format_count(n_open, 'groups')} of images has moved the "
+            "scores in a quick screening. The budget did not cover its test."
+        )
+        problem = Problem(severity="risk", title="a suspected mark is not tested", text=text)
+        return replace(result, problems=[problem])
 
     def explain_gap(self, stored: StoredFindings) -> str:
         """Say so if no group of images was large enough for a test."""
@@ -125,6 +158,7 @@ class Edge(ShortcutCheck):
 
     name = "edge"
     title = "reliance on the edge"
+    steps = ("swaps",)
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the tests of the edge."""
@@ -140,6 +174,7 @@ class OtherShortcuts(ShortcutCheck):
 
     name = "other_shortcuts"
     title = "reliance on other things"
+    steps = ("concepts", "swaps")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the concepts, and the tests of plugins' kinds."""
@@ -243,6 +278,16 @@ def _abridge(verdict: Measurements, finding: AnyFinding) -> str:
     return f"{quote_class(verdict, finding.target)} ({'; '.join(details)})"
 
 
+def advise_on_budget(verdict: Measurements) -> list[Statement]:
+    """Return what the budget has left out, with the command that continues from the stored rows."""
+    if not (gap := describe_budget(verdict.stored.manifest)):
+        return []
+    setting = f"findings.budget={NO_BUDGET}"
+    words = [word for word in verdict.setup.command if not word.startswith("findings.budget=")]
+    action = "To continue from the stored rows, " + ("run:" if words else "repeat the audit with:")
+    return [Statement(f"{gap} {action}", shlex.join([*words, setting]))]
+
+
 def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
     """Return how to get the untested contexts tested, and how to check located boxes."""
     stored = verdict.stored
@@ -257,7 +302,7 @@ def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
         advice.append(Statement(text))
     if stored.manifest.get("object_problems"):
         advice.append(Statement("Correct the boxes or masks as described above, and audit again."))
-    elif stored.untested_contexts and not uses_boxes:
+    elif set(stored.untested_contexts.values()) - {OUT_OF_BUDGET} and not uses_boxes:
         text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
         problems = {int(label): entry["problem"] for label, entry in located["classes"].items()}
         targets = [label for label in problems if may_need_another_phrase(problems[label])]
