@@ -32,6 +32,10 @@ def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Summarise the evidence, the removal sets and the controls of a run."""
     aggregate = aggregate_audit_rows(run, options)
     summaries = aggregate.summaries
+    if any(settings["evidence"].get("images") for settings in run.list_settings()):
+        # The mistakes were chosen first, so the accuracy of these images says nothing.
+        unknown = dict.fromkeys(("accuracy", "accuracy_low", "accuracy_high"), math.nan)
+        summaries = [{**summary, **unknown} for summary in summaries]
     return StudySummary(
         run=run,
         name="audit",

@@ -4,6 +4,7 @@ import json
 import shlex
 from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
 import yaml
 
@@ -91,4 +92,5 @@ def test_the_evidence_of_a_few_images_begins_with_the_mistakes(project):
     rows = RunDir("run", AUDIT_ROWS).read().to_pylist()
     assert len(rows) == 6 and sum(row["label"] != row["prediction"] for row in rows) == 4
     assert json.loads(Path("run/report/verdict.json").read_text())["images"] == 48
+    assert pq.read_table("run/audit.parquet")["accuracy"].is_null(nan_is_null=True)[0].as_py()
     assert yaml.safe_load(Path("run/config.yaml").read_text())["dataset"]["keys"] is None
