@@ -44,7 +44,7 @@ RECOMMENDED = {
     "integrated_gradients lrp "
     "legrad chefer",
 }
-"""Presets to start with. They come first on their page, in the order of docs/choosing.md."""
+"""Presets to start with. Their page lists them first, ordered as in docs/attribution-methods.md."""
 
 PAPERS = {
     "dataset": "composite digits setsum",

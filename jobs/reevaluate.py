@@ -10,7 +10,7 @@ status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with 
 The accuracy is tested overall, for each class or label and for each failure group, and so are the
 verdict's other metrics. The findings of a baseline are tested again, and a shortcut that returns or
 grows is a regression. The baseline may also be the directory of an audit. If that audit has judged
-a table of predictions, model.weights names the new table. See docs/comparing.md.
+a table of predictions, model.weights names the new table. See docs/regression-checks.md.
 """
 
 import dataclasses

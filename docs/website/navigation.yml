@@ -9,13 +9,13 @@ subtrees:
   - caption: Guides
     entries:
       - file: docs/verdict.md
-      - file: docs/findings.md
-      - file: docs/predictions.md
+      - file: docs/spurious-correlations.md
+      - file: docs/prediction-evidence.md
       - file: docs/repair.md
-      - file: docs/comparing.md
+      - file: docs/regression-checks.md
       - file: docs/datasets.md
       - file: docs/models.md
-      - file: docs/choosing.md
+      - file: docs/attribution-methods.md
       - file: docs/running.md
       - file: docs/clusters.md
       - file: docs/extending.md

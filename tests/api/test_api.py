@@ -26,7 +26,7 @@ from tests.support.processes import ROOT
 
 SNIPPETS = [
     code
-    for page in ("README.md", "docs/choosing.md")
+    for page in ("README.md", "docs/attribution-methods.md")
     for code in re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
     if "import explain" in code
     and "phrase=" not in code  # tests/inference/answers runs those with a phrase.

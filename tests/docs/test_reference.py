@@ -44,7 +44,7 @@ def test_settings_are_read_with_their_comments(tmp_path):
 
 
 def test_the_manual_and_the_reference_recommend_the_same_methods():
-    page = (ROOT / "docs" / "choosing.md").read_text()
+    page = (ROOT / "docs" / "attribution-methods.md").read_text()
     section = page.partition("## Recommended methods")[2].partition("\n## ")[0]
     first_cells = re.findall(r"^\|([^|]+)", section, re.MULTILINE)
     listed = re.findall(r"`(\w+)`", "".join(first_cells))
