@@ -299,7 +299,7 @@ def cell(text: str) -> str:
 
 
 HANDWRITTEN = {
-    "rules": "the rules and thresholds of verdicts, findings, evidence, repairs and nightly checks",
+    "rules": "the thresholds of verdicts, shortcuts, evidence, repairs and regression checks",
     "data-formats": "folders, lists, boxes, masks, images, tars and archives",
     "model-formats": "checkpoints, adapters, exported networks, and models without classes",
     "attribution": "how attribution methods work, and the statistics that compare them",

@@ -26,6 +26,7 @@ subtrees:
       - file: docs/fig3.ipynb
   - caption: Reference
     entries:
+      - file: docs/glossary.md
       - file: docs/api.md
       - file: docs/api-plugins.md
       - file: docs/reference.md
