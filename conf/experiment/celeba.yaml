@@ -1,7 +1,7 @@
 # jobs: evaluate, plan, check
 # The comparison of cub.yaml for a classifier of one attribute of CelebA, on 50 test faces with the
 # attribute and 50 without it.
-# docs/papers.md has the commands that pack the images and train the head.
+# docs/pipeline.md has the commands that pack the images and train the head.
 defaults:
   - cub
   - override /dataset: celeba

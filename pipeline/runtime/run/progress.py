@@ -105,7 +105,8 @@ class Progress(AbstractContextManager["Progress"]):
             phrases += _list_remarks(status, self._estimator, self.unit)
         else:
             phrases = [f"indexing shards: {status.images} images found"]
-        if not status.is_complete and not (status.done and self._estimator.remaining_s):
+        has_estimate = status.done and self._estimator.remaining_s and self.unit == "images"
+        if not status.is_complete and not has_estimate:
             phrases.append(f"{now - self.started:.0f} s so far")
         line = self._prepend_stage(", ".join(phrases))
         if line != self._last_line:
@@ -224,6 +225,14 @@ def _format_count(status: Status, unit: str) -> str:
     return f"{status.done}/{status.images}{'' if status.total_is_known else ' or more'} {unit}"
 
 
+def _format_passes(status: Status, *, is_estimated: bool) -> str:
+    """Return the passes so far, with their share of the run unless its estimate is exceeded."""
+    text = f"forward passes: {status.counters.forwards:,}"
+    if is_estimated and status.counters.forwards < status.forwards:
+        text += f" (about {100 * status.counters.forwards // status.forwards} % of all)"
+    return text
+
+
 def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[str]:
     """Return phrases on the remaining time, the finished runs of a sweep, and anything unusual.
 
@@ -233,12 +242,13 @@ def _list_remarks(status: Status, estimator: RateEstimator, unit: str) -> list[s
     if status.total_is_known and status.done < status.images:
         if status.in_flight and estimator.rate:
             remarks.append(f"{status.in_flight} in progress")
-        if estimator.remaining_s:
+        # The passes of a class or a group are only a guess, because its tests can end early.
+        if estimator.remaining_s and unit == "images":
             remarks.append(f"{format_duration_range(*estimator.remaining_s)} to go")
         elif not status.counters.forwards and not status.done:
             remarks.append("starting")
-        elif not status.done:
-            remarks.append(f"forward passes: {status.counters.forwards:,}")
+        elif not status.done or unit != "images":
+            remarks.append(_format_passes(status, is_estimated=unit == "images"))
     if status.cells:
         n_done = sum(cell.done >= cell.rows for cell in status.cells)
         remarks.append(f"{n_done}/{len(status.cells) + status.pending_cells} cells")

@@ -61,7 +61,9 @@ def test_a_log_gets_two_lines_a_minute_and_the_first_failure_at_once():
     run.advance(**make_status(done=1, forwards=260, failures={"no image": 1}))
     start, early, later, failure = run.lines
     assert start == "indexing shards: 5 images found, 0 s so far"
-    assert early == "0/8 images, 2 in progress, forward passes: 118, 30 s so far"
+    assert (
+        early == "0/8 images, 2 in progress, forward passes: 118 (about 14 % of all), 30 s so far"
+    )
     assert later.startswith("1/8 images, 12 %, ") and later.endswith(" to go")
     assert failure.endswith("to go, 1 row failed: no image (1)")
 
@@ -71,7 +73,7 @@ def test_a_step_about_classes_counts_classes_and_names_no_image():
     run.progress.unit, run.progress.stage = "classes", "Context"
     for step in range(1, 30):
         run.advance(2, **make_status(done=1, forwards=25 * step), slowest=("s.tar/17", 95.0))
-    assert run.lines[-1].startswith("Context: 1/8 classes, ")
+    assert run.lines[-1].startswith("Context: 1/8 classes, ") and "to go" not in run.lines[-1]
     assert ", one of the classes has been running for 95 s" in run.lines[-1]
 
 
@@ -99,7 +101,10 @@ def test_the_percentage_agrees_with_the_count_and_is_a_hundred_only_at_the_end()
     run = SimulatedRun()
     run.advance(seconds=0, **make_status(forwards=1))
     run.advance(seconds=30, **make_status(forwards=712))
-    assert run.lines[-1] == "0/8 images, 2 in progress, forward passes: 712, 30 s so far"
+    assert (
+        run.lines[-1]
+        == "0/8 images, 2 in progress, forward passes: 712 (about 89 % of all), 30 s so far"
+    )
     run.advance(seconds=30, **make_status(images=1000, done=999, in_flight=1, forwards=900))
     assert run.lines[-1] == "999/1000 images, 99 %, 1 in progress, 60 s so far"
 
