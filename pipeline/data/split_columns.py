@@ -21,7 +21,7 @@ MAX_SPLITS = 20
 
 _FLAG_COLUMN = re.compile(r"is(?:(train)(?:ing)?|(test)|(val)(?:id|idation)?)(?:image|set)?")
 """Matches a column of yes and no, such as fastai's `is_valid` or CUB's `is_training_image`."""
-_FLAGS = dict.fromkeys(("1", "true", "yes"), True) | dict.fromkeys(("0", "false", "no"), False)
+_FLAGS = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
 _FOLD_COLUMN = re.compile(
     r"(k|cv|val|strat|stratified)?fold(id|idx|index|no|num|number)?|split(id)?|partition"
 )

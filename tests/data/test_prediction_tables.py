@@ -172,3 +172,8 @@ def test_a_column_of_predictions_is_never_the_label():
     columns["y_true"] = [NAMES[x] for x in LABEL_N]
     model, _ = load(columns, "val/all.csv", dataset="val/all.csv", model={"prediction": "class"})
     assert look_up(model)[0] == PREDICTION_N.tolist()
+
+
+def test_a_threshold_needs_scores():
+    with pytest.raises(UsageError, match="A threshold needs scores"):
+        load({"path": PATHS, "pred": PREDICTION_N}, threshold=0.3)

@@ -27,6 +27,7 @@ from ...analysis.statistics.units import ImageName
 from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..base import StudySummary
+from ..findings.coverage import describe_unreached_tests
 from .results import Verdict
 from .sentences import list_warnings, state_headline
 
@@ -66,7 +67,7 @@ class Candidate:
         group_errors = [group.error_rate.value for group in verdict.failure_groups]
         class_rates = [rate.value for rate in verdict.class_accuracies.values()]
         losses = [finding.cost[0] for finding in verdict.findings]
-        is_loss_known = bool(verdict.stored.manifest) and all(x.stress for x in verdict.findings)
+        is_loss_known = _was_searched(verdict) and all(x.stress for x in verdict.findings)
         record = {
             "checkpoint": name,
             "out": redact_secrets(verdict.out),
@@ -193,3 +194,10 @@ def _build_section(table: Table, sentences: Sequence[str], *_: object) -> Sectio
         models=[],
         datasets=[],
     )
+
+
+def _was_searched(verdict: Verdict) -> bool:
+    """Return whether all backgrounds, edges and suspected marks that can be tested were tested."""
+    manifest = verdict.stored.manifest
+    has_gaps = not {"context", "swaps", "trials"}.isdisjoint(describe_unreached_tests(manifest))
+    return bool(manifest) and "not_searched" not in manifest and not has_gaps

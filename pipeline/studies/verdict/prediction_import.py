@@ -59,7 +59,7 @@ class ImportedPredictions(NamedTuple):
 
 
 def import_predictions(settings: Mapping[str, Any]) -> ImportedPredictions:
-    """Read the table that `model` names. Only `dataset`, `out` and `label_check` are used besides.
+    """Read the table that `model` names. The settings are those of an audit or a night.
 
     Raises:
         UsageError: If it cannot be read, fits no image, or seems to have another order of classes.
@@ -79,6 +79,11 @@ def import_predictions(settings: Mapping[str, Any]) -> ImportedPredictions:
     names, label_n = read_dataset_names(data), data.read_labels()
     n_labels = len(names) or int(label_n.max(initial=-1)) + 1
     outputs = build_outputs(table, names, n_labels, loader.output)
+    if settings.get("threshold") is not None and outputs.logits_NK is None:
+        raise UsageError(
+            f"threshold={settings['threshold']}: A threshold needs scores, but {path} has only "
+            "predicted classes. Add the scores to the table, or remove threshold."
+        )
     match = match_rows(table.images, outputs, data)
     if not match.images:
         raise _build_mismatch_error(loader.name, table, match, data)

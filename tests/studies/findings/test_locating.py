@@ -3,6 +3,7 @@
 import io
 import itertools
 import json
+import weakref
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -15,8 +16,11 @@ from timm.data.constants import OPENAI_CLIP_MEAN, OPENAI_CLIP_STD
 from pipeline.api import load_findings
 from pipeline.core.storage import Storage
 from pipeline.core.system.csv_text import parse_csv
+from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.game import drive_coroutine
+from pipeline.studies.findings import image_text
+from pipeline.studies.findings.helper_networks import get_helper_network, release_helper_network
 from pipeline.studies.findings.image_text import detect_objects, load_network, match_texts
 from pipeline.studies.findings.locating.detection import drop_enclosed_boxes
 from pipeline.studies.findings.locating.phrases import (
@@ -257,3 +261,29 @@ def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, cap
         search.located["classes"][str(label)] = {"phrase": phrase, "problem": None}
     assert search._prepare_networks() is None
     assert list(search._phrases) == [0] and "Remove 1 of its words" in capsys.readouterr().out
+
+
+@pytest.mark.thorough
+def test_a_worker_that_cannot_load_the_detector_leaves_the_rest_of_the_verdict(scenes, monkeypatch):
+    def refuse(name, image, phrase):
+        raise UsageError("The hub does not answer.")
+
+    monkeypatch.setattr("pipeline.studies.findings.locating.detection.detect_objects", refuse)
+    monkeypatch.setattr(ObjectSearch, "_prepare_networks", lambda _: None)
+    monkeypatch.setattr(ObjectSearch, "_check_phrases", lambda *_: None)
+    monkeypatch.setattr(ObjectSearch, "locate_foregrounds", lambda *_: None)
+    verdict = audit()
+    assert verdict["accuracy_n"] == 2 * N_PER_CLASS
+    assert "A worker has failed: The hub does not" in verdict["contexts_not_tested"][0]["reason"]
+
+
+def test_the_detector_is_budgeted_by_its_own_input_and_can_be_released():
+    tiny, large = (
+        SimpleNamespace(input_hw=(side, side), device=torch.device("cuda")) for side in (32, 512)
+    )
+    program = image_text._DetectionProgram("any")
+    assert program.lengths(tiny, None) == program.lengths(large, None) > 576
+    network = weakref.ref(get_helper_network(torch.nn.Identity))
+    assert network() is not None
+    release_helper_network()
+    assert network() is None

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ....core.system.error_messages import end_sentence
 from ....errors import UsageError
 from ....inference.players.bounding_boxes import find_model_classes
 from ..concepts.plan import MAX_CLASS_IMAGES, MIN_CONTEXT_IMAGES
@@ -39,10 +40,6 @@ That happens to 0.2% of the classes whose true rate is `MIN_FOUND_SHARE`.
 """
 
 
-_OPTIONAL_STEP = {"max_failed": 1.0, "retry": "failed"}
-"""A worker may be unable to download a network that the driver has. The audit then goes on."""
-
-
 @dataclass
 class ObjectSearch:
     """The search for the objects of a dataset without boxes.
@@ -51,6 +48,7 @@ class ObjectSearch:
         runner: The runner of the steps.
         options: The options of the search for findings.
         located: The result so far.
+        failure: A sentence on an error of the last step, or an empty string.
     """
 
     runner: StepRunner
@@ -58,6 +56,7 @@ class ObjectSearch:
     located: Located = field(
         default_factory=lambda: {"problem": None, "classes": {}, "objects": {}, "mistakes": {}}
     )
+    failure: str = ""
 
     def locate_sample(
         self, shuffled: Sequence[ImageRecord], class_names: Sequence[str], image_side: float
@@ -94,7 +93,7 @@ class ObjectSearch:
             return
         step_file = self.runner.write_group_file(groups, [])
         firsts = [group["tried"][0] for group in groups]
-        self.runner.run_on_images("foregrounds", firsts, step_file, **_OPTIONAL_STEP)
+        self._run_step("foregrounds", firsts, step_file)
         rows = self.runner.read_rows("foregrounds").to_pylist()
         foregrounds = {row["finding"]: row["foregrounds"] for row in rows}
         for group in groups:
@@ -132,7 +131,7 @@ class ObjectSearch:
         label, n_sampled = group["predicted"], len(group["tried"])
         shares = [entry["share"] for entry in foregrounds[:n_sampled] if entry]
         if len(shares) < MIN_FOUND_SHARE * n_sampled:
-            failure = "" if foregrounds else self._explain_failure("foregrounds")
+            failure = "" if foregrounds else self.failure
             self._add_problem(
                 group, failure or "No clear foreground was found without a name either."
             )
@@ -174,11 +173,17 @@ class ObjectSearch:
             if not entry["problem"] and not entry.get("is_foreground")
         }
 
-    def _explain_failure(self, step: str) -> str:
-        """Return a sentence with the error of one failed row of a step, or an empty string."""
+    def _run_step(self, step: str, images: Sequence[ImageRecord], step_file: str) -> None:
+        """Run a step whose failure does not end the audit, and note one of its errors.
+
+        A worker may be unable to download a network that the driver has.
+        """
+        self.runner.run_on_images(step, images, step_file, max_failed=1.0, retry="failed")
         fingerprint = self.runner.manifest.get(step)
         errors = self.runner.run.read(["error"], fingerprint=fingerprint, status="failed")["error"]
-        return f"A worker failed to locate the objects: {errors[0]}" if len(errors) else ""
+        self.failure = (
+            f"A worker has failed: {end_sentence(errors[0].as_py())}" if len(errors) else ""
+        )
 
     def _reject_class(self, label: int, problem: str) -> None:
         """Record why a class gets no boxes."""
@@ -253,10 +258,10 @@ class ObjectSearch:
         model = self.options.image_text_model
         step_file = self.runner.write_group_file(groups, [], image_text_model=model)
         firsts = [group["tried"][0] for group in groups]
-        self.runner.run_on_images("phrases", firsts, step_file, **_OPTIONAL_STEP)
+        self._run_step("phrases", firsts, step_file)
         rows = self.runner.read_rows("phrases").to_pylist()
         problems = {row["prediction"]: row["object_error"] for row in rows}
-        failure = self._explain_failure("phrases") or "The check of the class's name has failed."
+        failure = self.failure or "The check of the class's name has failed."
         for label in self._phrases:
             if problem := problems.get(label, failure):
                 self._reject_class(label, problem)
@@ -279,9 +284,7 @@ class ObjectSearch:
                 if n_found[label] < min_share * n_tried:
                     counts = f"{n_found[label]} of {n_tried} images"
                     problem = f"The detector finds “{phrase}” in only {counts}."
-                    self._reject_class(
-                        label, f"{problem} {self._explain_failure('objects')}".strip()
-                    )
+                    self._reject_class(label, f"{problem} {self.failure}".strip())
             if not self._has_two_classes():
                 return
         trusted = self._phrases
@@ -296,7 +299,7 @@ class ObjectSearch:
         if not images:
             return {}
         step_file = self.runner.write_step_file(detector=self.options.detector, phrases=phrases)
-        self.runner.run_on_images(step, images, step_file, **_OPTIONAL_STEP)
+        self._run_step(step, images, step_file)
         columns = ["shard", "key", "label", "boxes", "object_share"]
         rows = self.runner.read_rows(step).select(columns).drop_null().to_pylist()
         wanted = {(image.shard, image.key) for image in images}

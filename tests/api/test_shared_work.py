@@ -1,0 +1,60 @@
+"""The savings of `judge` and of several curves on one image change no result."""
+
+import copy
+
+import pytest
+import timm
+import torch
+
+from pipeline.api import judge
+from pipeline.api.runner import open_image_game
+from pipeline.attribution.methods.saliency import Saliency
+from pipeline.attribution.metrics.regions import Regions
+from pipeline.inference.engine import Engine
+from pipeline.inference.game import OBJECTIVES
+from pipeline.inference.masking.zero import Zero
+from pipeline.inference.players.patch_grid import PatchGrid
+from pipeline.models import Model, build_resize_config
+from pipeline.models.cpu_passes.shared_passes import SharingNetwork
+from pipeline.studies.evaluate.work import Explainer
+from tests.support import pets
+
+
+def test_two_curves_compute_their_equal_points_once():
+    model = Model(module=pets.network().eval(), preprocessing=build_resize_config((3, 32, 32)))
+    players, masking = PatchGrid(grid=4), Zero()
+    explainer = Explainer(
+        model=model, players=players, masking=masking, curve_masking=masking, judge=Regions()
+    )
+    image_CHW = torch.randn(3, 32, 32, generator=torch.Generator().manual_seed(0))
+    engine, n_forwards, aucs = Engine(model), [], []
+
+    def score_twice():
+        session, game, _ = yield from open_image_game(model, players, masking, image_CHW, 0, "")
+        for _ in range(2):
+            before = engine.counters.forwards
+            rows = yield from explainer.explain_and_score(
+                session, {masking: game}, Saliency(), OBJECTIVES
+            )
+            n_forwards.append(engine.counters.forwards - before)
+            aucs.append([row.columns["value"] for row in rows.values()])
+
+    list(engine.run([score_twice()], in_flight=1))
+    assert n_forwards == [1 + 2 * 15, 1] and aucs[0] == aucs[1]
+
+
+def test_judge_shares_the_passes_of_a_callers_network_without_changing_it(monkeypatch):
+    torch.manual_seed(0)
+    network = timm.create_model("resnet18", num_classes=4).eval()
+    weights = copy.deepcopy(network.state_dict())
+    images_BCHW, heatmaps_BHW = torch.randn(2, 3, 224, 224), torch.rand(2, 224, 224)
+    calls, forward = [], SharingNetwork.forward
+    monkeypatch.setattr(SharingNetwork, "forward", lambda *x: calls.append(1) or forward(*x))
+    shared = judge(heatmaps_BHW, network, images_BCHW, grid=3)
+    n_shared = len(calls)
+    with network.register_forward_hook(lambda *_: None):
+        plain = judge(heatmaps_BHW, network, images_BCHW, grid=3)
+    assert n_shared == len(calls) > 0
+    for own, other in zip(shared.curves, plain.curves, strict=True):
+        assert own["deletion"].log_odds == pytest.approx(other["deletion"].log_odds, abs=1e-4)
+    torch.testing.assert_close(network.state_dict(), weights, rtol=0, atol=0)
