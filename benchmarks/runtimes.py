@@ -118,16 +118,20 @@ def main() -> None:
     parser.add_argument("--batches", type=int, nargs="+", default=[1, 4, 12], help="Batch sizes.")
     parser.add_argument("--threads", type=int, nargs="+", default=[1, 2], help="Thread counts.")
     parser.add_argument("--rounds", type=int, default=2, help="The turns of each runtime.")
-    parser.add_argument("--compile", action="store_true", help="Also time torch.compile.")
+    parser.add_argument("--compile", action="store_true", help="Time torch.compile instead.")
     options = parser.parse_args()
     restart_in_worker_environment()
     warnings.simplefilter("ignore")
     print(describe_machine(CPU))
     model = TimmModel(name=options.model).load()
-    with tempfile.TemporaryDirectory() as directory:
-        runtimes = build_runtimes(model, options.model, Path(directory))
     if options.compile:
-        runtimes["torch.compile fp32"] = torch.compile(model.body, dynamic=True)
+        runtimes: dict[str, Runtime] = {
+            "PyTorch fp32 (a worker)": model.with_packed_convolutions().encode,
+            "torch.compile fp32": torch.compile(model.body, options={"freezing": True}),
+        }
+    else:
+        with tempfile.TemporaryDirectory() as directory:
+            runtimes = build_runtimes(model, options.model, Path(directory))
     columns = [(threads, size) for threads in options.threads for size in options.batches]
     best_ms = {name: dict.fromkeys(columns, float("inf")) for name in runtimes}
     for threads, size in columns * options.rounds:
