@@ -63,7 +63,7 @@ def explain_stream(
     if ranking := ranking or ("auto" if model.verified else None):
         model = _apply_ranking(model, ranking, masking)
     if _is_worth_packing(model, n_images):
-        model = model.with_packed_convolutions()
+        model = model.with_packed_convolutions(folds_norms=True)
     explainer = Explainer(
         model=model,
         players=players,

@@ -12,6 +12,7 @@ from torch import Tensor, fx, nn
 from ..core.compat.old_members import serve_old_members
 from ..errors import UsageError
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
+from .cpu_passes.conv_fusion import fold_and_fuse_copy
 from .cpu_passes.packed_convs import pack_convolutions
 from .cpu_passes.shared_passes import SharingNetwork, share_passes
 from .feature_maps import FeatureMap, find_feature_map
@@ -132,11 +133,14 @@ class Model:
         std_C11 = torch.tensor(self.preprocessing["std"])[:, None, None]
         return (colour - mean_C11) / std_C11
 
-    def with_packed_convolutions(self) -> "Model":
+    def with_packed_convolutions(self, *, folds_norms: bool = False) -> "Model":
         """Return this model with faster fp32 passes on a CPU, if it is a CNN.
 
         The module is not changed, and its weights must not change afterwards. Passes with gradients
         are not affected.
+
+        Args:
+            folds_norms: Whether to fold the batch norms too, which a loader has already done.
 
         Returns:
             A model that shares its module with this one, and holds a second copy of the weights.
@@ -145,7 +149,8 @@ class Model:
             return self
         x_1CHW = self._make_example_image()
         x_BCHW = torch.cat([x_1CHW, x_1CHW / 2]).contiguous(memory_format=torch.channels_last)
-        packed = pack_convolutions(self.body, x_BCHW)
+        body = fold_and_fuse_copy(self.body, x_BCHW) if folds_norms else self.body
+        packed = pack_convolutions(body, x_BCHW)
         if isinstance(packed, fx.GraphModule):
             packed = share_passes(packed, x_1CHW) or packed
         model = copy.copy(self)

@@ -123,7 +123,7 @@ class TableModel(Model):
     def transformer(self) -> None:
         """None, because there is no network."""
 
-    def with_packed_convolutions(self) -> Model:
+    def with_packed_convolutions(self, *, folds_norms: bool = False) -> Model:
         """Return this model, which has no convolutions."""
         return self
 

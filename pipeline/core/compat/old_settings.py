@@ -84,6 +84,7 @@ studies and W&B runs. A class must therefore keep one spelling, wherever its sou
 """
 
 LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
+    "checks": [[]],
     "dataset.all_images": [False],
     "dataset.allow_pipe": [False, True],  # A permission changes no row.
     "dataset.box_fit": [None],
@@ -99,15 +100,19 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "dataset.label_separator": [None],
     "dataset.only_with_boxes": [False],
     "dataset.path_column": [None],
+    "dataset.split_column": [None],
     "display_names": [{}],
     "engine.ranking": [None, "auto"],
+    "evidence.images": [None],
     "evidence.log_odds_share": [0.5],
+    "findings.budget": ["auto", "unlimited"],  # A larger budget continues the same run.
     "findings.detector": ["google/owlvit-base-patch32"],
     "findings.duplicates": [True],
     "findings.image_text_model": ["google/siglip-base-patch16-224"],
     "findings.phrases": [{}],
     "label_check": ["stop", "warn", "skip"],  # The check changes no row.
     "pipeline.data.shards.Shards.labels": [None],
+    "require": [{}],
     "rows": ["current"],
     "threshold": [None],
     "train": [None],

@@ -74,6 +74,19 @@ class ConvActivationPair(NamedTuple):
 
 
 @torch.no_grad()
+@torch.no_grad()
+def fold_and_fuse_copy(module: nn.Module, x_BCHW: Tensor) -> nn.Module:
+    """Return a faster copy of a network with batch norms, or else the unchanged network."""
+    if not any(isinstance(layer, nn.BatchNorm2d) for layer in module.modules()):
+        return module
+    try:
+        outputs_BD = module(x_BCHW)
+        folded = fold_batch_norms(module, x_BCHW, outputs_BD)
+    except Exception:  # A caller's network may be impossible to copy, and still works as it is.
+        return module
+    return module if folded is module else fuse_activations(folded, x_BCHW, outputs_BD)
+
+
 def fold_batch_norms(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn.Module:
     """Fold each batch norm into the convolution that is declared before it.
 

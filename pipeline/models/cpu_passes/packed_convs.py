@@ -14,13 +14,7 @@ import torch
 from torch import Tensor, fx, nn
 from torch.nn.functional import relu
 
-from .conv_fusion import (
-    HAS_FUSED_CONV,
-    FusedConv,
-    fold_batch_norms,
-    fuse_activations,
-    reproduces_logits,
-)
+from .conv_fusion import HAS_FUSED_CONV, FusedConv, reproduces_logits
 from .shared_maps import Window
 
 logger = logging.getLogger(__name__)
@@ -104,11 +98,6 @@ def pack_convolutions(body: nn.Module, x_BCHW: Tensor) -> nn.Module | None:
     n_weights = sum(conv.weight.numel() for conv in convs)
     if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS:
         return None
-    if any(isinstance(layer, nn.BatchNorm2d) for layer in body.modules()):
-        # A loader has done this already, but a caller's own module must stay as it is.
-        outputs_BD = body(x_BCHW)
-        if (folded := fold_batch_norms(body, x_BCHW, outputs_BD)) is not body:
-            body = fuse_activations(folded, x_BCHW, outputs_BD)
     for pack in (_pack_graph, _pack_layers):
         try:
             # Tracing runs the network's code, which may change its modules. The weights are shared.

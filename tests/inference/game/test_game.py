@@ -87,12 +87,22 @@ def test_dry_run_games_do_not_use_the_fast_copy(linear):
         assert list(Engine(linear).run([is_verified(factory)], in_flight=1)) == [verified]
 
 
-def test_estimated_forwards_equal_actual_forwards(tiny_model):
+def count_repeated_points(rows):
+    """Count the inner points of some curves that another of these curves has too."""
+    points = [
+        frozenset(row["order"][:step] if objective == "insertion" else row["order"][step:])
+        for (_, objective), row in rows.items()
+        for step in range(1, row["n_players"])
+    ]
+    return len(points) - len(set(points))
+
+
+def test_estimated_forwards_equal_actual_forwards_and_shared_points(tiny_model):
     for curve_masking, curve_forwards in ((Zero(), 2 * 3), (Blur(), 1 + 4 * 3)):
         evaluation = build_curves_work(tiny_model, curve_masking=curve_masking)
         rows, forwards = compute_image_rows(evaluation, make_image_sample())
         assert (
-            forwards
+            forwards + (0 if curve_masking == Zero() else count_repeated_points(rows))
             == 2 + 2 * 10 + curve_forwards
             == evaluation.estimate_forwards(evaluation.expected_rows, {})
         )
@@ -103,6 +113,7 @@ def test_stored_order_is_scored_under_new_masking_without_a_search(tiny_model):
     stored_rows, _ = compute_image_rows(build_curves_work(tiny_model), make_image_sample())
     blurred = build_curves_work(tiny_model, curve_masking=Blur())
     rescored_rows, forwards = compute_image_rows(blurred, make_image_sample(), stored_rows)
+    forwards += count_repeated_points(rescored_rows)
     assert forwards == 2 + 4 * 3 == blurred.estimate_forwards(blurred.expected_rows, stored_rows)
     new_rows, _ = compute_image_rows(blurred, make_image_sample())
     assert rescored_rows.keys() == new_rows.keys()
@@ -207,6 +218,7 @@ def test_players_can_be_built_from_a_prior_heatmap(tiny_model):
     evaluation.check_settings()
     assert evaluation.measure_smallest_request()[0] == 2
     rows, forwards = compute_image_rows(evaluation, make_image_sample())
+    forwards += count_repeated_points(rows)
     assert forwards == 1 + 1 + 1 + 4 * 4  # The full image, the prior, the empty image, curves.
     assert forwards == evaluation.estimate_forwards(evaluation.expected_rows, {})
     for row in rows.values():
