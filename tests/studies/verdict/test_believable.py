@@ -208,6 +208,13 @@ def test_folders_beyond_the_outputs_of_the_model_are_refused():
     )
 
 
+def test_grades_are_not_taken_for_the_classes_of_a_model_with_fewer_outputs():
+    paths = save("val", [CAT, DOG] * 5)
+    write_list("grades.csv", "path label", [(path, i % 5) for i, path in enumerate(paths)])
+    with pytest.raises(UsageError, match=r"5 classes \(0, 1, 2, ...\), but the model has 2"):
+        audit("grades.csv")
+
+
 def test_field_images_with_swapped_labels_stop_a_repair():
     save("val", [CAT, DOG] * 20)
     audit("val")

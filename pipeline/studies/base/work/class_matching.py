@@ -9,6 +9,8 @@ from dataclasses import dataclass, field
 from difflib import get_close_matches
 from typing import Any
 
+import numpy as np
+
 from ....data.classes.class_matching import (
     ClassMapping,
     ClassSpellings,
@@ -16,12 +18,14 @@ from ....data.classes.class_matching import (
     load_imagenet_spellings,
     match_class_names,
 )
+from ....data.classes.labels import group_similar_names
 from ....data.shards import Shards
 from ....errors import UsageError
 from ....models import Model
 
 MIN_NAMES_FOR_SAME_ORDER = 100
 """With this many names, half of them cannot have the model's index by chance."""
+MAX_SAMPLED_SHARDS = 2
 MAX_LISTED_NAMES = 3
 MAX_SUGGESTED_NAMES = 5
 
@@ -88,9 +92,16 @@ def describe_surplus_classes(data: Shards, model: Model) -> str:
     """
     own_names = [name for name in data.list_unmatched_names() if name.strip()]
     names = own_names or [name for name in read_dataset_names(data) if name.strip()]
+    names = names or _sample_label_numbers(data)
+    n_misspelt = sum(len(group) - 1 for group in group_similar_names(names))
     has_names = not all(map(str.isdecimal, model.class_names)) or model.has_imagenet_classes
     is_matched_by_name = has_names and not own_names and not all(map(str.isdecimal, names))
-    if len(names) <= model.n_classes or is_matched_by_name or data.class_outputs is not None:
+    # The check against the labels has a better message for two spellings of one class.
+    if (
+        len(names) - n_misspelt <= model.n_classes
+        or is_matched_by_name
+        or data.class_outputs is not None
+    ):
         return ""
     layer = model.last_layer
     outputs = (
@@ -104,6 +115,12 @@ def describe_surplus_classes(data: Shards, model: Model) -> str:
         f"{outputs}. Give the output of each class in dataset.class_outputs, with -1 for a class "
         f"that the model lacks.{advice if data.get_folder_layout() else ''}"
     )
+
+
+def _sample_label_numbers(data: Shards) -> list[str]:
+    """Return the different labels in a few shards of a dataset without class names."""
+    samples = data.sample_labels(MAX_SAMPLED_SHARDS, np.random.default_rng(0))
+    return list(map(str, sorted({int(x) for _, _, labels in samples for x in labels if x >= 0})))
 
 
 def resolve_target(target: str, class_names: Sequence[str]) -> Any:
