@@ -25,7 +25,7 @@ from pixel_quorum.studies.findings.image_rows import read_step_rows
 from pixel_quorum.studies.findings.options import BoxOptions, FindingsOptions
 from pixel_quorum.studies.findings.results import StoredFindings, load_findings
 from pixel_quorum.studies.findings.rows import EVIDENCE, ROW_STEPS
-from pixel_quorum.studies.findings.steps import compute_findings
+from pixel_quorum.studies.findings.search.steps import compute_findings
 from pixel_quorum.studies.findings.study import summarise_findings
 
 from pixel_quorum.jobs import evaluate

@@ -128,9 +128,9 @@ class IdleSession:
 def drive(folder: Path) -> None:
     """Run the driver's steps with its first answer, and write the verdict and the report."""
     from pixel_quorum.studies.base import AggregationOptions
-    from pixel_quorum.studies.findings import steps
     from pixel_quorum.studies.findings.options import FindingsOptions
     from pixel_quorum.studies.findings.results import StoredFindings
+    from pixel_quorum.studies.findings.search import steps
     from pixel_quorum.studies.verdict.results import build_verdict
     from pixel_quorum.studies.verdict.terminal import format_screen
 

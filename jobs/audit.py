@@ -416,7 +416,7 @@ def _compute_findings(
     session: "RunSession", steps: "AuditSteps", located: "Located | None"
 ) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
-    from pixel_quorum.studies.findings.steps import compute_findings
+    from pixel_quorum.studies.findings.search.steps import compute_findings
 
     settings = steps.settings
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)

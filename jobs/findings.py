@@ -45,7 +45,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.stopping import listen_for_stop
     from pixel_quorum.studies.base import AggregationOptions
     from pixel_quorum.studies.findings.rows import EVIDENCE
-    from pixel_quorum.studies.findings.steps import (
+    from pixel_quorum.studies.findings.search.steps import (
         FIRST_STEPS,
         LAST_STEPS,
         TEST_STEPS,

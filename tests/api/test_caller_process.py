@@ -26,7 +26,7 @@ from pipeline.inference.engine import memory
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
-from pipeline.studies.findings import steps
+from pipeline.studies.findings.search import steps
 from pixel_quorum import UsageError, explain
 from tests.api.test_audit import TRANSFORM
 from tests.api.test_repairs import SETTINGS, OneProbability

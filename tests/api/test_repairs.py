@@ -18,7 +18,7 @@ from pipeline.core.storage import RunDir
 from pipeline.errors import UsageError
 from pipeline.models.loading import hash_weights
 from pipeline.studies.audit.rows import AUDIT
-from pipeline.studies.findings import steps
+from pipeline.studies.findings.search import steps
 from tests.api.test_audit import TRANSFORM
 from tests.studies.findings.test_concepts import write_dataset
 from tests.studies.repair.support import colour_network

@@ -14,7 +14,7 @@ from pipeline.studies.findings.build import build
 from pipeline.studies.findings.options import FindingsOptions
 from pipeline.studies.findings.results import StoredFindings, load_findings
 from pipeline.studies.findings.rows import EVIDENCE
-from pipeline.studies.findings.steps import (
+from pipeline.studies.findings.search.steps import (
     FIRST_STEPS,
     LAST_STEPS,
     TEST_STEPS,

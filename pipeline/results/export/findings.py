@@ -40,7 +40,7 @@ from ...data.file_types import is_dicom
 from ...data.locations import to_local_path
 from ...data.members import WholeFile
 from ...studies.base.options import AggregationOptions
-from ...studies.findings.cells import upsample_cells, upsample_cells_to_mask
+from ...studies.findings.editing.cells import upsample_cells, upsample_cells_to_mask
 from ...studies.findings.image_rows import attach_columns, format_image_ids
 from ...studies.findings.results import load_findings
 from ...studies.findings.rows import format_image_id

@@ -17,7 +17,7 @@ from ...analysis.statistics.paired_proportions import PairedOutcomes, compute_sc
 from ...analysis.statistics.pseudo_values import compute_pseudo_values
 from ...analysis.statistics.units import estimate_design_effect
 from ...core.system.counts import format_count
-from ...studies.findings.wording import quote_class_name
+from ...studies.findings.effects.wording import quote_class_name
 from .image_groups import ImageGroups
 from .predictions import NO_THRESHOLDS, PairedPredictions, Thresholds
 from .verdicts import MIN_IMAGES, REGRESSION, DecisionRule, Quantity, decide_quantities

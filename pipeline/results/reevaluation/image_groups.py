@@ -17,7 +17,7 @@ from ...analysis.statistics.units import ImageName, Units, list_image_names
 from ...core.components import compute_fingerprint
 from ...core.storage import Storage
 from ...studies.base import AggregationOptions
-from ...studies.findings.duplicates import find_copies, make_thumbnail, read_grey_picture
+from ...studies.findings.first_pass.duplicates import find_copies, make_thumbnail, read_grey_picture
 from ...studies.repair.source import FindingsSource
 from ...studies.verdict.records import read_verdict_record
 from ...studies.verdict.results import build_verdict

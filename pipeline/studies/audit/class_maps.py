@@ -12,7 +12,7 @@ from ...analysis.report import encoding, figures
 from ...analysis.report.image_reader import RunImageReader
 from ...core.system.name_hashes import hash_name
 from ...inference.players import View
-from ..findings.objects import ObjectLocator
+from ..findings.annotations.locator import ObjectLocator
 from .fill_results import Controls, FillResult, passes_controls
 
 MIN_IMAGES = 5

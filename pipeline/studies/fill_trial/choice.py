@@ -13,7 +13,7 @@ from ..audit.rows import AUDIT
 from ..audit.sentences import describe_fill_choice
 from ..base.work import Work
 from ..base.work.donor_pool import draw_balanced_refs
-from ..findings.step_runner import StepInputs, SwitchingSession
+from ..findings.base.step_runner import StepInputs, SwitchingSession
 from .rows import FILL_TRIAL
 
 TRIAL_IMAGES = 12

@@ -30,16 +30,20 @@ Terms:
     stress test: The accuracy on images in which a finding points to a wrong class.
     impact: The real mistakes that removing or restoring a finding corrects.
 
-`steps` runs the steps in turn. `first_pass` looks at every image once, `image_rows` reads its rows,
-and `duplicates` sets copies aside. The package `locating` finds the objects of images without
-boxes. The package `concepts` tests the context and the concepts of each class. Cues take three
-steps: `trials` (of the groups that `cue_groups` forms, judged by `cue_findings`), `census` and
-`cures`. The package `swaps` tests the edge and the kinds of plugins. It shares `paired_tests` with
-the concepts, and `stress_work` weighs all findings.
+Packages:
+    search: Runs the steps in turn. `build` gives a worker the work of each step.
+    first_pass: Classifies every image once.
+    annotations, locating: Read where the objects are, or find them with a detector.
+    concepts: Tests the background and the concepts of each class.
+    cues: Tests marks, tints, positions and patterns.
+    swaps: Tests the edge of the image, and the kinds of plugins.
+    base, editing, effects, networks: Hold what these tests share.
+    report: Presents the results.
 
-The code after the tests knows only two interfaces: a `Shortcut` holds a result and its wording, and
-an `Editor` builds its images. `results` reads the outcome, `study` and `section` present it, and
-`replay` applies a stored finding to other images and models.
+`rows` defines the stored columns, and `row_views` gives them plain names for each step. The code
+after the tests knows only two interfaces: a `Shortcut` holds a result and its wording, and an
+`Editor` builds its images. `stress` measures what each finding can cost, `results` reads the
+outcome, and `replay` applies a stored finding to other images and models.
 
 In shape suffixes, I counts the images of a group or class, O the test images, c the cells per side
 of a stored region, h and w the cells of a feature map, and Q the concepts of a class.

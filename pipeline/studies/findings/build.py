@@ -15,28 +15,28 @@ from ...errors import UsageError
 from ...models import Model
 from ...models.prediction_table import NEEDS_NETWORK, TableModel
 from ..base.work import load_configured_model, open_dataset_for_model
-from .census import CensusWork, PresenceWork
+from .annotations.locator import ObjectLocator
+from .base.editor import Editor
+from .base.work import StepWork
 from .concepts.editor import ConceptEditor, ContextEditor
 from .concepts.follow_ups import PostponedTestWork
 from .concepts.profiles import ProfileWork
 from .concepts.work import ConceptWork, ContextWork
-from .cue_editor import CueEditor
-from .cures import CureWork
-from .editor import Editor
-from .first_pass import EvidenceWork
+from .cues.census import CensusWork, PresenceWork
+from .cues.cures import CureWork
+from .cues.editor import CueEditor
+from .cues.trial_images import TrialImageLoader
+from .cues.trials import TrialWork
+from .first_pass.table_work import TablePassWork
+from .first_pass.work import EvidenceWork
 from .locating.detection import DetectionWork
 from .locating.foreground import ForegroundWork
 from .locating.phrases import PhraseWork
-from .map_store import MapStore
-from .objects import ObjectLocator
+from .networks.map_store import MapStore
 from .rows import DESCRIPTION_COLUMNS, EVIDENCE, METHOD, ROWS_VERSION, ImageRecord, encode_cells
-from .stress_work import StressWork
+from .stress import StressWork
 from .swaps.editor import SwapEditor
 from .swaps.work import SwapWork, build_kinds
-from .table_pass import TablePassWork
-from .trial_images import TrialImageLoader
-from .trials import TrialWork
-from .work import StepWork
 
 
 @dataclass(frozen=True, kw_only=True)

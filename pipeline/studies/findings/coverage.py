@@ -7,17 +7,17 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.system.counts import format_count
-from . import cue_findings
+from .annotations.check import group_annotated_rows, summarise_objects
 from .concepts.plan import MIN_CONCEPT_IMAGES, MIN_CONTEXT_IMAGES
 from .concepts.verdicts import Concept, separate_contexts
-from .cue_groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
-from .effects import MIN_PAIRS
+from .cues.groups import MIN_GROUP_FRACTION, MIN_GROUP_SIZE
+from .cues.result import MAX_FINDINGS, has_enough_test_images
+from .effects.paired import MIN_PAIRS
+from .effects.wording import quote_class_name
 from .manifest import Manifest, count_unreached, get_located
-from .object_check import group_annotated_rows, summarise_objects
 from .rows import BOXES_FILE, EVIDENCE, FAMILYWISE_ALPHA
 from .sampling import MAX_OBJECT_SHARE, MAX_STRAY_SHARE_OF_IMAGES
 from .swaps.result import Swap, describe_swap_coverage
-from .wording import quote_class_name
 
 MAX_NAMED_CLASSES = 5
 OUT_OF_BUDGET = "The budget of forward passes did not cover this test."
@@ -188,13 +188,13 @@ def _describe_cues(manifest: Manifest, trials: pa.Table, n_significant: int) -> 
         f"cue is missed if fewer than {MIN_GROUP_SIZE} images share it, or less than "
         f"{MIN_GROUP_FRACTION:.0%} of the images with its prediction."
     )
-    if not cue_findings.has_enough_test_images(trials):
+    if not has_enough_test_images(trials):
         text += (
             " There are too few images to distinguish a cue from chance. Use at least about 20 "
             "images per class."
         )
-    if n_significant == cue_findings.MAX_FINDINGS:
-        text += f" Only the {cue_findings.MAX_FINDINGS} strongest cues were examined further."
+    if n_significant == MAX_FINDINGS:
+        text += f" Only the {MAX_FINDINGS} strongest cues were examined further."
     if manifest["untried"]:
         text += (
             f" {manifest['untried']} smaller groups were not tested. Raise the setting `groups` to "
@@ -250,7 +250,7 @@ def _describe_concepts(manifest: Manifest, concepts: Sequence[Concept]) -> str:
         f"{manifest['classes']} predicted classes, and {n_tested} of these concepts were "
         f"tested. {requirement} Small or rare things get no concept of their own."
     )
-    if n_screened := sum(bool(concept.row["screened_out"]) for concept in concepts):
+    if n_screened := sum(bool(concept.region.is_screened_out) for concept in concepts):
         text += f" A pilot has ruled out {n_screened} further concepts."
     if reason := manifest.get("no_names"):
         text += f" The concepts have no names. {reason}"

@@ -12,7 +12,7 @@ from ...data.moving import relocate_dataset
 from ...inference.game.session import EngineCoroutine
 from ...models import Model
 from .build import open_test
-from .class_probe import ClassProbe
+from .editing.class_probe import ClassProbe
 from .results import StoredFindings
 
 

@@ -15,7 +15,7 @@ from ...core.compat.old_members import serve_old_members
 from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
-from . import cue_findings, wording
+from .base.paired_tests import count_hypothesis_tests
 from .concepts.judging import judge_concepts, select_concept_findings
 from .concepts.verdicts import Concept, separate_contexts
 from .coverage import (
@@ -24,14 +24,15 @@ from .coverage import (
     explain_untested_contexts,
     state_result,
 )
-from .cue_findings import Finding
-from .cue_groups import is_misclassified
-from .cue_screening import count_unscreened_trials, read_trials
-from .effects import TESTS
+from .cues.groups import is_misclassified
+from .cues.result import Finding, attach_images, attach_presence, select_significant_cues
+from .cues.screening import count_unscreened_trials, read_trials
+from .effects.paired import TESTS
+from .effects.wording import quote_class_name
 from .image_rows import read_images, read_step_rows
 from .manifest import Manifest, count_unreached, create_manifest, is_trusted, read_manifest
 from .options import FindingsOptions
-from .paired_tests import count_hypothesis_tests
+from .row_views import StressRow
 from .rows import EVIDENCE, PRESENCE_COLUMNS
 from .shortcut import Shortcut
 from .swaps.result import Swap, judge_swaps
@@ -169,7 +170,7 @@ class StoredFindings:
         Args:
             index: The index of the class.
         """
-        return wording.quote_class_name(self.format_class(index))
+        return quote_class_name(self.format_class(index))
 
     def describe(self, finding: Shortcut) -> str:
         """State the result of a cue, a concept or a context, together with its control.
@@ -218,7 +219,7 @@ def load_findings(
         read_step_rows(run, manifest, x) for x in ("census", "cures", "stress")
     )
     presence = read_step_rows(run, manifest, "presence", PRESENCE_COLUMNS)
-    significant = cue_findings.select_significant_cues(
+    significant = select_significant_cues(
         manifest["groups"],
         trials,
         manifest.get("classes", 0),
@@ -227,15 +228,13 @@ def load_findings(
     )
     has_labels = evidence["label"].null_count < len(evidence)
     n_mistakes = _count_mistakes(evidence, units)
-    stress_rows = {row["finding"]: row for row in stress.to_pylist()}
+    stress_rows = {row.group_name: row for row in map(StressRow.read, stress.to_pylist())}
 
     def complete(shortcut: _Shortcut, **values: Any) -> _Shortcut:
         """Add the outcomes of the stress test, and the given fields."""
-        row = stress_rows.get(shortcut.id, {})
-        example = list(zip(row.get("shown") or (), row.get("said_before") or (), strict=True))
-        return replace(
-            shortcut, stress_pairs=row.get("stress", ()), stress_example=example, **values
-        )
+        row = stress_rows.get(shortcut.id, StressRow())
+        example = list(zip(row.example_pictures, row.example_predictions, strict=True))
+        return replace(shortcut, stress_pairs=row.outcomes, stress_example=example, **values)
 
     concepts = [
         complete(concept, n_mistakes=n_mistakes[concept.target] if has_labels else None)
@@ -245,10 +244,10 @@ def load_findings(
         complete(swap, n_mistakes=n_mistakes[swap.target])
         for swap in load_swaps(run, manifest, concepts, options.confidence)
     ]
-    confirmed = cue_findings.attach_images(significant, census, cures)
+    confirmed = attach_images(significant, census, cures)
     cues = [
         complete(cue, units=units, has_labels=has_labels)
-        for cue in cue_findings.attach_presence(confirmed, presence)
+        for cue in attach_presence(confirmed, presence)
     ]
     findings = select_findings(cues, concepts, swaps)
     untested_contexts = explain_untested_contexts(manifest, evidence, concepts)
@@ -306,7 +305,7 @@ def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Co
     marks, n_swaps = manifest.get("marks", {}), len(manifest.get("swap_groups", ()))
     postponed_rows = read_step_rows(run, manifest, "object_concepts").to_pylist()
     return [
-        replace(entry, profile=profiles.get((entry.group["name"], entry.row["objective"]), {}))
+        replace(entry, profile=profiles.get((entry.group["name"], entry.region.subject), {}))
         for entry in judge_concepts(
             steps,
             usual_log_odds,

@@ -1,7 +1,8 @@
 """The formats in which the steps of `pixel-quorum findings` store their results.
 
 All steps write rows of one schema, and each step fills only its own columns. Column names and
-JSON keys are a stored format, so some of them are older than the terms in the code.
+JSON keys are a stored format, so some of them are older than the terms in the code. `row_views`
+says what the columns mean for each step after the first pass.
 """
 
 from collections.abc import Mapping
@@ -70,12 +71,6 @@ STEP_UNITS = {
 }
 """What the progress of a step counts, if it does not count images."""
 PRESENCE_COLUMNS = ("shard", "key", "cues")
-OUTCOME_COLUMNS = (
-    "put",  # The test images with the cue added.
-    "put_control",  # The test images with the control added.
-    "moved",  # The test images with the cue added at another position.
-)
-"""The columns of a trial that hold, for each changed image, whether it gets the group's class."""
 PAIR_TYPE = pa.struct(
     [
         ("test", pa.string()),
@@ -125,12 +120,9 @@ DESCRIPTION_COLUMNS = {
 SCHEMA = pa.schema(
     [
         *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "weights")),
-        # In the row of a trial, `objective` is the kind of cue. In the row of a class, it is
-        # "context" or "concept <number>".
         *((name, pa.string()) for name in ("method", "objective", "fingerprint", "content")),
         *((name, pa.int32()) for name in ("label", "prediction")),
-        # Of the prediction. In the row of a class, they are those of the class in a blank image.
-        ("log_odds", pa.float64()),
+        ("log_odds", pa.float64()),  # Of the prediction.
         ("grid", pa.list_(pa.int32())),  # The cells of the feature map. It is null without one.
         ("object_share", pa.float64()),  # The fraction of the image in the object's rectangles.
         # Why the image's annotations cannot be used, or why an object cannot be located.
@@ -145,39 +137,27 @@ SCHEMA = pa.schema(
         ("features", pa.list_(pa.float16())),
         ("cure", pa.list_(pa.float16())),  # The cells to hide. It is empty if nothing helps.
         ("finding", pa.string()),  # The name of the group.
-        *((name, pa.list_(pa.bool_())) for name in OUTCOME_COLUMNS),
-        # The normalised effects of the cue and of its control.
+        *((name, pa.list_(pa.bool_())) for name in ("put", "put_control", "moved")),
         *((name, pa.float64()) for name in ("way", "way_control")),
-        # The number of test images whose log-odds are higher with the cue than with the control.
         ("raised", pa.int32()),
-        ("distinct", pa.float64()),  # See `CueDetector.distinctness`.
-        # How much the model still sees in the group without the cue, relative to the test images.
-        ("beside", pa.float64()),
-        # Encoded test images whose prediction the cue changed, with the cue and without it. For
-        # a concept or a context, `shown` holds the tiles of its sheet. For a stress test, it holds
-        # an image, its edit and its control.
+        *((name, pa.float64()) for name in ("distinct", "beside")),
         *((name, pa.list_(pa.string())) for name in ("shown", "shown_before")),
-        ("alone", pa.string()),  # An encoded image of the cue alone.
-        ("said_before", pa.list_(pa.int32())),  # The predictions for `shown_before` or `shown`.
-        # In the census, the predictions after the cue is removed and after the control edit. In the
-        # row of a class, `without` is the prediction for a blank image.
+        ("alone", pa.string()),
+        ("said_before", pa.list_(pa.int32())),
         *((name, pa.int32()) for name in ("without", "without_control")),
-        # The cells of `grid` that a concept has in each image of the class's `tried`.
         ("regions", pa.list_(pa.list_(pa.uint16()))),
-        ("cut_object", pa.bool_()),  # Whether the tests leave the objects out of these regions.
-        ("held_out", pa.int32()),  # The number of images in which the concept could be tested.
-        ("component", pa.list_(pa.float32())),  # The concept's direction in feature space.
-        ("screened_out", pa.bool_()),  # Whether a pilot has shown the concept's tests to be futile.
+        ("cut_object", pa.bool_()),
+        ("held_out", pa.int32()),
+        ("component", pa.list_(pa.float32())),
+        ("screened_out", pa.bool_()),
         ("pairs", pa.list_(PAIR_TYPE)),
         *DESCRIPTION_COLUMNS.items(),
-        ("boxes", pa.list_(pa.list_(pa.int32()))),  # The located object, in pixels of the image.
-        ("name", pa.string()),  # The model-labelled name of a concept or a context.
-        # The direction in which a concept or a context moves the `embedding` of an image.
+        ("boxes", pa.list_(pa.list_(pa.int32()))),
+        ("name", pa.string()),
         ("direction", pa.list_(pa.float32())),
         ("mistakes", pa.list_(MISTAKE_TYPE)),
         ("stress", pa.list_(STRESS_TYPE)),
         ("cues", pa.list_(pa.string())),  # The names of the groups whose cue an image has.
-        # For a class's `tried` and then its `mistakes`. A doubtful foreground is null.
         ("foregrounds", pa.list_(FOREGROUND_TYPE)),
         ("evaluations", pa.int64()),
         # The passes that a test asks for, whether computed or reused. They count against a budget.

@@ -8,10 +8,11 @@ from typing import Any, ClassVar
 import numpy as np
 import pyarrow as pa
 
-from .impact import Impact, build_impact_columns
+from .effects.impact import Impact, build_impact_columns
+from .effects.stress import Stress, build_stress_columns, estimate_stress
+from .effects.wording import Wording, describe_impact, describe_stress
+from .row_views import ShortcutRow
 from .rows import Group, ImageRecord
-from .stress import Stress, build_stress_columns, estimate_stress
-from .wording import Wording, describe_impact, describe_stress
 
 Row = Mapping[str, Any]
 Outcomes = Mapping[str, Sequence[Sequence[bool]]]
@@ -73,7 +74,12 @@ class Shortcut(ABC):
     @property
     def needs_objects(self) -> bool:
         """Whether its edits need images whose object is located."""
-        return bool(self.row["cut_object"])
+        return bool(ShortcutRow.read(self.row).needs_objects)
+
+    @property
+    def pictures(self) -> Sequence[str]:
+        """The data URIs of its stored example images, which `wording.caption` describes."""
+        return ShortcutRow.read(self.row).pictures
 
     @property
     def carriers(self) -> list[ImageRecord]:

@@ -1,57 +1,126 @@
-"""The stress test: the accuracy on images in which a shortcut points to a wrong class."""
+"""The stress step: let each finding point to a wrong class, and undo it in real mistakes."""
 
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import ClassVar
 
-import numpy as np
+from ...inference.game.session import EngineCoroutine
+from ...inference.players import View
+from ..base.work import Row
+from .base.editor import Editor
+from .base.work import GroupWork
+from .editing.class_probe import ClassProbe
+from .editing.tiles import encode_tile
+from .editing.trios import TrioPlanner, index_trios
+from .effects.stress import DIRECTIONS
+from .row_views import StressRow
+from .rows import METHOD, Group, ImageRecord
+from .shortcut import Shortcut
 
-from ...analysis.statistics.intervals import Interval, estimate_proportion
-from ...analysis.statistics.paired_proportions import estimate_rate_difference
-from .effects import MIN_PAIRS
+MIN_STRESSED_IMAGES, MAX_STRESSED_IMAGES = 24, 48
+"""The images in each direction of a stress test. The smaller number is for a tight budget."""
+MAX_EXAMINED_MISTAKES = 32
+"""The number of a class's false positives that are edited, and also that of its misses."""
 
-DIRECTIONS = ("removed", "added")
+
+def plan_stress(
+    findings: Sequence[Shortcut],
+    shuffled: Sequence[ImageRecord],
+    mistakes: Sequence[ImageRecord],
+    n_images: int = MAX_STRESSED_IMAGES,
+) -> tuple[list[Group], list[ImageRecord]]:
+    """Return a group for each finding, and the pool. Only labelled images are edited."""
+    labelled = [image for image in shuffled if image.label is not None and image.label >= 0]
+    planners = {
+        needs: [TrioPlanner(images, needs_objects=needs) for images in (labelled, mistakes)]
+        for needs in {finding.needs_objects for finding in findings}
+    }
+    groups: list[Group] = []
+    pool: dict[ImageRecord, int] = {}
+    for finding, anchor in zip(findings if labelled else (), shuffled, strict=False):
+        (planner, wrong), target = planners[finding.needs_objects], finding.target
+        members = planner.by_class[target]
+        false_positives = [image for image in wrong.images if image.prediction == target]
+        plans = {
+            "removed": (members[:n_images], members),
+            "added": (planner.list_others(target, n_images), finding.carriers),
+            "present": (false_positives[:MAX_EXAMINED_MISTAKES], members),
+            # A miss gets the shortcut only as often as the images of its class have it.
+            "absent": (wrong.by_class[target][:MAX_EXAMINED_MISTAKES], members),
+        }
+        groups.append(
+            {
+                "name": finding.id,
+                "predicted": target,
+                "tried": [anchor],  # Each row needs an image of its own to be stored under.
+                "source": {
+                    key: finding.row[key] for key in ("fingerprint", "finding", "objective")
+                },
+                "trios": {
+                    test: index_trios(planner.draw(target, *plans[test]), pool)
+                    for test in finding.stress_tests
+                },
+            }
+        )
+    return groups, list(pool)
 
 
-class Stress(NamedTuple):
-    """One direction of a stress test.
+def count_stress_passes(groups: Sequence[Group]) -> int:
+    """Return the passes of the planned edits and their controls."""
+    return sum(2 * len(trios) for group in groups for trios in group["trios"].values())
+
+
+@dataclass(frozen=True, kw_only=True)
+class StressWork(GroupWork):
+    """The work that computes the column `stress` of each finding.
 
     Attributes:
-        test: `removed` if the images of the shortcut's class lose it, or `added` if the images of
-            other classes get it.
-        n: The number of edited images.
-        accuracy: The accuracy on them.
-        control_accuracy: The accuracy on their controls.
-        loss: `control_accuracy` minus `accuracy`.
+        open_editor: Takes the `source` of a group, and returns the editor of its finding.
     """
 
-    test: str
-    n: int
-    accuracy: Interval
-    control_accuracy: Interval
-    loss: Interval
+    forwards_per_row: ClassVar[int] = 4 * MAX_STRESSED_IMAGES
+    has_heavy_host_steps: ClassVar[bool] = False  # Opening an editor runs the model.
+    open_editor: Callable[[Row], Editor]
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """One row for each finding."""
+        return [(METHOD, "stress")]
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Add or remove one shortcut in labelled images, and record which of them stay correct.
+
+        Each edit has a control. The `StressRow` also gets one example of a changed prediction.
+        """
+        assert image.sample is not None
+        group = self.groups[image.sample.shard, image.sample.key]
+        editor = self.open_editor(group["source"])
+        probe = ClassProbe(self.model, group["predicted"], shared=self.shared_logits)
+        outcomes: list[Row] = []
+        examples: dict[str, StressRow] = {}
+        n_flips = Counter[str]()
+        for test, trios in group["trios"].items():
+            for (index, *_), trio in zip(trios, self.read_trios(trios), strict=True):
+                record = self.pool[index]
+                examination = yield from editor.examine(probe, test, trio, record.label)
+                outcomes.append({"test": test, **examination.outcome})
+                _, pair, predictions = examination
+                if pair and test in DIRECTIONS and _shows_reliance(record, predictions):
+                    n_flips[test] += 1
+                    is_clear = test == "removed" or predictions[0] == probe.target
+                    if is_clear and test not in examples:
+                        sides = (probe.clip(side) for side in (trio.image.pixels_CHW, *pair))
+                        examples[test] = StressRow(
+                            example_pictures=[encode_tile(image.with_image(x)) for x in sides],
+                            example_predictions=[record.prediction, *predictions],
+                        )
+        example = examples[max(examples, key=n_flips.__getitem__)] if examples else StressRow()
+        return [replace(example, outcomes=outcomes).to_columns() | probe.budgeted_cost]
 
 
-def estimate_stress(pairs: Sequence[Mapping[str, Any]], confidence: float) -> list[Stress]:
-    """Summarise each direction that has enough entries of `STRESS_TYPE`, the largest loss first."""
-    results = []
-    for test in DIRECTIONS:
-        edited = [pair for pair in pairs if pair["test"] == test and pair["present"]]
-        if (n := len(edited)) < MIN_PAIRS:
-            continue
-        right_n = np.array([pair["corrected"] for pair in edited])
-        control_n = np.array([pair["corrected_control"] for pair in edited])
-        accuracy = estimate_proportion(int(right_n.sum()), n, confidence)
-        control = estimate_proportion(int(control_n.sum()), n, confidence)
-        loss = estimate_rate_difference(control_n, right_n, confidence)
-        results.append(Stress(test, n, accuracy, control, loss))
-    return sorted(results, key=lambda stress: -stress.loss.value)
-
-
-def build_stress_columns(results: Sequence[Stress]) -> dict[str, Any]:
-    """Return the columns of the directions that were tested, and the largest loss."""
-    columns: dict[str, Any] = {"stress_loss": results[0].loss.value if results else None}
-    for test, n, accuracy, control, loss in results:
-        name = f"stress_{test}"
-        columns |= {f"n_{name}": n, **accuracy.to_columns(name)}
-        columns |= control.to_columns(f"{name}_control") | loss.to_columns(f"{name}_loss")
-    return columns
+def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:
+    """Return whether an image and its control get their label, while the edited image does not."""
+    edited, control = predictions
+    return record.prediction == control == record.label != edited

@@ -10,11 +10,11 @@ from ...analysis.report.tables import Table
 from ...analysis.statistics.summary_files import build_typed_table
 from ...core.storage import RunDir
 from ..base import AggregationOptions, Study, StudySummary
-from . import tables
 from .concepts.sentences import TEST_EXPLANATIONS
+from .report import tables
+from .report.section import build_section, build_tracker_samples, list_linked_images
 from .results import StoredFindings, load_findings
 from .rows import EVIDENCE
-from .section import build_section, build_tracker_samples, list_linked_images
 
 MAX_PRINTED_CLASSES = 20
 TEXT_WIDTH = 100

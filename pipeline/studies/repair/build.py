@@ -10,11 +10,11 @@ from ...core.storage import RunDir
 from ...models import Model
 from ..base import AggregationOptions
 from ..base.work import load_configured_model
+from ..findings.base.work import StepWork
 from ..findings.build import StepOptions, build_work_arguments, read_step_file
 from ..findings.replay import FindingReplay
 from ..findings.results import StoredFindings, load_findings
 from ..findings.rows import EVIDENCE, ImageRecord
-from ..findings.work import StepWork
 from .plan import Edit, PlannedImage
 from .retest_work import PredictionWork, RetestWork
 from .rows import REPAIR, ROWS_VERSION

@@ -25,11 +25,11 @@ from ...errors import UsageError
 from ...models import Model
 from ..base.work import open_dataset_for_model
 from ..base.work.class_level import fit_class_level
-from ..findings.duplicates import find_copies, read_grey_picture
+from ..findings.base.step_runner import Session
+from ..findings.first_pass.duplicates import find_copies, read_grey_picture
 from ..findings.results import StoredFindings
 from ..findings.rows import ImageRecord
 from ..findings.sampling import draw_sort_key, shuffle_images
-from ..findings.step_runner import Session
 from ..verdict.audited_data import inherit_reading, is_written_by_api
 from .balanced_fit import BalancedSearch
 from .cross_fitting import CrossFit

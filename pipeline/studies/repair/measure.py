@@ -8,10 +8,10 @@ import numpy as np
 
 from ...analysis.statistics.intervals import Interval, compute_difference_interval
 from ...analysis.statistics.paired_proportions import estimate_rate_difference
-from ..findings.editor import UNUSED_EDITS
-from ..findings.effects import MIN_PAIRS
+from ..findings.base.editor import UNUSED_EDITS
+from ..findings.effects.paired import MIN_PAIRS
+from ..findings.effects.wording import quote_class_name
 from ..findings.results import AnyFinding, StoredFindings
-from ..findings.wording import quote_class_name
 from .cross_fitting import CrossFit
 from .features import ImageFeatures, PairFeatures
 from .rates import compare_rates

@@ -13,7 +13,7 @@ import torch
 from torch import Tensor
 
 from ...models import Model
-from ..findings.class_probe import compute_log_odds
+from ..findings.editing.class_probe import compute_log_odds
 from .features import ImageFeatures
 from .layer import Layer, Standardiser, minimise
 

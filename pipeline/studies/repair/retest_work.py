@@ -12,12 +12,12 @@ from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
 from ...models.prediction_table import TableModel
 from ..base.work import Row
-from ..findings.class_probe import ClassProbe
-from ..findings.class_scores import describe_scores
+from ..findings.base.work import StepWork
+from ..findings.editing.class_probe import ClassProbe
+from ..findings.first_pass.class_scores import describe_scores
+from ..findings.first_pass.table_work import look_up_prediction
 from ..findings.replay import FindingReplay
 from ..findings.rows import METHOD
-from ..findings.table_pass import look_up_prediction
-from ..findings.work import StepWork
 from .rows import REPAIR
 
 

@@ -19,14 +19,14 @@ from ...core.system.credentials import redact_secrets
 from ...data.moving import relocate_dataset
 from ...errors import UsageError
 from ..audit.rows import AUDIT, ROW_NAME
+from ..findings.base.step_runner import Session
 from ..findings.image_rows import attach_scores, draw_sample
 from ..findings.manifest import is_trusted, read_manifest
 from ..findings.options import FindingsOptions
 from ..findings.results import AnyFinding, StoredFindings
 from ..findings.rows import EVIDENCE
+from ..findings.search.step_settings import build_step_settings
 from ..findings.shortcut import Outcomes
-from ..findings.step_runner import Session
-from ..findings.step_settings import build_step_settings
 from .rows import REPAIR
 from .source import FindingsSource, compute_step
 

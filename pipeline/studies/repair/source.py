@@ -11,9 +11,9 @@ from ...core.components import check_targets
 from ...core.storage import RunDir
 from ...errors import UsageError
 from ..base import AggregationOptions
+from ..findings.base.step_runner import Session, StepInputs
 from ..findings.results import StoredFindings, load_findings
 from ..findings.rows import EVIDENCE, METHOD
-from ..findings.step_runner import Session, StepInputs
 from .rows import REPAIR
 
 EXECUTION_SETTINGS = ("cluster", "lock", "retry", "max_failed", "plugins")

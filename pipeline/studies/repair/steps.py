@@ -19,10 +19,10 @@ from ...errors import UsageError
 from ...models import Model
 from ..base import AggregationOptions
 from ..base.work.loading import build_model_loader
-from ..findings.editor import UNUSED_EDITS
-from ..findings.effects import MIN_PAIRS
+from ..findings.base.editor import UNUSED_EDITS
+from ..findings.base.step_runner import Session
+from ..findings.effects.paired import MIN_PAIRS
 from ..findings.results import AnyFinding
-from ..findings.step_runner import Session
 from ..verdict.remedies import MAX_REFIT_CLASSES
 from ..verdict.results import Verdict, build_verdict
 from .balanced_fit import FIELD_ANCHORS, BalancedSearch

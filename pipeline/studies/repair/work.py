@@ -20,12 +20,12 @@ from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
 from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
 from ..base.work import Row
-from ..findings.class_probe import ClassProbe
-from ..findings.duplicates import make_thumbnail
-from ..findings.editor import UNUSED_EDITS, Pair, RepairImages
+from ..findings.base.editor import UNUSED_EDITS, Pair, RepairImages
+from ..findings.base.work import StepWork
+from ..findings.editing.class_probe import ClassProbe
+from ..findings.editing.tiles import TILE_SIDE_PIXELS
+from ..findings.first_pass.duplicates import make_thumbnail
 from ..findings.replay import FindingReplay
-from ..findings.tiles import TILE_SIDE_PIXELS
-from ..findings.work import StepWork
 from .plan import Edit, PlannedImage, get_class, has_label
 from .rows import REPAIR
 

@@ -13,8 +13,8 @@ from ...data.dataset_settings import get_dataset_fingerprint_settings
 from ...models import Model
 from ..base.work import Work, load_configured_model
 from ..base.work.class_level import fit_class_level
-from ..findings.step_runner import Session, StepInputs
-from ..findings.step_settings import RUN_SETTINGS
+from ..findings.base.step_runner import Session, StepInputs
+from ..findings.search.step_settings import RUN_SETTINGS
 from .copy_work import AuditedPictures, KeypointWork, MatchWork
 from .embedding_work import EmbeddingWork
 from .rows import ROWS_VERSION, SIMILARITY

@@ -19,8 +19,8 @@ from ...inference.game.session import EngineCoroutine
 from ...models import Model
 from ..base.work import Row, Work
 from ..base.work.forward import SmallBatchProgram, stack_on_device
-from ..findings.features import DEFAULT_ENCODER, load_encoder
-from ..findings.helper_networks import count_input_tokens
+from ..findings.networks.features import DEFAULT_ENCODER, load_encoder
+from ..findings.networks.helper_networks import count_input_tokens
 from .rows import SIMILARITY
 
 EMBEDDING_SIDE_PIXELS = 112

@@ -19,9 +19,9 @@ from ...data import build_dataset
 from ...data.identities import Identities, build_path_reader, list_path_settings, read_identities
 from ...data.shards import Shards
 from ...errors import UsageError
+from ..findings.base.step_runner import Session
+from ..findings.editing.tiles import TILE_SIDE_PIXELS
 from ..findings.sampling import draw_sort_key
-from ..findings.step_runner import Session
-from ..findings.tiles import TILE_SIDE_PIXELS
 from .build import run_step, select_images
 from .unit_split import Part, save_unit_split
 

@@ -14,10 +14,10 @@ from sklearn.preprocessing import normalize
 from ...analysis.statistics.classifications import NO_CLASS, read_matrix
 from ...analysis.statistics.units import ImageName, list_image_names
 from ...errors import UsageError
-from ..findings.features import DEFAULT_ENCODER, load_encoder
+from ..findings.base.step_runner import Session
 from ..findings.image_rows import format_image_ids
 from ..findings.locating.plan import MIN_IMAGE_SIDE
-from ..findings.step_runner import Session
+from ..findings.networks.features import DEFAULT_ENCODER, load_encoder
 from .build import run_step
 from .embedding_work import EMBEDDING_SIDE_PIXELS
 

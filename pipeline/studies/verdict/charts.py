@@ -11,7 +11,7 @@ from ...analysis.statistics.class_metrics import N_CALIBRATION_BINS
 from ...analysis.statistics.classifications import DEFAULT_THRESHOLD, BinaryTask
 from ...analysis.statistics.units import ImageName
 from ..base.summary import Panel
-from ..findings.tiles import decode_tile
+from ..findings.editing.tiles import decode_tile
 from .results import Verdict
 from .thresholds import round_probability
 

@@ -23,8 +23,8 @@ from ...core.storage import RunDir
 from ...core.system.credentials import redact_secrets
 from ..audit.statistics import AuditAggregate
 from ..base import AggregationOptions, StudySummary
+from ..findings.editing.tiles import decode_tile, encode_tile
 from ..findings.results import NOT_SEARCHED, StoredFindings
-from ..findings.tiles import decode_tile, encode_tile
 from .charts import build_chart_data, build_wandb_panels
 from .checks import Example, Gallery, Picture, Problem
 from .checks.failure_groups import build_group_record

@@ -7,8 +7,8 @@ from typing import NamedTuple
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.units import ImageName
 from ...core.system.credentials import redact_secrets
+from ..findings.effects.wording import format_percent, quote_class_name
 from ..findings.results import AnyFinding
-from ..findings.wording import format_percent, quote_class_name
 from .accuracy import RateEstimate
 from .measurements import Measurements
 

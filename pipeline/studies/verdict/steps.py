@@ -17,14 +17,14 @@ from ...models.prediction_table import TableModel, is_prediction_table
 from ..base import AggregationOptions
 from ..base.work import Work
 from ..base.work.class_matching import describe_surplus_classes
+from ..findings.base.step_runner import SwitchingSession
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
 from ..findings.manifest import read_manifest
 from ..findings.options import FindingsOptions
 from ..findings.results import NOT_SEARCHED, StoredFindings, load_findings
-from ..findings.step_runner import SwitchingSession
-from ..findings.step_settings import build_step_settings
-from ..findings.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
+from ..findings.search.step_settings import build_step_settings
+from ..findings.search.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
 from ..similarity.build import select_images
 from ..similarity.leaks import search_leaks
 from ..similarity.looks import find_looks

@@ -18,7 +18,7 @@ from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.studies.base import registry
 from pipeline.studies.base.work import load_configured_model
-from pipeline.studies.findings.features import FeatureMapProgram
+from pipeline.studies.findings.networks.features import FeatureMapProgram
 from tests.support.colour_network import RED, SETTINGS, save_image
 from tests.support.computing_gpu import use_computing_gpus
 

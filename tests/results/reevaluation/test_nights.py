@@ -11,7 +11,7 @@ from timm.models._hub import save_for_hf
 
 from pipeline.errors import UsageError
 from pipeline.results.reevaluation import nightly
-from pipeline.studies.findings import steps
+from pipeline.studies.findings.search import steps
 from pipeline.studies.repair.retests import open_retests, read_checkpoints
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers

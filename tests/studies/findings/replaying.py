@@ -3,7 +3,7 @@
 from typing import Any
 
 from pipeline.inference.engine import Engine
-from pipeline.studies.findings.effects import Effect, estimate_effect
+from pipeline.studies.findings.effects.paired import Effect, estimate_effect
 from pipeline.studies.findings.replay import FindingReplay
 
 

@@ -11,7 +11,7 @@ import yaml
 from pipeline.core.storage import RunDir
 from pipeline.runtime.config import history
 from pipeline.studies.audit.rows import AUDIT as AUDIT_ROWS
-from pipeline.studies.findings.budget import rank_by_class, resolve_budget
+from pipeline.studies.findings.base.budget import rank_by_class, resolve_budget
 from pipeline.studies.verdict import steps
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers

@@ -22,21 +22,21 @@ from pipeline.inference.engine import Engine
 from pipeline.models import Model, build_resize_config
 from pipeline.results.export.findings import export_findings
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.findings import steps
-from pipeline.studies.findings.class_probe import ClassProbe
+from pipeline.studies.findings.annotations.locator import fill_from_surroundings
 from pipeline.studies.findings.concepts import work as concept_work
 from pipeline.studies.findings.concepts.factorisation import fit_components, measure_strengths
 from pipeline.studies.findings.concepts.judging import judge_concepts
 from pipeline.studies.findings.concepts.verdicts import Concept
-from pipeline.studies.findings.cue_groups import build_groups
-from pipeline.studies.findings.edits import hide_region, paste_region
-from pipeline.studies.findings.effects import MIN_PAIRS, estimate_effect
-from pipeline.studies.findings.objects import fill_from_surroundings
+from pipeline.studies.findings.cues.groups import build_groups
+from pipeline.studies.findings.editing.class_probe import ClassProbe
+from pipeline.studies.findings.editing.edits import hide_region, paste_region
+from pipeline.studies.findings.effects.paired import MIN_PAIRS, estimate_effect
 from pipeline.studies.findings.options import BoxOptions, MaskOptions
 from pipeline.studies.findings.replay import FindingReplay
+from pipeline.studies.findings.report.section import build_section
 from pipeline.studies.findings.results import StoredFindings, read_step_rows
 from pipeline.studies.findings.rows import EVIDENCE, MANIFEST_PATH
-from pipeline.studies.findings.section import build_section
+from pipeline.studies.findings.search import steps
 from pipeline.studies.findings.study import summarise_findings
 from tests.studies.findings.replaying import repeat_tests, run_coroutine
 from tests.support.files import encode, write_tar
@@ -413,7 +413,7 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
     )
     arguments += ("concepts=2", "groups=1", "duplicates=false")
     patched: dict[str, object] = {
-        "pipeline.studies.findings.steps.plan_concept_classes": kill_process
+        "pipeline.studies.findings.search.steps.plan_concept_classes": kill_process
     }
     JobProcess("findings", *arguments, patched=patched).wait()
     run = RunDir(str(tmp_path), EVIDENCE)

@@ -4,8 +4,8 @@ import pyarrow as pa
 import pytest
 import torch
 
-from pipeline.studies.findings import cue_groups
-from pipeline.studies.findings.cues import (
+from pipeline.studies.findings.cues import groups as cue_groups
+from pipeline.studies.findings.cues.kinds import (
     CUE_TYPES,
     ColourCast,
     FixedMark,

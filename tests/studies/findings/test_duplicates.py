@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from PIL import Image, ImageEnhance, ImageOps
 
-from pipeline.studies.findings.duplicates import group_duplicates, make_thumbnail
+from pipeline.studies.findings.first_pass.duplicates import group_duplicates, make_thumbnail
 from tests.support.pets import draw_pet
 
 

@@ -27,35 +27,38 @@ from pipeline.models import Model, build_resize_config
 from pipeline.results.export import findings as exported
 from pipeline.runtime.config import record_command
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.findings import steps
-from pipeline.studies.findings.census import CensusWork
-from pipeline.studies.findings.cue_findings import (
+from pipeline.studies.findings.annotations.locator import ObjectLocator
+from pipeline.studies.findings.cues.census import CensusWork
+from pipeline.studies.findings.cues.cures import CureWork
+from pipeline.studies.findings.cues.groups import find_candidate_groups
+from pipeline.studies.findings.cues.kinds import ImageBatch
+from pipeline.studies.findings.cues.result import (
     attach_images,
     has_enough_test_images,
     select_significant_cues,
     summarise_evidence_outside_boxes,
 )
-from pipeline.studies.findings.cue_groups import find_candidate_groups
-from pipeline.studies.findings.cues import ImageBatch
-from pipeline.studies.findings.cures import CureWork
-from pipeline.studies.findings.first_pass import EvidenceWork, scale_to_heat
-from pipeline.studies.findings.objects import ObjectLocator
+from pipeline.studies.findings.cues.trial_images import TrialImageLoader
+from pipeline.studies.findings.cues.trials import TrialWork
+from pipeline.studies.findings.first_pass.work import EvidenceWork, scale_to_heat
 from pipeline.studies.findings.options import FindingsOptions
 from pipeline.studies.findings.replay import FindingReplay
+from pipeline.studies.findings.report.section import build_section
 from pipeline.studies.findings.results import StoredFindings, load_findings
 from pipeline.studies.findings.rows import (
     CELLS_PER_SIDE,
     EVIDENCE,
     MANIFEST_PATH,
     METHOD,
-    OUTCOME_COLUMNS,
     ImageRecord,
     encode_cells,
 )
-from pipeline.studies.findings.sampling import build_pool, select_others, shuffle_images
-from pipeline.studies.findings.section import build_section
-from pipeline.studies.findings.trial_images import TrialImageLoader
-from pipeline.studies.findings.trials import TrialWork
+from pipeline.studies.findings.sampling import (
+    build_pool,
+    select_others,
+    shuffle_images,
+)
+from pipeline.studies.findings.search import steps
 from tests.studies.findings.replaying import repeat_tests
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings
@@ -173,7 +176,9 @@ def select_findings(*rows: dict, classes: int = 4) -> list:
 
 def test_trial_outcomes_match_the_decision_rule(mark, census):
     """The corner flips all but the three immune images. A white square elsewhere flips none."""
-    assert {name: (sum(mark[name]), len(mark[name])) for name in OUTCOME_COLUMNS} == {
+    assert {
+        name: (sum(mark[name]), len(mark[name])) for name in ("put", "put_control", "moved")
+    } == {
         "put": (21, 24),
         "put_control": (0, 24),
         "moved": (0, 24),

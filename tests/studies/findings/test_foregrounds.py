@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pipeline.studies.findings.features import DEFAULT_ENCODER, load_encoder
 from pipeline.studies.findings.locating.foreground import GRID, build_mask, convert_to_boxes
+from pipeline.studies.findings.networks.features import DEFAULT_ENCODER, load_encoder
 from pipeline.studies.findings.options import DEFAULT_IMAGE_TEXT_MODEL
 from tests.studies.findings.test_concepts import build_model
 from tests.support.files import encode, write_tar

@@ -19,9 +19,6 @@ from pipeline.core.system.csv_text import parse_csv
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.game import drive_coroutine
-from pipeline.studies.findings import image_text
-from pipeline.studies.findings.helper_networks import get_helper_network, release_helper_network
-from pipeline.studies.findings.image_text import detect_objects, load_network, match_texts
 from pipeline.studies.findings.locating.detection import drop_enclosed_boxes
 from pipeline.studies.findings.locating.phrases import (
     convert_to_phrase,
@@ -30,6 +27,12 @@ from pipeline.studies.findings.locating.phrases import (
 )
 from pipeline.studies.findings.locating.plan import ObjectSearch
 from pipeline.studies.findings.locating.table import save_box_table
+from pipeline.studies.findings.networks import image_text
+from pipeline.studies.findings.networks.helper_networks import (
+    get_helper_network,
+    release_helper_network,
+)
+from pipeline.studies.findings.networks.image_text import detect_objects, load_network, match_texts
 from pipeline.studies.findings.options import (
     DEFAULT_DETECTOR,
     DEFAULT_IMAGE_TEXT_MODEL,

@@ -11,8 +11,8 @@ from PIL import Image
 from pipeline.data import Sample
 from pipeline.inference.players import View
 from pipeline.models import build_resize_config
-from pipeline.studies.findings.mask_files import MaskFolder
-from pipeline.studies.findings.objects import ObjectLocator
+from pipeline.studies.findings.annotations.locator import ObjectLocator
+from pipeline.studies.findings.annotations.mask_files import MaskFolder
 from tests.support.files import encode
 
 SIDE, BOX, INNER = 64, (10, 19, 37, 45), (12, 21, 35, 43)

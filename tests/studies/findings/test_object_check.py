@@ -7,12 +7,12 @@ import pytest
 from PIL import Image
 
 from pipeline.core.storage import RunDir
-from pipeline.studies.findings import steps
-from pipeline.studies.findings.object_sheet import draw_hidden_objects
+from pipeline.studies.findings.editing.tiles import decode_tile
 from pipeline.studies.findings.options import MaskOptions
+from pipeline.studies.findings.report.object_sheet import draw_hidden_objects
+from pipeline.studies.findings.report.section import build_section
 from pipeline.studies.findings.rows import EVIDENCE
-from pipeline.studies.findings.section import build_section
-from pipeline.studies.findings.tiles import decode_tile
+from pipeline.studies.findings.search import steps
 from tests.studies.findings.test_concepts import SIDE, build_model
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings

@@ -10,14 +10,16 @@ from torch.nn.functional import avg_pool2d
 from pipeline.analysis.statistics.paired_proportions import estimate_rate_difference
 from pipeline.core.storage import RunDir
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.findings import class_probe, map_store, steps
-from pipeline.studies.findings.cues.image_ops import (
+from pipeline.studies.findings.editing import class_probe
+from pipeline.studies.findings.editing.image_ops import (
     box_blur,
     compute_background_colour,
     select_by_rank,
 )
+from pipeline.studies.findings.networks import map_store
 from pipeline.studies.findings.results import load_findings
 from pipeline.studies.findings.rows import EVIDENCE
+from pipeline.studies.findings.search import steps
 from tests.studies.findings.test_concepts import PER_CLASS, build_model, get_concepts, write_dataset
 from tests.support.computing_gpu import use_computing_gpus
 from tests.support.findings import InProcessSession, search_for_findings

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from pipeline.studies.findings import steps
 from pipeline.studies.findings.rows import MANIFEST_PATH, ImageRecord
 from pipeline.studies.findings.sampling import find_stray_classes
+from pipeline.studies.findings.search import steps
 from tests.studies.findings.test_concepts import build_model, write_dataset
 from tests.support.findings import InProcessSession, search_for_findings
 

@@ -11,7 +11,7 @@ from PIL import Image
 
 import pixel_quorum
 from pipeline.errors import UsageError
-from pipeline.studies.findings import steps
+from pipeline.studies.findings.search import steps
 from pipeline.studies.findings.swaps import AnnotatedImage
 from pipeline.studies.findings.swaps.edge import Centre, Edge
 from pipeline.studies.findings.swaps.work import build_kinds

@@ -8,7 +8,7 @@ from torch.nn.functional import interpolate
 
 from pipeline.analysis.statistics.units import Units
 from pipeline.models import Model
-from pipeline.studies.findings.cues.overlay import Overlay
+from pipeline.studies.findings.cues.kinds.overlay import Overlay
 from pipeline.studies.findings.rows import ImageRecord
 from pipeline.studies.repair.balanced_fit import BalancedSearch, balance_groups
 from pipeline.studies.repair.cross_fitting import cross_fit

@@ -11,7 +11,7 @@ import webdataset
 
 import pixel_quorum
 from pipeline.errors import UsageError
-from pipeline.studies.findings import steps
+from pipeline.studies.findings.search import steps
 from pipeline.studies.repair.balanced_fit import BalancedSearch
 from pipeline.studies.repair.cross_fitting import Candidate
 from pipeline.studies.repair.layer import Layer

@@ -9,7 +9,7 @@ from scipy.special import logit
 
 from pipeline.analysis.statistics.intervals import Interval
 from pipeline.core.storage import Storage
-from pipeline.studies.findings.stress import Stress
+from pipeline.studies.findings.effects.stress import Stress
 from pipeline.studies.verdict.audited_data import TRAINING_WARNING
 from pipeline.studies.verdict.checks.shortcuts import Marks
 from pipeline.studies.verdict.records import (
@@ -148,7 +148,7 @@ def build_mark(target, loss, n_caused, may_be_object=False):
     wording = SimpleNamespace(subject="a stamp", caption="", advice="Remove the stamp.")
     return SimpleNamespace(
         **{"id": f"mark-{target}", "target": target, "stress": [stress], "cost": (loss, n_caused)},
-        **{"wording": wording, "stress_example": (), "row": {"shown": []}, "impact": None},
+        **{"wording": wording, "stress_example": (), "pictures": [], "impact": None},
         may_be_object=may_be_object,
         state=str,
         describe_cost=str,

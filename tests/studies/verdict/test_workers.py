@@ -27,12 +27,13 @@ def test_one_worker_two_workers_and_a_resumed_audit_give_the_same_verdict(tmp_pa
         out = tmp_path / name
         arguments = ("audit", *settings, f"cluster.actors={n_workers}", f"out={out}")
         if name == "resumed":
-            patched = {"pipeline.studies.findings.steps.build_groups": kill_process}
+            patched = {"pipeline.studies.findings.search.steps.build_groups": kill_process}
             JobProcess(*arguments, patched=patched).wait()
             assert "This is a first answer" in (out / "report" / "index.html").read_text()
             assert not (out / "report" / "verdict.json").exists()
         run_job(*arguments)
         text = (out / "report" / "verdict.json").read_text().replace(str(out), "")
+        text = text.replace(f"cluster.actors={n_workers}", "")  # The advice repeats the command.
         verdicts[name] = json.loads(text, parse_float=lambda number: round(float(number), 3))
     assert verdicts["one"]["findings"]
     assert verdicts["one"] == verdicts["two"] == verdicts["resumed"]

@@ -9,11 +9,12 @@ from torch import Tensor
 
 from ....core.storage import RunDir
 from ....inference.game.session import EngineCoroutine
-from ..class_probe import ClassProbe
-from ..editor import Editor, Pair, RepairImages, TrainingImage
-from ..edits import AnnotatedImage, ImagePair, hide_region, paste_region
+from ..base.editor import Editor, Pair, RepairImages, TrainingImage
+from ..editing.class_probe import ClassProbe
+from ..editing.edits import AnnotatedImage, ImagePair, hide_region, paste_region
+from ..editing.trios import Trio
+from ..row_views import RegionRow
 from ..shortcut import Row
-from ..trios import Trio
 from .factorisation import measure_strengths
 from .work import ClassImages, ClassWork, ConceptWork
 
@@ -24,11 +25,12 @@ class ConceptEditor(Editor):
     def __init__(self, work: ClassWork, run: RunDir, row: Row):
         super().__init__(work, run, row)
         self._work, self._run = work, run
+        self._region = RegionRow.read(row)
 
     def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
         """Rebuild each entry of the row's `pairs`."""
-        pairs = ClassImages(self._work, self.group).iter_pairs(self.row)
-        return zip((pair["test"] for pair in self.row["pairs"]), pairs, strict=True)
+        pairs = ClassImages(self._work, self.group).iter_pairs(self._region)
+        return zip((pair["test"] for pair in self._region.pairs), pairs, strict=True)
 
     def locate(self, image: AnnotatedImage) -> EngineCoroutine[Tensor | None]:
         """Return the cells of the feature map that belong to the concept."""
@@ -36,7 +38,9 @@ class ConceptEditor(Editor):
         (map_Dhw,), _ = yield from self._work.compute_maps([image.pixels_CHW])
         components_QD, number = self._components
         cells = np.flatnonzero(measure_strengths(map_Dhw, components_QD)[number]).tolist()
-        region_HW = image.build_region(cells, self.row["grid"], cut_object=self.row["cut_object"])
+        region_HW = image.build_region(
+            cells, self._region.grid, cut_object=self._region.needs_objects
+        )
         return region_HW if region_HW.any() else None
 
     def add(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
@@ -96,7 +100,7 @@ class ConceptEditor(Editor):
         of_class = {name: self.row[name] for name in ("fingerprint", "finding")}
         rows = self._run.read(["objective", "component"], status="ok", **of_class)
         rows = rows.sort_by("objective")
-        number = rows["objective"].to_pylist().index(self.row["objective"])
+        number = rows["objective"].to_pylist().index(self._region.subject)
         return np.array(rows["component"].to_pylist(), np.float32), number
 
 

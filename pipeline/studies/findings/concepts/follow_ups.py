@@ -7,7 +7,8 @@ from functools import cached_property
 from ....core.storage import RunDir
 from ....inference.game.session import EngineCoroutine
 from ...base.work import Row
-from ..class_probe import ClassProbe
+from ..editing.class_probe import ClassProbe
+from ..row_views import RegionRow
 from .work import ClassImages, ConceptWork
 
 
@@ -43,9 +44,9 @@ class PostponedTestWork(FollowUpWork):
         rows: list[Row] = []
         for facet in facets:
             probe = ClassProbe(self.model, image.group["predicted"])
-            row: Row = {}
+            row = RegionRow()
             if facet in image.group["postponed"]:
-                planned = self._tested_rows[image.group["name"]][facet]
-                row["pairs"] = yield from self._run_tests(probe, image, planned)
-            rows.append(row | probe.cost)
+                planned = RegionRow.read(self._tested_rows[image.group["name"]][facet])
+                row = RegionRow(pairs=(yield from self._run_tests(probe, image, planned)))
+            rows.append(row.to_columns() | probe.cost)
         return rows

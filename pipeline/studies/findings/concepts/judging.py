@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pyarrow as pa
 
-from ..paired_tests import add_p_values, count_hypothesis_tests
+from ..base.paired_tests import add_p_values, count_hypothesis_tests
+from ..row_views import RegionRow
 from ..rows import Group
 from ..shortcut import Row
 from .verdicts import Concept, Context
@@ -40,26 +41,32 @@ def judge_concepts(
     Returns:
         The contexts, and the concepts that some image has, by class.
     """
-    later_pairs = {(row["finding"], row["objective"]): row["pairs"] for row in postponed_rows}
+    later_pairs = {
+        (later.group_name, later.subject): later.pairs
+        for later in map(RegionRow.read, postponed_rows)
+    }
     concepts: list[Concept] = []
     for groups, rows in steps:
         groups_by_name = {group["name"]: group for group in groups}
         for row in rows.to_pylist():
-            if not any(row["regions"]):
+            region = RegionRow.read(row)
+            if not any(region.cells_by_image):
                 continue
-            pairs = later_pairs.get((row["finding"], row["objective"])) or row["pairs"]
+            pairs = later_pairs.get((region.group_name, region.subject)) or region.pairs
             measured = [pair for pair in pairs if pair["hit"] is not None]
-            concept = (Context if row["objective"] == "context" else Concept)(
-                group=groups_by_name[row["finding"]],
+            concept = (Context if region.subject == "context" else Concept)(
+                group=groups_by_name[region.group_name],
                 row=row | {"pairs": measured},
                 confidence=confidence,
-                usual_log_odds=usual_log_odds[row["prediction"]],
-                n_choices=len(usual_log_odds) if row["without"] in usual_log_odds else None,
+                usual_log_odds=usual_log_odds[region.target],
+                n_choices=len(usual_log_odds)
+                if region.blank_prediction in usual_log_odds
+                else None,
                 unfinished_tests=frozenset(pair["test"] for pair in pairs if pair["hit"] is None),
-                is_postponed=bool(pairs) and row["pairs"][0]["hit"] is None,
+                is_postponed=bool(pairs) and region.pairs[0]["hit"] is None,
             )
             concepts.append(replace(concept, mark=marks.get(concept.id)))
-    concepts.sort(key=lambda concept: (concept.target, concept.row["objective"]))
+    concepts.sort(key=lambda concept: (concept.target, concept.region.subject))
     concepts = add_p_values(concepts, count_hypothesis_tests(concepts) + n_other_tests)
     if corrects_contexts_apart:
         # The many concepts would drown the few contexts. The family can afford both corrections,
@@ -105,7 +112,7 @@ def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
     def measure_added(concept: Concept) -> float:
         """Return the concept's gain of log-odds on other images, for a region of the same area."""
         effect = concept.effects.get("added")
-        return max(0.0, effect.log_odds_change.value) / concept.row["share"] if effect else 0.0
+        return max(0.0, effect.log_odds_change.value) / concept.region.share if effect else 0.0
 
     strongest = defaultdict[int, float](lambda: 1e-9)
     for concept in concepts:

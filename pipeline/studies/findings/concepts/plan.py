@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 
-from ..effects import MIN_PAIRS
+from ..effects.paired import MIN_PAIRS
 from ..rows import Group, ImageRecord
 from ..sampling import build_pool, has_context, select_others
 

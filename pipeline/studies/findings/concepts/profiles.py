@@ -4,11 +4,11 @@ Each gets a name. One that the model relies on is also removed from the model's 
 gets a direction in the space of the model's features, along which every image can be scored.
 """
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -18,13 +18,14 @@ from torch import Tensor
 from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import Row
-from ..class_probe import PAIRS_PER_REQUEST, ClassProbe
-from ..edits import AnnotatedImage
-from ..image_properties import reduce_features
-from ..image_text import match_texts
+from ..editing.class_probe import PAIRS_PER_REQUEST, ClassProbe
+from ..editing.edits import AnnotatedImage
+from ..editing.trios import Trio
+from ..first_pass.image_properties import reduce_features
+from ..networks.image_text import match_texts
+from ..row_views import ProfileRow, RegionRow
 from ..rows import METHOD, ImageRecord
 from ..sampling import has_context
-from ..trios import Trio
 from .editor import ConceptEditor
 from .follow_ups import FollowUpWork
 from .vocabulary import SURROUNDINGS, THINGS
@@ -82,24 +83,26 @@ class ProfileWork(FollowUpWork):
         rows: list[Row] = []
         for facet in facets:
             probe = ClassProbe(self.model, image.group["predicted"])
-            row: Row = {}
-            if self.image_text_model and facet in tested and any(tested[facet]["regions"]):
-                row["name"] = yield from self._choose_name(image, tested[facet])
+            region = RegionRow.read(tested.get(facet, {}))
+            name = mistakes = direction = None
+            if self.image_text_model and facet in tested and any(region.cells_by_image):
+                name = yield from self._choose_name(image, region)
             if facet in image.group["examined"]:
-                row["mistakes"] = yield from self._examine_mistakes(probe, image, facet)
-                row["direction"] = yield from self._find_direction(probe, image, tested[facet])
-            rows.append(row | probe.cost)
+                mistakes = yield from self._examine_mistakes(probe, image, tested[facet])
+                direction = yield from self._find_direction(probe, image, region)
+            profile = ProfileRow(name=name, mistakes=mistakes, direction=direction)
+            rows.append(profile.to_columns() | probe.cost)
         return rows
 
-    def _choose_name(self, images: ClassImages, row: Row) -> EngineCoroutine[str | None]:
+    def _choose_name(self, images: ClassImages, row: RegionRow) -> EngineCoroutine[str | None]:
         """Return the word that fits the region best, if any fits."""
         assert self.image_text_model is not None
-        if row["objective"] == "context":
+        if row.subject == "context":
             words = [*SURROUNDINGS, "a person", "hands"]
             pictures = [self._draw(member.remove_object()) for member in _select_shown(images, row)]
         else:
             words = [*SURROUNDINGS, *THINGS]
-            if (phrase := images.group["phrase"]) and not row["cut_object"]:
+            if (phrase := images.group["phrase"]) and not row.needs_objects:
                 words.append(f"{'an' if phrase[0] in 'aeiou' else 'a'} {phrase}")
             pictures = [self._draw_cut_outs(images, row)]
         texts = [f"a photo of {word}." for word in words]
@@ -111,10 +114,10 @@ class ProfileWork(FollowUpWork):
         """Undo the normalisation of an image."""
         return Image.fromarray(View(pixels_CHW, self.model.preprocessing).pixels_HWC)
 
-    def _draw_cut_outs(self, images: ClassImages, row: Row) -> Image.Image:
+    def _draw_cut_outs(self, images: ClassImages, row: RegionRow) -> Image.Image:
         """Return a picture of the concept in the images that have most of it."""
-        members = sorted(range(len(images.members)), key=lambda i: -len(row["regions"][i]))
-        members = [member for member in members if row["regions"][member]]
+        members = sorted(range(len(images.members)), key=lambda i: -len(row.cells_by_image[i]))
+        members = [member for member in members if row.cells_by_image[member]]
         sheet = Image.new("RGB", (2 * CUT_OUT_SIDE, 2 * CUT_OUT_SIDE))
         for place in range(N_CUT_OUTS):
             member = members[place % len(members)]
@@ -126,17 +129,17 @@ class ProfileWork(FollowUpWork):
         return sheet
 
     def _find_direction(
-        self, probe: ClassProbe, images: ClassImages, row: Row
+        self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[np.ndarray | None]:
         """Return the mean difference between the features of the region alone and of its control.
 
         This is a concept activation vector (Kim et al., ICML 2018). A model that exposes only its
         logits has none, because a score along it would merely repeat the model's confidence.
         """
-        planned = [pair for pair in row["pairs"] if pair["test"] == "alone"][:N_DIRECTION_PAIRS]
+        planned = [pair for pair in row.pairs if pair["test"] == "alone"][:N_DIRECTION_PAIRS]
         if not planned or not self.model.has_features:
             return None
-        pairs = images.iter_pairs(row | {"pairs": planned}, self.model.device)
+        pairs = images.iter_pairs(replace(row, pairs=planned), self.model.device)
         differences = []
         while portion := list(islice(pairs, PAIRS_PER_REQUEST)):
             edits_BCHW = torch.stack([image_CHW for pair in portion for image_CHW in pair])
@@ -145,18 +148,18 @@ class ProfileWork(FollowUpWork):
         return reduce_features(torch.cat(differences).mean(0)).numpy()
 
     def _examine_mistakes(
-        self, probe: ClassProbe, images: ClassImages, facet: str
+        self, probe: ClassProbe, images: ClassImages, stored: Mapping[str, Any]
     ) -> EngineCoroutine[list[Row]]:
         """Return an entry of `MISTAKE_TYPE` for each mistake in which the region can be found."""
-        row = self._tested_rows[images.group["name"]][facet]
-        editor = self.editor_type(self, self.run, row)
+        row = RegionRow.read(stored)
+        editor = self.editor_type(self, self.run, stored)
         carriers = _select_shown(images, row, len(images.members))
         outcomes = []
         for number, values in enumerate(images.group["mistakes"]):
             record = ImageRecord(*values)
-            if row["cut_object"] and not has_context(record):
+            if row.needs_objects and not has_context(record):
                 continue
-            mistake = self.read_annotated(record if row["cut_object"] else _drop_object(record))
+            mistake = self.read_annotated(record if row.needs_objects else _drop_object(record))
             carrier = carriers[number % len(carriers)]
             trio = Trio(mistake, carrier, carrier)  # The correction needs no other image.
             examination = yield from editor.examine(probe, "present", trio, record.label)
@@ -169,8 +172,8 @@ def _drop_object(record: ImageRecord) -> ImageRecord:
 
 
 def _select_shown(
-    images: ClassImages, row: Row, count: int = N_CONTEXT_IMAGES
+    images: ClassImages, row: RegionRow, count: int = N_CONTEXT_IMAGES
 ) -> list[AnnotatedImage]:
     """Return images whose context gives the class, or any images if there are none."""
-    hits = [pair["image"] for pair in row["pairs"] if pair["hit"]]
+    hits = [pair["image"] for pair in row.pairs if pair["hit"]]
     return [images.members[member] for member in hits[:count]] or images.members[:count]

@@ -1,7 +1,7 @@
 """Put the results of contexts and concepts into sentences."""
 
-from ..effects import MIN_NORMALISED_EFFECT, Effect
-from ..wording import Wording, format_percent
+from ..effects.paired import MIN_NORMALISED_EFFECT, Effect
+from ..effects.wording import Wording, format_percent
 
 CONCEPT_WORDING = Wording(
     subject="something that is not the object",

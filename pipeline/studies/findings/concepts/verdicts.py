@@ -13,14 +13,17 @@ from PIL import Image
 
 from ....analysis.statistics.intervals import estimate_mean, estimate_proportion
 from ....core.components import compute_fingerprint
-from ..cells import pool_to_cells, upsample_grid
-from ..effects import (
+from ..base.paired_tests import PairedShortcut
+from ..editing.cells import pool_to_cells, upsample_grid
+from ..editing.tiles import decode_tile
+from ..effects.impact import Impact
+from ..effects.paired import (
     LOG_ODDS_DECIMALS,
     MIN_NORMALISED_EFFECT,
     Effect,
 )
-from ..impact import Impact
-from ..paired_tests import PairedShortcut
+from ..effects.wording import Wording, format_log_odds, format_percent
+from ..row_views import ProfileRow, RegionRow
 from ..rows import (
     CELLS_PER_SIDE,
     FAMILYWISE_ALPHA,
@@ -29,8 +32,6 @@ from ..rows import (
     ImageRecord,
 )
 from ..shortcut import Outcomes, Row
-from ..tiles import decode_tile
-from ..wording import Wording, format_log_odds, format_percent
 from .sentences import (
     CONCEPT_WORDING,
     CONTEXT_EXPLANATION,
@@ -64,6 +65,11 @@ class Concept(PairedShortcut):
     profile: Row = field(default_factory=dict, repr=False)
     n_mistakes: int | None = None
 
+    @cached_property
+    def region(self) -> RegionRow:
+        """Where it lies in the images of its class, and its stored tests, under plain names."""
+        return RegionRow.read(self.row)
+
     @property
     def kind(self) -> str:
         """`context` for everything outside the object, or `concept`."""
@@ -80,7 +86,7 @@ class Concept(PairedShortcut):
     @cached_property
     def _id(self) -> str:
         first_key = ImageRecord(*self.group["tried"][0]).key
-        digest = compute_fingerprint([first_key, self.row["objective"], self.row["regions"]])
+        digest = compute_fingerprint([first_key, self.region.subject, self.region.cells_by_image])
         return f"concept-{self.target}-{digest[:ID_DIGITS]}"
 
     @property
@@ -88,22 +94,23 @@ class Concept(PairedShortcut):
         """`object` or `context` by the user's mark or by the annotations, or else `unknown`."""
         if self.mark:
             return self.mark
-        if self.row["cut_object"]:
+        if self.region.needs_objects:
             return "context"
-        return "unknown" if self.row["outside"] is None else "object"
+        return "unknown" if self.region.share_outside_object is None else "object"
 
     @property
     def name(self) -> str | None:
         """The word that an image-text model has chosen for it, if any. It is only a hint."""
-        return self.profile.get("name")
+        return ProfileRow.read(self.profile).name
 
     @property
     def impact(self) -> Impact | None:
         """What it does to real mistakes, or None without labels or if that was not examined."""
-        if self.n_mistakes is None or (self.n_mistakes and self.profile.get("mistakes") is None):
+        mistakes = ProfileRow.read(self.profile).mistakes
+        if self.n_mistakes is None or (self.n_mistakes and mistakes is None):
             return None
         misses = self._select_stress_pairs("absent")
-        return Impact.count(self.n_mistakes, self.profile.get("mistakes") or (), misses)
+        return Impact.count(self.n_mistakes, mistakes or (), misses)
 
     @property
     def description(self) -> str:
@@ -159,7 +166,7 @@ class Concept(PairedShortcut):
     def beats_blank_image(self) -> bool:
         """Whether the region alone gives significantly higher log-odds than a blank image."""
         alone_n = np.array([pair["log_odds"] for pair in self._select_pairs("alone")])
-        gain_n = (alone_n - self.row["log_odds"]).round(LOG_ODDS_DECIMALS)
+        gain_n = (alone_n - self.region.blank_log_odds).round(LOG_ODDS_DECIMALS)
         return estimate_mean(gain_n, confidence=1 - FAMILYWISE_ALPHA).low > 0
 
     @property
@@ -175,7 +182,7 @@ class Concept(PairedShortcut):
     @property
     def is_class_of_blank(self) -> bool:
         """Whether the model gives the class to a blank image, too."""
-        return self.row["without"] == self.target
+        return self.region.blank_prediction == self.target
 
     @property
     def counts(self) -> tuple[int, int]:
@@ -184,13 +191,13 @@ class Concept(PairedShortcut):
         These are the held-out images for a concept. For a context, they are the tested images, and
         those count that keep their class without the object.
         """
-        regions = self.row["regions"]
-        return sum(map(bool, regions[len(regions) // 2 :])), self.row["held_out"]
+        regions = self.region.cells_by_image
+        return sum(map(bool, regions[len(regions) // 2 :])), self.region.n_held_out
 
     @property
     def sheet(self) -> Image.Image | None:
         """The most typical cut-outs side by side, or None if there are none."""
-        tiles = list(map(decode_tile, self.row["shown"]))
+        tiles = list(map(decode_tile, self.pictures))
         return Image.fromarray(np.hstack(tiles)) if tiles else None
 
     @cached_property
@@ -201,8 +208,8 @@ class Concept(PairedShortcut):
         """
         images: list[Row] = []
         for member in self._list_members():
-            region_hw = torch.zeros(self.row["grid"])
-            region_hw.view(-1)[self.row["regions"][member]] = 1
+            region_hw = torch.zeros(self.region.grid)
+            region_hw.view(-1)[list(self.region.cells_by_image[member])] = 1
             size = [CELLS_PER_SIDE * side for side in region_hw.shape]
             record = ImageRecord(*self.group["tried"][member])._asdict()
             images.append(
@@ -227,8 +234,8 @@ class Concept(PairedShortcut):
             "marked": self.mark is not None,
             "relied_on": self.is_relied_on,
             "suspicion": self.suspicion,
-            "share": self.row["share"],
-            "outside": self.row["outside"],
+            "share": self.region.share,
+            "outside": self.region.share_outside_object,
             "images": n_present,
             "of_images": n_images,
             "p": min(self.p_values.values(), default=None),
@@ -252,7 +259,7 @@ class Concept(PairedShortcut):
     @property
     def carriers(self) -> list[ImageRecord]:
         """The tested images that contain this concept or context."""
-        return list(compress(super().carriers, self.row["regions"]))
+        return list(compress(super().carriers, self.region.cells_by_image))
 
     @property
     def outcomes(self) -> Outcomes:
@@ -262,11 +269,11 @@ class Concept(PairedShortcut):
     @property
     def has_direction(self) -> bool:
         """Whether it has a direction in the space of the model's features."""
-        return bool(self.profile.get("direction"))
+        return bool(ProfileRow.read(self.profile).direction)
 
     def measure_presence(self, rows: pa.Table) -> np.ndarray | None:
         """Score images along its direction, from halfway between its class and the others."""
-        direction_D = np.array(self.profile["direction"], np.float32)
+        direction_D = np.array(ProfileRow.read(self.profile).direction, np.float32)
         score_n, start = np.full(len(rows), np.nan), 0
         for chunk in rows["embedding"].chunks:
             embeddings_nD = np.asarray(chunk.flatten(), np.float32).reshape(-1, len(direction_D))
@@ -301,7 +308,7 @@ class Concept(PairedShortcut):
             self._describe_role(),
             *(describe_effect(effect, class_name) for effect in self.decisive_effects),
         ]
-        if self.row["screened_out"]:
+        if self.region.is_screened_out:
             sentences.append(SCREENED_OUT)
         elif not self.effects:
             sentences.append("It is too rare to be tested.")
@@ -332,7 +339,7 @@ class Concept(PairedShortcut):
             return f"You have marked it as {role}."
         if self.role == "unknown":
             return "It may be the object or context."
-        outside = self.row["outside"]
+        outside = self.region.share_outside_object
         return (
             f"It counts as {role}, because {outside:.0%} of it lies outside the annotated objects."
         )
@@ -344,7 +351,7 @@ class Concept(PairedShortcut):
 
     def _list_members(self) -> list[int]:
         """Return the indices of `images` among the tested images."""
-        return [member for member, cells in enumerate(self.row["regions"]) if cells]
+        return [member for member, cells in enumerate(self.region.cells_by_image) if cells]
 
 
 class Context(Concept):
@@ -373,7 +380,7 @@ class Context(Concept):
     @property
     def counts(self) -> tuple[int, int]:
         """The images that keep their class without the object, and all tested images."""
-        return len(self._list_members()), len(self.row["pairs"])
+        return len(self._list_members()), len(self.region.pairs)
 
     def state(self, class_name: str) -> str:
         """Give the rate of the class with the object hidden."""
@@ -413,7 +420,7 @@ class Context(Concept):
         return f"{text} {TOO_FAINT}" if self.is_too_faint else text
 
     def _list_members(self) -> list[int]:
-        return sorted(pair["image"] for pair in self.row["pairs"] if pair["hit"])
+        return sorted(pair["image"] for pair in self.region.pairs if pair["hit"])
 
 
 def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[Concept]]:

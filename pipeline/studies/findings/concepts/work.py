@@ -2,7 +2,7 @@
 
 import threading
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Any, ClassVar
 
@@ -16,16 +16,17 @@ from ....inference.engine.device import to_device
 from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import KnownRows, RequestedRows, Row
-from ..cells import pool_to_cells
-from ..class_probe import ClassProbe, compute_log_odds
-from ..edits import ImagePair, hide_region, paste_region
-from ..effects import MIN_PAIRS
-from ..features import FeatureMapProgram, load_encoder
-from ..paired_tests import run_paired_tests
+from ..base.paired_tests import run_paired_tests
+from ..base.work import GroupWork
+from ..editing.cells import pool_to_cells
+from ..editing.class_probe import ClassProbe, compute_log_odds
+from ..editing.edits import ImagePair, hide_region, paste_region
+from ..editing.tiles import encode_tile
+from ..effects.paired import MIN_PAIRS
+from ..networks.features import FeatureMapProgram, load_encoder
+from ..row_views import RegionRow
 from ..rows import MAX_OBJECT_OUTSIDE, METHOD, Group, ImageRecord, decode_cells
 from ..sampling import select_others
-from ..tiles import encode_tile
-from ..work import GroupWork
 from .factorisation import MIN_CELL_FRACTION, fit_components, measure_strengths
 from .plan import MAX_CLASS_IMAGES
 
@@ -116,30 +117,30 @@ class ClassImages:
                 ]
         return pairs
 
-    def build_region(self, row: Mapping[str, Any], member: int) -> Tensor:
+    def build_region(self, row: RegionRow, member: int) -> Tensor:
         """Return the mask (H, W) of a concept in the image with the index `member`."""
-        cells = row["regions"][member]
-        return self.members[member].build_region(cells, row["grid"], cut_object=row["cut_object"])
+        cells = row.cells_by_image[member]
+        return self.members[member].build_region(cells, row.grid, cut_object=row.needs_objects)
 
-    def iter_pairs(self, row: Mapping[str, Any], device: torch.device = CPU) -> Iterator[ImagePair]:
+    def iter_pairs(self, row: RegionRow, device: torch.device = CPU) -> Iterator[ImagePair]:
         """Build the images of each entry of a concept's `pairs` on a device."""
-        for pair in row["pairs"]:
+        for pair in row.pairs:
             image_CHW, object_HW = self.members[pair["image"]]
             image_CHW = to_device(image_CHW, device)
             region_HW = self.build_region(row, pair["image"])
             if pair["test"] == "removed":
-                yield hide_region(image_CHW, region_HW, object_HW if row["cut_object"] else None)
+                yield hide_region(image_CHW, region_HW, object_HW if row.needs_objects else None)
                 continue
-            donor_CHW = self._read_other(pair["donor"], without_object=row["cut_object"])
+            donor_CHW = self._read_other(pair["donor"], without_object=row.needs_objects)
             host_CHW = None if pair["host"] is None else self._read_other(pair["host"])
             yield paste_region(image_CHW, region_HW, donor_CHW, host_CHW)
 
-    def build_pilot_images(self, row: Mapping[str, Any], test: str) -> list[Tensor]:
+    def build_pilot_images(self, row: RegionRow, test: str) -> list[Tensor]:
         """Apply the edit of a test to a few of the images that chose a concept.
 
         There are at most `PILOT_IMAGES` images, without controls.
         """
-        members = [member for member in range(len(self.members) // 2) if row["regions"][member]]
+        members = [member for member in range(len(self.members) // 2) if row.cells_by_image[member]]
         # The tests take their hosts from the front of this list.
         hosts = select_others(self.work.pool, self.group["predicted"], MAX_CLASS_IMAGES)[::-1]
         edited: list[Tensor] = []
@@ -151,12 +152,12 @@ class ClassImages:
                 edited.append(image_CHW * (region_HW if test == "alone" else ~region_HW))
         return edited
 
-    def measure_evidence_share(self, row: Mapping[str, Any]) -> float:
+    def measure_evidence_share(self, row: RegionRow) -> float:
         """Return how much of the first pass's evidence a concept holds where it was chosen."""
         shares = []
         for member, values in enumerate(self.group["tried"][: len(self.members) // 2]):
             evidence_P = decode_cells(ImageRecord(*values).cells).flatten()
-            if row["regions"][member] and evidence_P.any():
+            if row.cells_by_image[member] and evidence_P.any():
                 region_P = np.asarray(pool_to_cells(self.build_region(row, member)))
                 shares.append(evidence_P @ region_P / evidence_P.sum())
         return float(np.mean(shares)) if shares else 1.0
@@ -181,22 +182,22 @@ class ClassWork(GroupWork):
         return ClassImages(self, self.groups[ref.shard, ref.key])
 
     def _run_tests(
-        self, probe: ClassProbe, images: ClassImages, row: Row
+        self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[list[Row]]:
         """Return a row's `pairs` with their outcomes, which the rest of a futile test lacks."""
         return run_paired_tests(
             probe,
-            row["pairs"],
-            lambda planned: images.iter_pairs(row | {"pairs": planned}, self.model.device),
+            row.pairs,
+            lambda planned: images.iter_pairs(replace(row, pairs=planned), self.model.device),
         )
 
-    def _classify_blank(self, probe: ClassProbe) -> EngineCoroutine[Row]:
+    def _classify_blank(self, probe: ClassProbe) -> EngineCoroutine[tuple[int, float]]:
         """Return the prediction for a blank image, and the log-odds of the probe's class in it."""
         blank_1K = yield from probe.run_model(
             torch.zeros(1, *self.model.preprocessing["input_size"])
         )
         log_odds = float(compute_log_odds(self.model, blank_1K, probe.target))
-        return {"without": int(blank_1K.argmax()), "log_odds": log_odds}
+        return int(blank_1K.argmax()), log_odds
 
     def _encode_tile(self, pixels_CHW: Tensor, region_HW: Tensor | None = None) -> str:
         """Return a small copy of an image as a data URI, dimmed outside an optional region."""
@@ -219,23 +220,30 @@ class ContextWork(ClassWork):
     ) -> EngineCoroutine[list[Row]]:
         """Test everything outside the object alone, and show the images where it does most."""
         members = range(len(image.members))
-        row: Row = {
-            "grid": [1, 1],
-            "regions": [[0] for _ in members],
-            "cut_object": True,
-            "pairs": image.plan_pairs(members, {"alone": len(members)}, cut_object=True),
-        }
+        row = RegionRow(
+            grid=[1, 1],
+            cells_by_image=[[0] for _ in members],
+            needs_objects=True,
+            pairs=image.plan_pairs(members, {"alone": len(members)}, cut_object=True),
+        )
         probe = ClassProbe(self.model, image.group["predicted"])
-        row["pairs"] = yield from self._run_tests(probe, image, row)
-        row |= yield from self._classify_blank(probe)
-        hits = [pair for pair in row["pairs"] if pair.get("hit")]
+        pairs = yield from self._run_tests(probe, image, row)
+        prediction, log_odds = yield from self._classify_blank(probe)
+        hits = [pair for pair in pairs if pair.get("hit")]
         strongest = sorted(hits, key=lambda pair: -pair["log_odds"])
         shown = [pair["image"] for pair in strongest[:SHEET_TILES]]
-        row["shown"] = [
+        pictures = [
             self._encode_tile(image.members[member].pixels_CHW * image.build_region(row, member))
             for member in shown
         ]
-        return [row | probe.cost]
+        row = replace(
+            row,
+            pairs=pairs,
+            pictures=pictures,
+            blank_prediction=prediction,
+            blank_log_odds=log_odds,
+        )
+        return [row.to_columns() | probe.cost]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -270,18 +278,24 @@ class ConceptWork(ClassWork):
         probe = ClassProbe(
             self.model, image.group["predicted"], cost, n_requested=len(image.members)
         )
-        blank = yield from self._classify_blank(probe)
+        blank_prediction, blank_log_odds = yield from self._classify_blank(probe)
         rows: list[Row] = []
         for facet in facets:
             number = self.expected_rows.index((METHOD, facet))
             row = self._describe_concept(image, strength_IQhw[:, number])
-            row["screened_out"] = yield from _is_hopeless(probe, image, row)
-            row["pairs"] = []
-            if not row["screened_out"]:
-                row["pairs"] = yield from self._plan_tests(probe, image, row)
-            if not _is_object(row):
-                row["pairs"] = yield from self._run_tests(probe, image, row)
-            rows.append(row | blank | probe.budgeted_cost | {"component": components_QD[number]})
+            is_hopeless = yield from _is_hopeless(probe, image, row)
+            pairs = [] if is_hopeless else (yield from self._plan_tests(probe, image, row))
+            if not row.is_object:
+                pairs = yield from self._run_tests(probe, image, replace(row, pairs=pairs))
+            row = replace(
+                row,
+                pairs=pairs,
+                is_screened_out=is_hopeless,
+                component=components_QD[number],
+                blank_prediction=blank_prediction,
+                blank_log_odds=blank_log_odds,
+            )
+            rows.append(row.to_columns() | probe.budgeted_cost)
             probe = ClassProbe(self.model, probe.target)  # Each row has its own cost.
         return rows
 
@@ -305,46 +319,51 @@ class ConceptWork(ClassWork):
         encoder = load_encoder(self.encoder, self.model.device) if self.encoder else None
         return FeatureMapProgram(encoder)
 
-    def _describe_concept(self, images: ClassImages, strength_Ihw: Tensor) -> Row:
+    def _describe_concept(self, images: ClassImages, strength_Ihw: Tensor) -> RegionRow:
         """Return the regions and the sheet of a concept.
 
         A concept that lies mostly outside the objects is tested with the objects cut out, because
         the cells next to an object still overlap it.
         """
         n_images = len(strength_Ihw)
-        row: dict[str, Any] = {
-            "grid": list(strength_Ihw.shape[1:]),
-            "regions": [
+        row = RegionRow(
+            grid=list(strength_Ihw.shape[1:]),
+            cells_by_image=[
                 np.flatnonzero(strength_hw).tolist() for strength_hw in strength_Ihw.numpy()
             ],
-            "cut_object": False,
-        }
-        row["outside"] = self._measure_outside(images, row, n_images // 2)
-        row["cut_object"] = row["outside"] is not None and row["outside"] > MAX_OBJECT_OUTSIDE
+            needs_objects=False,
+        )
+        outside = self._measure_outside(images, row, n_images // 2)
+        row = replace(row, needs_objects=outside is not None and outside > MAX_OBJECT_OUTSIDE)
+
         regions = [images.build_region(row, member) for member in range(n_images)]
         area_I = np.array([float(region_HW.float().mean()) for region_HW in regions])
         has_concept_I = area_I >= MIN_CELL_FRACTION / 2  # Cutting may leave a mere sliver.
-        row["regions"] = [
-            cells if has else [] for cells, has in zip(row["regions"], has_concept_I, strict=True)
+        cells_by_image = [
+            cells if has else []
+            for cells, has in zip(row.cells_by_image, has_concept_I, strict=True)
         ]
         held_out = [
             member
             for member in range(n_images // 2, n_images)
-            if not row["cut_object"] or images.members[member].object_HW is not None
+            if not row.needs_objects or images.members[member].object_HW is not None
         ]
         typicality_I = strength_Ihw.flatten(1).topk(3).values.sum(1).numpy()
         shown = sorted(np.flatnonzero(has_concept_I), key=lambda member: -typicality_I[member])
-        return row | {
-            "held_out": len(held_out),
-            "share": float(area_I[has_concept_I].mean()) if shown else 0.0,
-            "shown": [
+        return replace(
+            row,
+            cells_by_image=cells_by_image,
+            share_outside_object=outside,
+            n_held_out=len(held_out),
+            share=float(area_I[has_concept_I].mean()) if shown else 0.0,
+            pictures=[
                 self._encode_tile(images.members[member].pixels_CHW, regions[member])
                 for member in shown[:SHEET_TILES]
             ],
-        }
+        )
 
     def _plan_tests(
-        self, probe: ClassProbe, images: ClassImages, row: Row
+        self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[list[Row]]:
         """Return the pairs of a concept's tests, which use the held-out images that have it.
 
@@ -352,8 +371,8 @@ class ConceptWork(ClassWork):
         the tested images, and its p value and intervals stay valid.
         """
         n_images = len(images.members)
-        tested = [member for member in range(n_images // 2, n_images) if row["regions"][member]]
-        is_object = _is_object(row)
+        tested = [member for member in range(n_images // 2, n_images) if row.cells_by_image[member]]
+        is_object = row.is_object
         limits = dict(MAX_OBJECT_PAIRS if is_object else MAX_PAIRS)
         for test in ("removed", "added"):
             if is_object or len(tested) <= limits[test]:
@@ -362,9 +381,9 @@ class ConceptWork(ClassWork):
                 hits, _ = yield from probe.measure(torch.stack(edited))
                 if hits.count(test == "added") >= MIN_PILOT_FLIPS:
                     limits[test] = MAX_EXTENDED_PAIRS
-        return images.plan_pairs(tested, limits, cut_object=row["cut_object"])
+        return images.plan_pairs(tested, limits, cut_object=row.needs_objects)
 
-    def _measure_outside(self, images: ClassImages, row: Row, n_chosen: int) -> float | None:
+    def _measure_outside(self, images: ClassImages, row: RegionRow, n_chosen: int) -> float | None:
         """Return the fraction of a concept that lies outside the objects of the first images.
 
         The result is None if fewer than `MIN_PAIRS` of them, or of the donors, have annotations.
@@ -382,17 +401,12 @@ class ConceptWork(ClassWork):
         return float(outside_IHW.sum() / region_IHW.sum()) if region_IHW.any() else None
 
 
-def _is_hopeless(probe: ClassProbe, images: ClassImages, row: Row) -> EngineCoroutine[bool]:
+def _is_hopeless(probe: ClassProbe, images: ClassImages, row: RegionRow) -> EngineCoroutine[bool]:
     """Screen a concept on the images that chose it, so that the tests of others stay valid."""
-    if _is_object(row) or images.measure_evidence_share(row) >= MIN_EVIDENCE_SHARE:
+    if row.is_object or images.measure_evidence_share(row) >= MIN_EVIDENCE_SHARE:
         return False
     alone = images.build_pilot_images(row, "alone")
     if len(alone) < PILOT_IMAGES:
         return False
     hits, _ = yield from probe.measure(torch.stack(alone))
     return not any(hits)
-
-
-def _is_object(row: Row) -> bool:
-    """Return whether the annotations show a concept to be the object."""
-    return row["outside"] is not None and not row["cut_object"]

@@ -1,38 +1,12 @@
-"""Cues: what the images of a group may share apart from their objects.
+"""Test whether the model relies on a cue: a mark, a tint, a position or an overlaid pattern.
 
-A cue is fitted to the images of a group. Every kind of cue is deliberately too simple to carry an
-object into another image. If adding the cue changes the prediction, the model therefore relies on
-something other than the object. Pasting whole regions of evidence would not show this, because a
-dog's face makes any image a dog.
+Modules, in the order of their use:
+    groups: Clusters the images of each prediction.
+    kinds: Estimates each kind of cue from the images of a group.
+    trial_images, trials: Add each cue to images of other classes, and measure its effect.
+    screening: Chooses the most promising cues if a budget does not cover all trials.
+    result: Decides which trials are findings.
+    census: Looks for the cue of each finding in all images.
+    cures: Finds the patches that must be hidden to correct a mistake.
+    editor: Builds the images for stress tests, repairs and regression checks.
 """
-
-from .base import Cue
-from .colours import ColourCast, ObjectColour
-from .image_batch import ImageBatch
-from .image_ops import compute_background_colour
-from .marks import FixedMark, MovingMark
-from .pattern import OverlaidPattern
-from .position import ObjectPosition
-
-CUE_TYPES: dict[str, type[Cue]] = {
-    "colour": ColourCast,
-    "mark": FixedMark,
-    "moving mark": MovingMark,
-    "place": ObjectPosition,
-    "paint": ObjectColour,
-    "pattern": OverlaidPattern,
-}
-"""The class of each kind. The keys are stored in the column `objective` of a trial's row."""
-
-__all__ = [
-    "CUE_TYPES",
-    "ColourCast",
-    "Cue",
-    "FixedMark",
-    "ImageBatch",
-    "MovingMark",
-    "ObjectColour",
-    "ObjectPosition",
-    "OverlaidPattern",
-    "compute_background_colour",
-]

@@ -14,11 +14,12 @@ from ....inference.players import View
 from ....inference.players.bounding_boxes import rasterise_boxes
 from ....inference.players.model_input import read_draft
 from ...base.work import KnownRows, RequestedRows, Row
-from ..class_probe import ClassProbe
-from ..image_text import DETECTOR_SIDE, detect_objects
+from ..base.work import StepWork
+from ..editing.class_probe import ClassProbe
+from ..editing.tiles import encode_tile
+from ..networks.image_text import DETECTOR_SIDE, detect_objects
+from ..row_views import LocatingRow
 from ..sampling import MAX_OBJECT_SHARE
-from ..tiles import encode_tile
-from ..work import StepWork
 
 MIN_SCORE = 0.02
 """If the best box of an image scores less, the object counts as not found."""
@@ -86,39 +87,43 @@ class DetectionWork(StepWork):
     def compute_columns(
         self, image: DetectionImage, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Return `boxes`, `object_share` and a tile, or `object_error` if the boxes are in doubt.
+        """Locate the labelled object of one image, and return the columns of a `LocatingRow`."""
+        assert image.sample.label is not None
+        probe = ClassProbe(self.model, image.sample.label)
+        row = yield from self._locate_object(probe, image)
+        return [row.to_columns() | probe.cost]
+
+    def _locate_object(
+        self, probe: ClassProbe, image: DetectionImage
+    ) -> EngineCoroutine[LocatingRow]:
+        """Return the boxes of the probe's class in an image, or the reason why they are in doubt.
 
         If the model still predicts the label with the boxes hidden, the detector may have missed a
         part of the object. It then searches the edited image, and what it finds is hidden too.
         """
-        label = image.sample.label
-        assert label is not None
-        probe = ClassProbe(self.model, label)
-        found_N5 = yield from detect_objects(self.detector, image.whole, self.phrases[label])
+        found_N5 = yield from detect_objects(self.detector, image.whole, self.phrases[probe.target])
         if (best_score := found_N5[:, 0].max()) < MIN_SCORE:
-            return [{"object_error": "The detector does not find the object."} | probe.cost]
+            return LocatingRow(problem="The detector does not find the object.")
         min_score = min(best_score / 2, SURE_SCORE)
         boxes_N4 = widen_boxes(found_N5[found_N5[:, 0] >= min_score, 1:])
         for _ in range(MAX_REPEATED_SEARCHES):
             try:
                 corners, object_HW = image.mark_boxes(boxes_N4)
             except ValueError:
-                return [{"object_error": "The object lies outside the model's input."} | probe.cost]
-            row = {
-                "boxes": corners,
-                "object_share": float(object_HW.float().mean()),
-                "shown": [encode_tile(image.view, object_HW)],
-            }
-            if row["object_share"] >= MAX_OBJECT_SHARE:
-                return [row | probe.cost]
+                return LocatingRow(problem="The object lies outside the model's input.")
+            share = float(object_HW.float().mean())
+            pictures = [encode_tile(image.view, object_HW)]
+            row = LocatingRow(boxes=corners, object_share=share, pictures=pictures)
+            if share >= MAX_OBJECT_SHARE:
+                return row
             (keeps_label,), _ = yield from probe.measure((image.view.image_CHW * ~object_HW)[None])
             if not keeps_label:
-                return [row | probe.cost]
+                return row
             new_N4 = yield from self._search_again(image, boxes_N4, max(min_score, MIN_SCORE))
             if not len(new_N4):
-                return [row | probe.cost]
+                return row
             boxes_N4 = np.vstack([boxes_N4, widen_boxes(new_N4)])
-        return [{"object_error": "The detector keeps finding further objects."} | probe.cost]
+        return LocatingRow(problem="The detector keeps finding further objects.")
 
     def _search_again(
         self, image: DetectionImage, boxes_N4: np.ndarray, min_score: float

@@ -24,13 +24,14 @@ from ....inference.players import View
 from ....models import Model
 from ...base.work import Row
 from ...base.work.forward import SmallBatchProgram, stack_on_device
+from ..base.work import GroupWork
 from ..concepts.work import SHEET_TILES
-from ..features import DEFAULT_ENCODER, ENCODER_SIDE_PIXELS, encode_pixels, load_encoder
-from ..helper_networks import get_helper_network
+from ..editing.tiles import encode_tile
+from ..networks.features import DEFAULT_ENCODER, ENCODER_SIDE_PIXELS, encode_pixels, load_encoder
+from ..networks.helper_networks import get_helper_network
+from ..row_views import LocatingRow
 from ..rows import METHOD, ImageRecord
 from ..sampling import MAX_OBJECT_SHARE
-from ..tiles import encode_tile
-from ..work import GroupWork
 from .detection import DetectionImage, read_detection_image
 
 GRID = 16
@@ -95,7 +96,8 @@ class ForegroundWork(GroupWork):
                 probability_P = probe.predict_proba(map_hwD.flatten(0, 1).numpy())[:, 1]
                 mask_hw = build_mask(probability_P.reshape(GRID, GRID))
                 foregrounds.append(None if mask_hw is None else _describe(member, mask_hw, tiles))
-        return [{"foregrounds": foregrounds, "shown": tiles, "evaluations": 0}]
+        row = LocatingRow(foregrounds=foregrounds, pictures=tiles)
+        return [row.to_columns() | {"evaluations": 0}]
 
     def _fit_probe(self, records: Sequence[ImageRecord]) -> EngineCoroutine[Any]:
         """Return a logistic regression whose class 1 is a patch from the centre."""

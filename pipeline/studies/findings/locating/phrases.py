@@ -16,9 +16,9 @@ from PIL import Image
 from ....data import Sample, SampleRef
 from ....inference.game.session import EngineCoroutine
 from ...base.work import KnownRows, RequestedRows, Row
-from ..image_text import match_texts
+from ..base.work import GroupWork
+from ..networks.image_text import match_texts
 from ..rows import METHOD
-from ..work import GroupWork
 from .detection import read_detection_image
 
 N_CHECKED_IMAGES = 8

@@ -8,15 +8,15 @@ from typing import Any
 from ....core.system.error_messages import end_sentence
 from ....errors import UsageError
 from ....inference.players.bounding_boxes import find_model_classes
+from ..base.step_runner import StepRunner
 from ..concepts.plan import MAX_CLASS_IMAGES, MIN_CONTEXT_IMAGES
-from ..features import DEFAULT_ENCODER, load_encoder
-from ..image_text import Network, count_excess_tokens, load_network
 from ..manifest import Located, LocatedObject
+from ..networks.features import DEFAULT_ENCODER, load_encoder
+from ..networks.image_text import Network, count_excess_tokens, load_network
 from ..options import FindingsOptions
 from ..rows import Group, ImageRecord, format_image_id
 from ..sampling import MAX_OBJECT_SHARE
-from ..step_runner import StepRunner
-from ..stress_work import MAX_EXAMINED_MISTAKES
+from ..stress import MAX_EXAMINED_MISTAKES
 from .phrases import N_CHECKED_IMAGES, convert_to_phrase, names_an_object
 
 MAX_LOCATED_IMAGES = 48

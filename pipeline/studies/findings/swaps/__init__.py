@@ -10,7 +10,7 @@ Modules:
     editor: Builds the images for stress tests, repairs and nightly checks.
 """
 
-from ..edits import AnnotatedImage
+from ..editing.edits import AnnotatedImage
 from .kind import ShortcutKind
 
 __all__ = ["AnnotatedImage", "ShortcutKind"]

@@ -8,7 +8,7 @@ import math
 import torch
 from torch import Tensor
 
-from ..edits import AnnotatedImage
+from ..editing.edits import AnnotatedImage
 from .kind import ShortcutKind
 
 EDGE_WIDTH = 0.08

@@ -7,11 +7,11 @@ from torch import Tensor
 
 from ....core.storage import RunDir
 from ....inference.game.session import EngineCoroutine
-from ..class_probe import ClassProbe
-from ..editor import Editor, Pair, RepairImages, TrainingImage, build_added_pairs
-from ..edits import AnnotatedImage, ImagePair
+from ..base.editor import Editor, Pair, RepairImages, TrainingImage, build_added_pairs
+from ..editing.class_probe import ClassProbe
+from ..editing.edits import AnnotatedImage, ImagePair
+from ..editing.trios import Trio
 from ..shortcut import Row
-from ..trios import Trio
 from .work import SwapWork
 
 

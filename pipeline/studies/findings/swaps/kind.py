@@ -6,9 +6,9 @@ from typing import ClassVar
 
 from torch import Tensor
 
-from ..edits import AnnotatedImage
+from ..editing.edits import AnnotatedImage
+from ..effects.wording import DEFAULT_ADVICE
 from ..rows import ImageRecord
-from ..wording import DEFAULT_ADVICE
 
 
 class ShortcutKind(ABC):

@@ -10,13 +10,13 @@ import pyarrow as pa
 
 from ....analysis.statistics.intervals import estimate_mean
 from ....core.system.counts import format_count
-from ..effects import LOG_ODDS_DECIMALS, Effect, estimate_effect
-from ..impact import Impact
+from ..base.paired_tests import PairedShortcut, add_p_values
+from ..effects.impact import Impact
+from ..effects.paired import LOG_ODDS_DECIMALS, Effect, estimate_effect
+from ..effects.wording import Wording, format_log_odds, format_percent
 from ..manifest import KindRecord, Manifest
-from ..paired_tests import PairedShortcut, add_p_values
 from ..rows import CELLS_PER_SIDE, FAMILYWISE_ALPHA
 from ..shortcut import Outcomes, Row, Shortcut
-from ..wording import Wording, format_log_odds, format_percent
 from .work import MIN_SWAPS
 
 MIN_RATIO_TO_REFERENCE = 2.0
@@ -97,7 +97,10 @@ class Swap(PairedShortcut):
 
     @cached_property
     def images(self) -> list[Row]:
-        """The images from which it has changed a prediction, with the keys of a cue's images."""
+        """The class's images whose edge, or other part, turned another image into that class.
+
+        They are rows for the export of findings, in which the marked region is the whole image.
+        """
         shared = {"dataset": self.row["dataset"], "without": None}
         return [
             carrier._asdict() | shared | {"cells": np.ones(CELLS_PER_SIDE**2)}

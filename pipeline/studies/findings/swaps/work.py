@@ -11,17 +11,18 @@ from ....errors import UsageError
 from ....inference.game.session import EngineCoroutine
 from ....inference.players import View
 from ...base.work import Row
-from ..class_probe import ClassProbe
+from ..base.paired_tests import run_paired_tests
+from ..base.work import GroupWork
 from ..concepts.plan import MAX_CLASS_IMAGES
 from ..concepts.work import SHEET_TILES
-from ..cues import CUE_TYPES
-from ..edits import ImagePair
+from ..cues.kinds import CUE_TYPES
+from ..editing.class_probe import ClassProbe
+from ..editing.edits import ImagePair
+from ..editing.tiles import encode_tile
+from ..editing.trios import TrioPlanner, index_trios
 from ..manifest import KindRecord
-from ..paired_tests import run_paired_tests
+from ..row_views import ShortcutRow
 from ..rows import METHOD, Group, ImageRecord
-from ..tiles import encode_tile
-from ..trios import TrioPlanner, index_trios
-from ..work import GroupWork
 from .edge import Edge
 from .kind import ShortcutKind
 
@@ -96,7 +97,11 @@ class SwapWork(GroupWork):
         return [(METHOD, "swap")]
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Return the `pairs` of the tests `added` and `reference`, and pictures of the flips."""
+        """Test whether other images get a class when they take a part, such as the edge, from it.
+
+        A completed test is repeated with the kind's reference, such as the centre. The row also
+        gets pictures of the images whose prediction has changed.
+        """
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
         kind, trios = self.kinds[group["kind"]], group["trios"]
@@ -112,15 +117,15 @@ class SwapWork(GroupWork):
                 {"test": "reference", "image": index, **outcome}
                 for index, outcome in enumerate(outcomes)
             ]
-        row = {
-            "cut_object": kind.needs_objects,
-            "pairs": pairs,
-            "shown": [
+        row = ShortcutRow(
+            needs_objects=kind.needs_objects,
+            pairs=pairs,
+            pictures=[
                 encode_tile(image.with_image(probe.clip(pair.edited_CHW)))
                 for pair in self.iter_pairs(kind, flipped[:SHEET_TILES])
             ],
-        }
-        return [row | probe.budgeted_cost]
+        )
+        return [row.to_columns() | probe.budgeted_cost]
 
     def iter_pairs(self, kind: ShortcutKind, trios: Sequence[Sequence[int]]) -> Iterator[ImagePair]:
         """Build the edited image and the control of each trio."""

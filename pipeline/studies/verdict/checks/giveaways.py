@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ....core.system.counts import format_count
-from ...findings.wording import format_percent
+from ...findings.effects.wording import format_percent
 from ..giveaways import MAX_CLASSES, MIN_CLASS_UNITS, Giveaway, list_examined_classes
 from ..measurements import Measurements
 from ..statements import Statement, quote_class, truncate_statements

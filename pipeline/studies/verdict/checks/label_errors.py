@@ -8,7 +8,7 @@ from ....analysis.statistics.classifications import read_matrix
 from ....analysis.statistics.label_errors import rank_label_errors
 from ....analysis.statistics.units import ImageName
 from ....core.system.counts import format_count, format_subject
-from ...findings.duplicates import find_conflicting_copies
+from ...findings.first_pass.duplicates import find_conflicting_copies
 from ..measurements import Measurements
 from ..statements import Statement
 from .base import Check, CheckResult, Example, Gallery, Picture, Problem

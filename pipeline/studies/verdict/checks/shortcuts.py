@@ -18,13 +18,13 @@ from ...findings.coverage import (
     describe_unreached_tests,
     describe_untested_contexts,
 )
+from ...findings.effects.wording import format_percent
 from ...findings.locating.phrases import may_need_another_phrase
 from ...findings.manifest import get_located
 from ...findings.options import NO_BUDGET
 from ...findings.results import AnyFinding, StoredFindings
 from ...findings.rows import BOXES_FILE
 from ...findings.swaps.edge import Edge as EdgeKind
-from ...findings.wording import format_percent
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_ENTRIES, Statement, quote_class, truncate_statements
 from .base import Check, CheckResult, Picture, Problem
@@ -243,7 +243,7 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         Picture(tile, f"{role}: predicted {quote_class(verdict, prediction)}")
         for role, (tile, prediction) in zip(roles, worst.stress_example, strict=False)
     ]
-    shown = [Picture(tile, worst.wording.caption) for tile in worst.row["shown"] or ()]
+    shown = [Picture(tile, worst.wording.caption) for tile in worst.pictures]
     extent = "takes a shortcut, telling" if is_blocking else "partly tells"
     return Problem(
         severity="blocker" if is_blocking else "risk",
@@ -264,7 +264,7 @@ def _state_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> St
         if n_more := len(others) - len(listed):
             listed.append(f"{n_more} more in findings.csv")
         text += f" The model also relies on {first.wording.subject} for {', '.join(listed)}."
-    tiles = chain.from_iterable(zip_longest(*(finding.row["shown"] for finding in findings)))
+    tiles = chain.from_iterable(zip_longest(*(finding.pictures for finding in findings)))
     return Statement(text, tiles=list(filter(None, tiles)), caption=first.wording.caption)
 
 

@@ -1,0 +1,106 @@
+"""Run, estimate and correct the tests that compare edited images with their controls.
+
+Contexts, concepts, the edge and the kinds of plugins only plan and build their pairs. The cues keep
+their trials, whose stored rows lack the log-odds of each image.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import zip_longest
+from typing import Any, TypeVar
+
+from ....inference.game.session import EngineCoroutine
+from ..editing.class_probe import ClassProbe
+from ..editing.edits import ImagePair
+from ..effects.paired import TESTS, Effect, correct_p_values, estimate_effect
+from ..rows import FAMILYWISE_ALPHA
+from ..shortcut import Outcomes, Row, Shortcut
+
+
+def run_paired_tests(
+    probe: ClassProbe,
+    planned: Sequence[Row],
+    build_pairs: Callable[[Sequence[Row]], Iterator[ImagePair]],
+) -> EngineCoroutine[list[dict[str, Any]]]:
+    """Add the outcomes to planned entries of `PAIR_TYPE`. The rest of a futile test gets none."""
+    pairs: list[dict[str, Any]] = []
+    for test in TESTS:
+        entries = [entry for entry in planned if entry["test"] == test]
+        outcomes = yield from probe.run_test(test, build_pairs(entries), len(entries))
+        pairs += [
+            {**entry, **outcome} for entry, outcome in zip_longest(entries, outcomes, fillvalue={})
+        ]
+    return pairs
+
+
+@dataclass(frozen=True, kw_only=True)
+class PairedShortcut(Shortcut):
+    """A suspected shortcut that is tested by comparing predictions on edited and control images.
+
+    Attributes:
+        p_values: The p value of each test, corrected for all tests of the search.
+        unfinished_tests: The tests that have stopped as futile, or that have not run yet.
+        is_postponed: Whether it is the object, and its tests therefore run after the verdict.
+    """
+
+    p_values: Mapping[str, float] = field(default_factory=dict)
+    unfinished_tests: frozenset[str] = frozenset()
+    is_postponed: bool = False
+
+    @cached_property
+    def effects(self) -> dict[str, Effect]:
+        """The result of each test that had enough images, by its name in `TESTS`."""
+        return {
+            test: estimate_effect(test, pairs, self.confidence)
+            for test in TESTS
+            if (pairs := self._select_pairs(test))
+        }
+
+    @property
+    def significant_effects(self) -> list[Effect]:
+        """The effects whose log-odds differ significantly, and whose predictions change too."""
+        return [
+            effect
+            for test, effect in self.effects.items()
+            if self.p_values[test] <= FAMILYWISE_ALPHA and effect.changes_predictions
+        ]
+
+    def _select_pairs(self, test: str) -> list[Row]:
+        return [pair for pair in self.row["pairs"] if pair["test"] == test]
+
+    def _list_outcomes(self, tests: Iterable[str]) -> Outcomes:
+        return {
+            test: [(pair["hit"], pair["hit_control"]) for pair in self._select_pairs(test)]
+            for test in tests
+        }
+
+
+_Paired = TypeVar("_Paired", bound=PairedShortcut)
+
+
+def count_hypothesis_tests(shortcuts: Iterable[PairedShortcut]) -> int:
+    """Count the hypothesis tests, finished or not, that the p values must be corrected for."""
+    return sum(len(entry.unfinished_tests.union(entry.effects)) for entry in shortcuts)
+
+
+def add_p_values(shortcuts: Sequence[_Paired], n_tests: int) -> list[_Paired]:
+    """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
+
+    The postponed tests count in the number of tests. Their results do not loosen the correction of
+    the other tests, so the verdict is the same before and after they have run.
+    """
+    finished = {
+        (index, test): effect.p_value
+        for index, shortcut in enumerate(shortcuts)
+        for test, effect in shortcut.effects.items()
+        if test not in shortcut.unfinished_tests
+    }
+    deciding = {key: value for key, value in finished.items() if not shortcuts[key[0]].is_postponed}
+    corrected: dict[tuple[int, str], float] = {}
+    for tests in (finished, deciding):
+        corrected |= zip(tests, correct_p_values(list(tests.values()), n_tests), strict=True)
+    return [
+        replace(entry, p_values={test: corrected.get((index, test), 1.0) for test in entry.effects})
+        for index, entry in enumerate(shortcuts)
+    ]

@@ -1,0 +1,154 @@
+"""Let the workers compute one step of a search, and note its rows in the manifest.
+
+Each step is a run of its own, whose rows are kept. The input of a step is written to files that are
+named by a hash of their content. That name enters the step's fingerprint, so rows about other
+groups are never mistaken for rows about the current groups.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field
+from typing import Any, Protocol
+
+import pyarrow as pa
+
+from ....core.storage import RunDir
+from ....data.key_lists import format_key_list
+from ..image_rows import read_step_rows
+from ..manifest import Manifest, create_manifest
+from ..rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_UNITS, Group, ImageRecord
+
+
+class Session(Protocol):
+    """The part of a `RunSession` of the study `evidence` that the steps use."""
+
+    def complete_step(
+        self, settings: Mapping[str, Any], unit: str = "images", stage: str = ""
+    ) -> Any:
+        """Compute the missing rows of a step.
+
+        Args:
+            settings: The complete settings of the step.
+            unit: What the progress display counts, in the plural.
+            stage: The name of the step in the progress display.
+
+        Returns:
+            The `Outcome`.
+
+        Raises:
+            RunError: If the step is stopped, or if too many of its rows fail.
+        """
+        ...
+
+
+class SwitchingSession(Session, Protocol):
+    """The part of a `RunSession` that lets its workers compute another study."""
+
+    def switch_to_helper_study(self, study: str) -> AbstractContextManager[None]:
+        """Return a context in which the same workers compute the rows of the named study."""
+        ...
+
+
+@dataclass
+class StepRunner:
+    """Runs the steps of a shortcut search on the workers, and reads their stored rows.
+
+    Attributes:
+        settings: The settings that all steps share.
+        session: The session that computes the rows.
+        manifest: The content of the file `MANIFEST_PATH` so far.
+        stage: What the progress display calls the present step.
+    """
+
+    settings: Mapping[str, Any]
+    session: Session
+    manifest: Manifest = field(default_factory=lambda: create_manifest(version=ROWS_VERSION))
+    stage: str = "Shortcuts"
+
+    @property
+    def run(self) -> RunDir:
+        """The run directory."""
+        return RunDir(self.settings["out"], EVIDENCE)
+
+    def read_rows(self, step: str, columns: Sequence[str] | None = None) -> pa.Table:
+        """Return the successful rows of a step. There are none if the step has not run."""
+        return read_step_rows(self.run, self.manifest, step, columns)
+
+    def run_on_dataset(self, step: str, **overrides: Any) -> None:
+        """Compute the missing rows of a step, and note their fingerprint in the manifest."""
+        settings = {**self.settings, "step": step, **overrides}
+        outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"), self.stage)
+        self.manifest[step] = outcome.fingerprints[METHOD]
+
+    def run_on_images(
+        self, step: str, images: Iterable[Sequence[Any]], step_file: str | None, **overrides: Any
+    ) -> None:
+        """Run a step on some images, each of which starts with its shard and key."""
+        dataset = self._inputs.select_images(self.settings["dataset"], images)
+        self.run_on_dataset(step, step_file=step_file, dataset=dataset, **overrides)
+
+    def run_on_groups(
+        self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
+    ) -> None:
+        """Run a step on the first image of each group, if any. `values` go into the step's file."""
+        if groups:
+            step_file = self.write_group_file(groups, pool, **values)
+            self.run_on_images(step, [group["tried"][0] for group in groups], step_file)
+
+    def write_group_file(
+        self, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
+    ) -> str:
+        """Write the input of a step that reads groups, and return its path in the run directory."""
+        images = [
+            image for group in groups for image in (*group["tried"], *group.get("mistakes", ()))
+        ]
+        return self.write_step_file(
+            groups=[{**group, "members": None} for group in groups],
+            others=pool,
+            images=self._inputs.write_key_list([*pool, *images]),
+            **values,
+        )
+
+    def write_step_file(self, **values: Any) -> str:
+        """Write the input of a step, and return its path in the run directory."""
+        return self._inputs.write_json(values)
+
+    @property
+    def _inputs(self) -> "StepInputs":
+        return StepInputs(self.run, "findings")
+
+
+@dataclass(frozen=True)
+class StepInputs:
+    """Writes the inputs of steps into a `folder` of a run directory."""
+
+    run: RunDir
+    folder: str
+
+    def select_images(
+        self, dataset: Mapping[str, Any], images: Iterable[Sequence[Any]]
+    ) -> dict[str, Any]:
+        """Return the settings of a dataset in which a list of keys replaces any other selection."""
+        keys = self.run.location(self.write_key_list(images))
+        return {**dataset, **dict.fromkeys(("limit", "per_class", "seed", "slice")), "keys": keys}
+
+    def write_json(self, values: Mapping[str, Any]) -> str:
+        """Write the values of a step, and return their path in the run directory."""
+        return self._write_hashed_file(json.dumps(values), "json")
+
+    def write_key_list(self, images: Iterable[Sequence[Any]]) -> str:
+        """Write images as a file for `dataset.keys`, and return its path in the run directory."""
+        image_ids = sorted({(shard, key) for shard, key, *_ in images})
+        return self._write_hashed_file(format_key_list(image_ids), "txt")
+
+    def _write_hashed_file(self, text: str, extension: str) -> str:
+        """Write text to a file that is named by its hash, unless that file exists and is intact."""
+        run, content = self.run, text.encode()
+        path = f"{self.folder}/{hashlib.sha256(content).hexdigest()[:16]}.{extension}"
+        with suppress(FileNotFoundError):
+            if run.fs.cat_file(run.path(path)) == content:
+                return path
+        run.write(run.path(path), content)
+        return path

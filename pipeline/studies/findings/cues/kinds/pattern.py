@@ -1,0 +1,108 @@
+"""The cue that consists of an overlay on the images, such as a half-transparent watermark."""
+
+from dataclasses import dataclass, replace
+from typing import Self
+
+import torch
+from torch import Tensor
+from torch.nn.functional import normalize
+
+from ...editing.image_ops import (
+    add_margin,
+    box_blur,
+    compute_edges,
+    erase_region,
+    shift_by_half,
+)
+from .base import Cue
+from .image_batch import ImageBatch
+
+MAX_OBJECT_AREA_FRACTION = 0.5
+"""A pattern that covers more of the image than this, with its margin, is not an object."""
+
+
+@dataclass(frozen=True)
+class OverlaidPattern(Cue):
+    """An overlay that changes the mean and reduces the variance of each pixel.
+
+    If a group's objects are all at the same position, the fitted pattern is their average image.
+    The pattern is therefore added only around the object of a test image, never on top of it.
+
+    Attributes:
+        usual_mean_CHW: The mean of the other images.
+        offset_CHW: The mean of the group minus `usual_mean_CHW`.
+        std_ratio_CHW: The standard deviation of the group relative to the other images, at most 1.
+        edges_ICHW: The saturated edges of each image of the group, in float16.
+    """
+
+    is_translucent = True
+    description = "a pattern {where}"
+    ranking_weight = 0.75
+    occurs_in_objects = True
+    # With lower limits, the "pattern" would just be a few images on top of each other.
+    min_distinctness = 3.0
+    min_images = 8
+    usual_mean_CHW: Tensor
+    offset_CHW: Tensor
+    std_ratio_CHW: Tensor
+    edges_ICHW: Tensor
+
+    @classmethod
+    def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
+        """Return the overlay that gives the other images the group's mean and std in each pixel."""
+        group_mean_CHW, group_std_CHW = group.pixel_statistics
+        usual_mean_CHW, usual_std_CHW = others.pixel_statistics
+        return cls(
+            usual_mean_CHW=usual_mean_CHW,
+            offset_CHW=group_mean_CHW - usual_mean_CHW,
+            std_ratio_CHW=(group_std_CHW / usual_std_CHW).clamp(max=1),
+            edges_ICHW=torch.cat([_compute_saturated_edges(part).half() for part in group.split()]),
+        )
+
+    def add_to(self, images: ImageBatch) -> Tensor:
+        """Lay the pattern over each image, except over its object."""
+        faded_BCHW = torch.lerp(self.usual_mean_CHW, images.pixels_BCHW, self.std_ratio_CHW)
+        return torch.lerp(self.offset_CHW + faded_BCHW, images.pixels_BCHW, images.object_B1HW)
+
+    def remove_from(self, images: ImageBatch) -> Tensor:
+        """Return the images minus the pattern's offset. Their contrast is not restored."""
+        return images.pixels_BCHW - self.offset_CHW
+
+    def measure_presence(self, images: ImageBatch) -> Tensor:
+        """Return the median cosine similarity of each image's edges with the group's edges.
+
+        With the median, an image does not score high merely because it is in the group.
+        """
+        group_edges_IP = normalize(self.edges_ICHW.float().flatten(1))
+        similarities = [
+            normalize(_compute_saturated_edges(portion).flatten(1)) @ group_edges_IP.T
+            for portion in images.split()
+        ]
+        return torch.cat(similarities).median(1).values
+
+    def locate(self, images: ImageBatch) -> Tensor:
+        """Return the area in which the group's images share their edges, as views of one mask."""
+        energy_1HW = self.edges_ICHW.float().mean(0).square().mean(0, keepdim=True)
+        energy_1HW = box_blur(energy_1HW, radius_fraction=0.03)
+        lowest, highest = energy_1HW.aminmax()
+        return (energy_1HW >= lowest + (highest - lowest) / 4).expand(len(images), -1, -1)
+
+    def build_displaced_cue(self) -> Cue:
+        """Return a copy of the pattern that is shifted by half the image."""
+        return replace(
+            self,
+            offset_CHW=shift_by_half(self.offset_CHW),
+            std_ratio_CHW=shift_by_half(self.std_ratio_CHW),
+        )
+
+    def erase_with_margin(self, images: ImageBatch) -> Tensor | None:
+        """Paint over the pattern and a margin, or return None if it is too large for an object."""
+        region_BHW = add_margin(self.locate(images))
+        if region_BHW.float().mean() > MAX_OBJECT_AREA_FRACTION:
+            return None
+        return erase_region(images.pixels_BCHW, region_BHW)
+
+
+def _compute_saturated_edges(images: ImageBatch) -> Tensor:
+    """Return the edges through a tanh, so that a very strong edge counts like any clear edge."""
+    return (2 * compute_edges(images.pixels_BCHW)).tanh()

@@ -1,0 +1,42 @@
+"""Convert between pixel maps and the coarse grid of cells in which rows store regions."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.nn.functional import adaptive_avg_pool2d, interpolate
+
+from ..rows import CELLS_PER_SIDE
+
+
+def pool_to_cells(region_HW: Tensor) -> np.ndarray:
+    """Average a mask or a heatmap over a grid of `CELLS_PER_SIDE` x `CELLS_PER_SIDE` cells.
+
+    The result is a flat float16 array in row-major order.
+    """
+    cells_1cc = adaptive_avg_pool2d(region_HW[None].float(), (CELLS_PER_SIDE, CELLS_PER_SIDE))
+    return cells_1cc.flatten().half().numpy()
+
+
+def upsample_grid(values_hw: Tensor, size: Sequence[int]) -> Tensor:
+    """Give each pixel the value of its cell, for a grid with any number of cells."""
+    maps_11HW = interpolate(values_hw[None, None].float(), tuple(size), mode="nearest-exact")
+    return maps_11HW[0, 0].to(values_hw.dtype)
+
+
+def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
+    """Turn the result of `pool_to_cells` into a float32 map (H, W) of the given size."""
+    cells = torch.tensor(np.asarray(cells_P, np.float32))
+    return upsample_grid(cells.view(CELLS_PER_SIDE, CELLS_PER_SIDE), size).numpy()
+
+
+def upsample_cells_to_mask(cells_P: Any, size: Sequence[int]) -> np.ndarray:
+    """Turn a stored region back into a pixel mask, without the cells that it barely touches.
+
+    Returns:
+        A boolean mask (H, W) of the cells whose fraction is above a quarter of the largest.
+    """
+    fraction_HW = upsample_cells(cells_P, size)
+    return fraction_HW > fraction_HW.max() / 4

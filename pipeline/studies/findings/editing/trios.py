@@ -1,0 +1,87 @@
+"""Choose the images from which an edited image takes a shortcut, and its control another."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from itertools import islice
+from typing import Generic, NamedTuple, TypeVar
+
+from ..rows import ImageRecord
+from ..sampling import has_context
+
+_Image = TypeVar("_Image")
+
+
+class Trio(NamedTuple, Generic[_Image]):
+    """An image with its two partners.
+
+    Attributes:
+        image: The image that is edited.
+        carrier: An image with the shortcut.
+        other: An image that is not of the shortcut's class.
+    """
+
+    image: _Image
+    carrier: _Image
+    other: _Image
+
+
+class TrioPlanner:
+    """Draws trios from independent images. The class of an unlabelled image is its prediction.
+
+    Attributes:
+        images: The usable images, in random order.
+        by_class: The same images by their class.
+    """
+
+    def __init__(self, shuffled: Iterable[ImageRecord], *, needs_objects: bool):
+        if needs_objects:
+            self.images = list(filter(has_context, shuffled))
+        else:
+            self.images = [image._replace(object_share=None) for image in shuffled]
+        self.by_class = defaultdict[int, list[ImageRecord]](list)
+        for image in self.images:
+            self.by_class[_get_class(image)].append(image)
+
+    def list_others(self, target: int, limit: int) -> list[ImageRecord]:
+        """Return the first images that are not of a class."""
+        return list(islice((image for image in self.images if _get_class(image) != target), limit))
+
+    def draw(
+        self, target: int, images: Sequence[ImageRecord], carriers: Sequence[ImageRecord]
+    ) -> list[Trio[ImageRecord]]:
+        """Give each image its partners, which are repeated only when they run out.
+
+        `other` is of the image's own class, or for a misclassified image of `target` of the class
+        that it gets. Failing that, it is of any other class.
+        """
+        fallback = self.list_others(target, len(images))[::-1]
+        n_drawn = defaultdict[int | None, int](int)
+        trios = []
+        for number, image in enumerate(images):
+            rival = image.prediction if _get_class(image) == target else _get_class(image)
+            peers = self.by_class.get(rival, [])
+            if rival == target or len(peers) < 2:
+                rival, peers = None, fallback
+            # The images come from the front of their class, so their peers come from its middle.
+            other = _pick(peers, len(peers) // 2 + n_drawn[rival], image)
+            n_drawn[rival] += 1
+            if other and (carrier := _pick(carriers, number, image)):
+                trios.append(Trio(image, carrier, other))
+        return trios
+
+
+def index_trios(
+    trios: Iterable[Trio[ImageRecord]], pool: dict[ImageRecord, int]
+) -> list[list[int]]:
+    """Return the numbers that the images have in a step's pool, and add the missing images."""
+    return [[pool.setdefault(image, len(pool)) for image in trio] for trio in trios]
+
+
+def _get_class(image: ImageRecord) -> int:
+    return image.prediction if image.label is None else image.label
+
+
+def _pick(images: Sequence[ImageRecord], start: int, edited: ImageRecord) -> ImageRecord | None:
+    """Return the image at an index, or the next if that is the edited image itself."""
+    candidates = (images[index % len(images)] for index in (start, start + 1) if images)
+    return next((image for image in candidates if image[:2] != edited[:2]), None)

@@ -1,0 +1,103 @@
+"""Estimate the effect of an edit from pairs of an edited image and its control."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+
+from ....analysis.statistics.intervals import Interval, estimate_mean, estimate_proportion
+from ....analysis.statistics.paired import apply_holm_correction
+from ....analysis.statistics.paired_proportions import estimate_rate_difference
+from ..rows import N_TEST_FAMILIES
+
+TESTS = ("alone", "removed", "added")
+"""The edits: a region on a blank image, hidden in its own image, or pasted onto another image."""
+MIN_PAIRS = 5
+"""A test with fewer pairs is not run."""
+MIN_NORMALISED_EFFECT = 0.3
+"""A model with few classes must give one of them to an image without any object, so the faintest
+hint decides. A region must then have at least this normalised effect to count."""
+LOG_ODDS_DECIMALS = 3
+"""Differences are rounded, so that rounding errors of the model cannot become significant."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Effect:
+    """The result of one test. If a model relies on a region, `removed` has negative differences.
+
+    Attributes:
+        test: One of `TESTS`.
+        n: The number of pairs.
+        rate: The fraction of the edited images that get the class.
+        control_rate: The fraction of their controls that get the class.
+        change: `rate` minus `control_rate`.
+        log_odds_change: The mean log-odds of the class in the edited images minus that in the
+            controls.
+        p_value: The p-value of the hypothesis that `log_odds_change` is 0, without any correction.
+    """
+
+    test: str
+    n: int
+    rate: Interval
+    control_rate: Interval
+    change: Interval
+    log_odds_change: Interval
+    p_value: float
+
+    @property
+    def direction(self) -> int:
+        """The sign that the differences have if the model relies on the region."""
+        return -1 if self.test == "removed" else 1
+
+    @property
+    def changes_predictions(self) -> bool:
+        """Whether the log-odds and the whole interval of `change` have the sign of reliance."""
+        values = (self.change.low, self.change.high, self.log_odds_change.value)
+        return all(self.direction * value > 0 for value in values)
+
+    def to_columns(self) -> dict[str, float]:
+        """Return the numbers as columns whose names begin with the name of the test."""
+        return {
+            f"n_{self.test}": self.n,
+            **self.rate.to_columns(self.test),
+            **self.control_rate.to_columns(f"{self.test}_control"),
+            **self.change.to_columns(f"{self.test}_change"),
+            **self.log_odds_change.to_columns(f"{self.test}_log_odds"),
+        }
+
+
+def estimate_effect(test: str, pairs: Sequence[Mapping[str, Any]], confidence: float) -> Effect:
+    """Compare edited images with their controls.
+
+    It needs at least two independent pairs from `ClassProbe.compare_pairs`.
+    """
+    hit_n, control_hit_n, log_odds_n, control_log_odds_n = (
+        np.array([pair[name] for pair in pairs])
+        for name in ("hit", "hit_control", "log_odds", "log_odds_control")
+    )
+    difference_n = (log_odds_n - control_log_odds_n).round(LOG_ODDS_DECIMALS)
+    difference = estimate_mean(difference_n, confidence=confidence)
+    return Effect(
+        test=test,
+        n=len(pairs),
+        rate=estimate_proportion(int(hit_n.sum()), len(pairs), confidence),
+        control_rate=estimate_proportion(int(control_hit_n.sum()), len(pairs), confidence),
+        change=estimate_rate_difference(hit_n, control_hit_n, confidence),
+        log_odds_change=Interval(difference.mean, difference.low, difference.high),
+        p_value=difference.compute_p_value(),
+    )
+
+
+def correct_p_values(p_values: Sequence[float], n_tests: int | None = None) -> list[float]:
+    """Correct the p values of one family of tests for all tests of a search.
+
+    Args:
+        p_values: The p values of all cues, or those of tests of the other family.
+        n_tests: The size of the family, if it also has tests that ended without a p value.
+
+    Returns:
+        The p values after Holm's correction within the family, and Bonferroni's between families.
+    """
+    corrected = apply_holm_correction(p_values, n_tests).tolist() if p_values else []
+    return [min(1.0, N_TEST_FAMILIES * p_value) for p_value in corrected]

@@ -1,0 +1,110 @@
+"""Put the results of tests into sentences, for the terminal, the report, trackers and Python."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+
+from ....analysis.statistics.intervals import Interval
+from ....core.system.counts import format_count
+from .impact import Impact
+from .stress import Stress
+
+DEFAULT_ADVICE = "For the next training, give the shortcut to all classes equally, or remove it."
+STRESS_CAVEAT = "This is a stress test on edited images, not a forecast."
+TOO_FEW_MISTAKES = "These mistakes are too few to tell whether it is a cause."
+
+
+@dataclass(frozen=True, kw_only=True)
+class Wording:
+    """The words in which the sentences about one kind of shortcut differ from those about others.
+
+    Attributes:
+        subject: What the model relies on, such as "the background". Findings with the same subject
+            form one statement of the verdict.
+        noun: One word for it, without an article.
+        removal: What happens to it in the images of its class in the stress test, as a predicate.
+        mistake_control: The control of removing it from a mistake.
+        controls: The control of each test.
+        edits: A clause on the edit of each test for which the usual clause does not do.
+        caption: What its stored pictures show.
+        advice: How to train a model without it.
+        headline: The heading of its sheet, with the fields `what` and `name`.
+    """
+
+    subject: str
+    noun: str
+    removal: str = "is removed"
+    mistake_control: str
+    controls: Mapping[str, str]
+    edits: Mapping[str, str] = field(default_factory=dict)
+    caption: str
+    advice: str = DEFAULT_ADVICE
+    headline: str = "The model relies on {what} to predict {name}"
+
+
+def quote_class_name(name: str) -> str:
+    """Quote a name such as "goldfish (1)" without its index, which would read as a count."""
+    return "“" + re.sub(r" \(\d+\)$", "", name) + "”"
+
+
+def format_percent(interval: Interval, sign: str = "") -> str:
+    """Format a fraction with its interval, as in "42% [29, 56]".
+
+    Pass `sign="+"` for a difference.
+    """
+    value, low, high = (f"{100 * number:{sign}z.0f}" for number in interval)
+    return f"{value}% [{low}, {high}]"
+
+
+def format_log_odds(interval: Interval) -> str:
+    """Format a change of log-odds with its interval, as in "+2.1 [+1.4, +2.8]"."""
+    return "{:+z.1f} [{:+z.1f}, {:+z.1f}]".format(*interval)
+
+
+def format_stress(stress: Stress, wording: Wording, class_name: str) -> str:
+    """Return a clause on one direction of a stress test."""
+    edit = {
+        "removed": f"images of {class_name} when {wording.subject} {wording.removal}",
+        "added": f"other images when {wording.subject} points to {class_name}",
+    }
+    return (
+        f"{format_percent(stress.accuracy)} on {stress.n} {edit[stress.test]} "
+        f"(control: {stress.control_accuracy.value:.0%})"
+    )
+
+
+def describe_stress(results: Sequence[Stress], wording: Wording, class_name: str) -> str:
+    """State both directions of a stress test. The text is empty if neither was tested."""
+    clauses = ", and ".join(format_stress(stress, wording, class_name) for stress in results)
+    return clauses and f"The accuracy is {clauses}. {STRESS_CAVEAT}"
+
+
+def describe_impact(impact: Impact | None, wording: Wording, class_name: str) -> str:
+    """Say how many real mistakes the edits correct, and whether that shows a cause."""
+    if impact is None or (impact.total and not impact.examined and not impact.absent):
+        return "Whether it causes mistakes is unknown, because no labelled mistake was examined."
+    noun, sentences = wording.noun, []
+    if not impact.total:
+        sentences.append(f"No image is wrongly called {class_name} here.")
+    elif impact.examined:
+        images = f"{format_count(impact.examined, 'images')} wrongly called {class_name}"
+        if impact.examined < impact.total:
+            images += f" ({impact.total - impact.examined} more not examined)"
+        sentences.append(f"The {noun} is in {impact.present or 'none'} of {images}.")
+    if impact.present:
+        sentences.append(
+            f"Removing the {noun} corrects {impact.corrected} of them, and "
+            f"{wording.mistake_control} corrects {impact.corrected_control}."
+        )
+    if impact.absent:
+        sentences.append(
+            f"Added to {format_count(impact.absent, 'misclassified images')} of {class_name} "
+            f"without it, the {noun} corrects {impact.restored}, and its control "
+            f"{impact.restored_control}."
+        )
+    conclusions = {
+        "cause": "It is a cause of mistakes.",
+        "unknown": TOO_FEW_MISTAKES,
+        "risk": "No mistake here was traced to it, but it is a risk on other data.",
+    }
+    return " ".join([*sentences, conclusions[impact.kind]])

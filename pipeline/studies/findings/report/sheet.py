@@ -1,0 +1,52 @@
+"""The presentation of one shortcut in the report and in trackers."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Generic, TypeVar
+
+import numpy as np
+
+from ....analysis.report.templates import render_template
+from ..editing.tiles import decode_tile
+from ..results import StoredFindings
+from ..shortcut import Row, Shortcut
+
+_Shortcut = TypeVar("_Shortcut", bound=Shortcut)
+
+
+@dataclass(frozen=True)
+class Sheet(Generic[_Shortcut]):
+    """Shows the statement and the stored pictures of any shortcut. Subclasses show more."""
+
+    stored: StoredFindings
+    finding: _Shortcut
+
+    @property
+    def class_name(self) -> str:
+        """The name of the shortcut's class in quotes."""
+        return self.stored.quote_class(self.finding.target)
+
+    @property
+    def gallery_images(self) -> Sequence[Row]:
+        """The images that the report's gallery offers as a filter."""
+        return ()
+
+    @property
+    def linked_images(self) -> Sequence[Row]:
+        """The images of the gallery to which the sheet links."""
+        return ()
+
+    def render(self, gallery_link: str, *, has_images: bool) -> str:
+        """Return the HTML for the report."""
+        return render_template(
+            Path(__file__).with_suffix(".html"),
+            id=self.finding.id,
+            statement=self.stored.describe(self.finding),
+            images=self.finding.pictures if has_images else [],
+            caption=self.finding.wording.caption,
+        )
+
+    def draw_examples(self) -> list[np.ndarray]:
+        """Return uint8 pictures (H, W, 3) of the shortcut, all of the same size."""
+        return list(map(decode_tile, self.finding.pictures))

@@ -1,0 +1,147 @@
+"""Lay out the findings, contexts and concepts of a run as tables."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from ....analysis.report.tables import Table, format_interval
+from ..concepts.sentences import CONTEXT_EXPLANATION, FEW_CLASSES_EXPLANATION
+from ..concepts.verdicts import Concept
+from ..cues.result import summarise_evidence_outside_boxes
+from ..effects.paired import TESTS
+from ..effects.wording import (
+    format_percent,
+    quote_class_name,
+)
+from ..results import AnyFinding, StoredFindings
+from .concept_sheet import EFFECT_HEADINGS, format_effect
+
+CUE_HEADINGS = (
+    "prediction",
+    "cue",
+    "images",
+    "cue added",
+    "control",
+    "moved",
+    "cue removed",
+    "misclassified",
+    "ID",
+)
+CUE_LEGEND = """\
+images: How many of the images with this prediction have the cue.
+cue added: The fraction of images of other classes that get this prediction when the cue is added.
+control: The same fraction after a comparable edit that should have no effect.
+moved: The same fraction when the cue is added at another position.
+cue removed: The fraction of images with the cue that keep this prediction when it is removed.
+misclassified: How many of the images that wrongly get this prediction have the cue."""
+
+
+def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
+    """Describe a cue, a concept or a context as one row of a summary file.
+
+    Returns:
+        Its `summary`, with the name of its class and a `statement` in words.
+    """
+    names = {"class": stored.format_class(finding.target)}
+    return names | finding.summary | {"statement": stored.describe(finding)}
+
+
+def build_cue_table(stored: StoredFindings) -> Table:
+    """Tabulate the cues that are findings."""
+    records = [build_record(stored, cue) for cue in stored.cues]
+    cells = [
+        [
+            record["class"],
+            record["what"],
+            f"{record['images']} of {record['of_images']}",
+            format_interval(record, "put", ".2f"),
+            *(
+                "-" if record[column] is None else f"{record[column]:.2f}"
+                for column in ("put_control", "moved", "covered")
+            ),
+            f"{record['mistakes']} of {record['of_mistakes']}" if record["of_mistakes"] else "-",
+            record["id"],
+        ]
+        for record in records
+    ]
+    return Table(CUE_HEADINGS, cells, "Cues that cause a prediction", records)
+
+
+def build_context_table(stored: StoredFindings) -> Table:
+    """Tabulate how often each class is predicted without its object.
+
+    The largest difference from the control comes first.
+    """
+    contexts = stored.contexts
+    contexts.sort(key=lambda context: -context.effects["alone"].change.value)
+    cells = [
+        [
+            stored.format_class(context.target),
+            *format_effect(context.effects["alone"]),
+            f"{context.normalise_effect('alone'):z.0%}",
+            context.id if context.is_relied_on else "-",
+        ]
+        for context in contexts
+    ]
+    records = [build_record(stored, context) for context in contexts]
+    title = "How often each class is predicted with its object hidden"
+    return Table(["class", *EFFECT_HEADINGS, "strength", "finding"], cells, title, records)
+
+
+def describe_context_table(stored: StoredFindings) -> str:
+    """Explain the control and the rule behind the table of `build_context_table`."""
+    text = (
+        f"{CONTEXT_EXPLANATION} A class is a finding if it is predicted clearly more often than "
+        "with the control. The strength compares the change of log-odds with the change that whole "
+        "images of the class make."
+    )
+    contexts = stored.contexts
+    if any(context.is_too_faint for context in contexts):
+        text += f" {FEW_CLASSES_EXPLANATION}"
+    for context in contexts:
+        if context.is_class_of_blank:
+            name = quote_class_name(stored.format_class(context.target))
+            text += (
+                f" A blank image is classified as {name}, so the context of that class must also "
+                "give higher log-odds than the blank image."
+            )
+    return text
+
+
+def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], title: str) -> Table:
+    """Tabulate concepts with the difference that each test makes to the rate of their class."""
+    cells = [
+        [
+            concept.id,
+            stored.format_class(concept.target),
+            concept.role,
+            "{} of {}".format(*concept.counts),
+            *(
+                format_percent(concept.effects[test].change, "+")
+                if test in concept.effects
+                else "-"
+                for test in TESTS
+            ),
+            "yes" if concept.is_relied_on else "not shown",
+        ]
+        for concept in concepts
+    ]
+    records = [build_record(stored, concept) for concept in concepts]
+    return Table(["ID", "class", "role", "images", *TESTS, "relied on"], cells, title, records)
+
+
+def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
+    """Tabulate the fraction of the evidence that lies outside the objects, by predicted class.
+
+    The table has no rows without boxes or masks.
+    """
+    records = [
+        {"class": stored.format_class(row["predicted"])} | row
+        for row in summarise_evidence_outside_boxes(stored.evidence, confidence)
+        if str(row["predicted"]) not in stored.manifest.get("object_problems", {})
+    ]
+    cells = [
+        [record["class"], str(record["images"]), format_interval(record, "outside", ".2f")]
+        for record in records
+    ]
+    title = "Fraction of the pixels behind each prediction that lie outside the object's boxes"
+    return Table(["prediction", "images", "outside"], cells, title, records)

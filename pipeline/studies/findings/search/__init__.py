@@ -1,0 +1,1 @@
+"""Run the steps of a search for shortcuts in turn, on the driver."""

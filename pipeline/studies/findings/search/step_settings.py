@@ -1,0 +1,79 @@
+"""Derive the settings of the steps, and combine the options with those of the last search."""
+
+from collections.abc import Mapping
+from dataclasses import asdict
+from typing import Any
+
+from ....core.components.options import read_options
+from ....errors import UsageError
+from ..options import FindingsOptions
+from ..rows import METHOD
+
+RUN_SETTINGS = ("out", "dataset", "model", "plugins", "cluster", "lock", "retry", "max_failed")
+"""The settings of a run that the steps take over, besides `engine`."""
+SEARCH_OPTIONS = (
+    *("images", "groups", "concepts", "encoder", "boxes", "masks"),
+    *("detector", "image_text_model", "phrases", "duplicates", "kinds", "budget"),
+)
+"""The options that decide which rows a search computes."""
+
+
+def select_changed_options(options: FindingsOptions) -> dict[str, Any]:
+    """Return those `SEARCH_OPTIONS` that differ from their defaults."""
+    values, defaults = asdict(options), asdict(FindingsOptions())
+    return {name: values[name] for name in SEARCH_OPTIONS if values[name] != defaults[name]}
+
+
+def inherit_options(options: FindingsOptions, previous: Mapping[str, Any]) -> FindingsOptions:
+    """Complete options that mark concepts, because the IDs are those of the previous search."""
+    if options.objects is None and options.context is None:
+        return options
+    values = {**asdict(options), **previous, **select_changed_options(options)}
+    return read_options(FindingsOptions, values)
+
+
+def build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -> dict[str, Any]:
+    """Return the settings that all steps share, or raise UsageError if they cannot work."""
+    if settings.get("answer") or settings["model"].get("output") == "scalar":
+        raise UsageError(
+            f"out={settings['out']}: The model of this run predicts no classes. Findings need the "
+            "run of a classifier."
+        )
+    if options.masks.member and options.masks.folder:
+        raise UsageError(
+            "masks: Masks come either from the samples or from a directory. Set only one of "
+            "masks.member and masks.folder."
+        )
+    if both := sorted(set(options.objects or ()) & set(options.context or ())):
+        raise UsageError(
+            f"context={both[0]}: This concept is listed in objects too. Remove it from one list."
+        )
+    return {name: settings[name] for name in RUN_SETTINGS if name in settings} | {
+        # No step searches among candidates, so none needs a fast copy of the model.
+        "engine": {name: value for name, value in settings["engine"].items() if name != "ranking"},
+        "methods": {METHOD: {}},
+        "target": "prediction",  # Findings explain predictions, even if the run explained labels.
+        "boxes": asdict(options.boxes),
+        "masks": asdict(options.masks),
+    }
+
+
+def update_marks(
+    marks: Mapping[str, str], options: FindingsOptions, ids: set[str]
+) -> dict[str, str]:
+    """Replace the marks of each role that the options list. An unknown ID raises UsageError."""
+    updated = dict(marks)
+    for name, role, listed in (
+        ("objects", "object", options.objects),
+        ("context", "context", options.context),
+    ):
+        if listed is None:
+            continue
+        if unknown := [concept_id for concept_id in listed if concept_id not in ids]:
+            raise UsageError(
+                f"{name}={unknown[0]}: No concept has this ID. Copy the ID from the report, which "
+                "`pixel-quorum aggregate` writes."
+            )
+        updated = {concept_id: mark for concept_id, mark in updated.items() if mark != role}
+        updated |= dict.fromkeys(listed, role)
+    return updated
