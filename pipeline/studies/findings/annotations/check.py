@@ -32,13 +32,13 @@ _COLUMNS = ("shard", "key", "label", "prediction", "object_share", "object_error
 
 
 def check_objects(evidence: pa.Table, masks: MaskOptions, box_fit: str | None) -> dict[str, str]:
-    """Return the reason for each class, as text, whose annotations cannot be trusted.
+    """Find the classes whose boxes or masks cannot be trusted, and return the reason for each.
 
     With `box_fit="clip"`, the user vouches for the scale of the boxes.
     """
 
     def find_problem(rows: _Rows) -> str | None:
-        """Check the whole dataset or one class."""
+        """Return why the boxes or masks of these images seem systematically wrong, or None."""
         if masks.folder or masks.member:
             return _explain_full_masks(rows)
         return None if box_fit == "clip" else _explain_misfits(rows) or _explain_corner(rows)
@@ -56,7 +56,7 @@ def check_objects(evidence: pa.Table, masks: MaskOptions, box_fit: str | None) -
 
 
 def drop_objects(images: Sequence[ImageRecord], problems: Mapping[str, str]) -> list[ImageRecord]:
-    """Return the images, without the objects of the classes that `check_objects` has rejected."""
+    """Mark the images of classes with untrusted boxes or masks as having no annotated object."""
     classes = (image.prediction if image.label is None else image.label for image in images)
     return [
         image._replace(object_share=None) if str(target) in problems else image
@@ -65,7 +65,10 @@ def drop_objects(images: Sequence[ImageRecord], problems: Mapping[str, str]) -> 
 
 
 def group_annotated_rows(evidence: pa.Table) -> dict[int, list[dict[str, Any]]]:
-    """Return the sampled rows with usable or faulty annotations, by label or else prediction."""
+    """Group the sampled images that have boxes or masks, even faulty ones, by class.
+
+    The class is the label, or the prediction if the image has no label.
+    """
     rows_by_class = defaultdict[int, list[dict[str, Any]]](list)
     for row in evidence.select(list(_COLUMNS)).filter(mark_sampled(evidence)).to_pylist():
         if row["object_share"] is not None or row["object_error"]:
@@ -74,7 +77,7 @@ def group_annotated_rows(evidence: pa.Table) -> dict[int, list[dict[str, Any]]]:
 
 
 def summarise_objects(evidence: pa.Table) -> str:
-    """Say how many images have no object, how much the objects cover, and whether they fit."""
+    """Summarise the annotations: images without any, object sizes and boxes beyond the edge."""
     shares = evidence["object_share"].drop_null().to_numpy()
     text = f"{len(evidence) - len(shares)} of {len(evidence)} images have no usable box or mask."
     if len(shares):
@@ -102,7 +105,7 @@ def _is_misfit(row: Mapping[str, Any]) -> bool:
 
 
 def _explain_misfits(rows: _Rows) -> str | None:
-    """Return a message if so many boxes do not fit that the others fit only by chance."""
+    """Return a message if so many boxes are invalid or exceed their image that none is trusted."""
     misfits = list(filter(_is_misfit, rows))
     if len(misfits) < MIN_FAULTY_IMAGES or len(misfits) <= MAX_MISFIT_SHARE * len(rows):
         return None
@@ -117,7 +120,7 @@ def _explain_misfits(rows: _Rows) -> str | None:
 
 
 def _explain_corner(rows: _Rows) -> str | None:
-    """Return a message if the boxes keep to the top left, as those of too small a scale do."""
+    """Return a message if nearly all boxes lie in the top left, a sign of too small a scale."""
     bounds_N4 = np.array([row["box_bounds"] for row in rows if row["box_bounds"]])
     limits = [reach for n_images, reach in MAX_CORNER_REACH.items() if len(bounds_N4) >= n_images]
     if not limits:

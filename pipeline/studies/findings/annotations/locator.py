@@ -38,7 +38,7 @@ class ObjectLocator:
 
     @classmethod
     def from_settings(cls, boxes: Mapping[str, Any], masks: Mapping[str, Any]) -> Self:
-        """Build the locator that the settings of `pixel-quorum findings` describe."""
+        """Build a reader of object boxes or masks from the settings of `pixel-quorum findings`."""
         return cls(
             Boxes(**boxes) if boxes.get("field") else None,
             MaskFolder(masks["folder"]) if masks.get("folder") else masks.get("member"),
@@ -50,7 +50,7 @@ class ObjectLocator:
         return (self.masks.lower(), "json") if isinstance(self.masks, str) else ("json",)
 
     def locate(self, view: View, prediction: int) -> Tensor | None:
-        """Mark the rectangles that hold the object of an image.
+        """Return a mask of the rectangles that hold an image's object, from its boxes or its mask.
 
         A mask is widened to rectangles, because a hole with the object's outline still shows it.
 
@@ -76,7 +76,10 @@ class ObjectLocator:
         return object_HW
 
     def outline(self, view: View, prediction: int) -> Tensor | None:
-        """Mark the object as `locate` does, but only by annotations, and without widening masks."""
+        """Return the mask (H, W) of an image's object exactly as annotated, or None if it is not.
+
+        Masks are not widened to rectangles, and the boxes of an object detector are not used.
+        """
         sample = view.sample
         assert sample is not None
         if self.masks:
@@ -89,7 +92,10 @@ class ObjectLocator:
         return self.boxes.mark_object(sample, target, view.preprocessing)
 
     def measure_bounds(self, view: View) -> list[float] | None:
-        """Return the corners around all boxes in fractions of the uncropped image, if valid."""
+        """Return the box around all of an image's boxes, in fractions of the uncropped image.
+
+        The result is None if the image has no valid boxes, or if masks are used.
+        """
         sample = view.sample
         assert sample is not None
         if self.masks or self.boxes is None:

@@ -52,17 +52,17 @@ class MaskFolder:
         return None
 
     def _exists(self, name: str) -> bool:
-        """Return whether the directory has a file."""
+        """Return whether the mask directory has a file with this name."""
         return read_with_retries(lambda: _is_file(f"{self.url.rstrip('/')}/{name}"), self.url)
 
     def _read_files(self, names: Sequence[str], sample: Sample) -> dict[str, bytes]:
-        """Read files of the directory, except for the image itself, which may lie among them."""
+        """Read the named mask files, and skip any file that is the sample's own image."""
         urls = (f"{self.url.rstrip('/')}/{name}" for name in names)
         contents = {url: read_external_member(WholeFile(url)) for url in urls}
         return {url: content for url, content in contents.items() if content != sample.encoded}
 
     def _find_names(self, key: str) -> list[str]:
-        """Return the files of an image, which may have a mask for each object."""
+        """Return the names of an image's mask files. There may be one for each object."""
         matcher, groups = self._index
         numbers = matcher.find_ends_of(key) or matcher.find_ending_in(key)
         return groups[numbers[0]] if len(numbers) == 1 else []
@@ -78,7 +78,7 @@ class MaskFolder:
 
     @cached_property
     def _index(self) -> tuple[PathMatcher, list[list[str]]]:
-        """The image paths that the files may be named after, and the files for each path."""
+        """A matcher of the image paths that masks may be named after, and each path's masks."""
         name_by_stem = {name.rpartition(".")[0]: name for name in reversed(self._names)}
         shared_suffix = _find_shared_suffix(list(name_by_stem))
         with_affix = defaultdict[str, list[str]](list)

@@ -22,7 +22,7 @@ _PET, _PET_BACKGROUND, _PET_BORDER = 1, 2, 3
 
 
 def read_mask(name: str, content: bytes, view: View) -> Tensor:
-    """Mark the pixels of the model's input that a mask file gives to the object.
+    """Decode a mask file into a boolean mask of the object, aligned with the model's input.
 
     A damaged file or a wrong size raises a `ValueError`.
     """
@@ -38,7 +38,11 @@ def read_mask(name: str, content: bytes, view: View) -> Tensor:
 
 
 def find_object_pixels(mask: Image.Image) -> np.ndarray:
-    """Return booleans (H, W). In a mask of no special kind, every value but 0 is the object."""
+    """Convert a segmentation mask in any common encoding to a boolean object mask (H, W).
+
+    Alpha channels, compression noise, trimaps and void labels are recognised. In any other mask,
+    every value but 0 is the object.
+    """
     values_HWC = np.atleast_3d(np.asarray(mask))
     if mask.mode in ("LA", "RGBA"):
         values_HWC, alpha_HW = values_HWC[..., :-1], values_HWC[..., -1]
@@ -81,7 +85,10 @@ def _is_noisy(values_HW: np.ndarray, levels: list[int]) -> bool:
 
 
 def _find_surrounding_void(values_HW: np.ndarray) -> np.ndarray:
-    """Mark the void that spans the image. Smaller parts are outlines or unlabelled objects."""
+    """Mark the unlabelled (void) regions of a mask that span the image, and so are background.
+
+    Smaller void regions are outlines or unlabelled objects.
+    """
     parts_HW = np.zeros(values_HW.shape, np.int32)
     ndimage.label(values_HW == VOID, output=parts_HW)
     spanning = [

@@ -29,7 +29,7 @@ MAX_WAVES = 8
 def resolve_budget(
     setting: int | str, previous: Manifest, n_images: int, input_size: Sequence[int]
 ) -> int | None:
-    """Return the number of passes, or None for no limit.
+    """Return how many forward passes the shortcut tests may use, or None for no limit.
 
     `previous` is an earlier search of the same model, or is empty. `auto` keeps its budget if that
     was larger, so that a repeated command never takes results away.
@@ -44,10 +44,11 @@ def resolve_budget(
 
 
 def rank_by_class(groups: Sequence[Group]) -> list[Group]:
-    """Put the first group of every class before the second group of any class."""
+    """Order image groups round-robin by class, so that every class is tested early."""
     n_seen = Counter[int]()
 
     def count(group: Group) -> int:
+        """Count a group of images, and return its number among the groups of its class."""
         n_seen[group["predicted"]] += 1
         return n_seen[group["predicted"]]
 
@@ -75,7 +76,7 @@ class Budget:
 
     @property
     def left(self) -> float:
-        """The passes that are neither spent nor promised, which is infinite without a limit."""
+        """The forward passes that are neither spent nor reserved, or infinity without a limit."""
         return math.inf if self.total is None else self.total - self.spent - self.promised
 
     def run_tests(
@@ -91,7 +92,9 @@ class Budget:
         wave_cost: int = 0,
         **values: Any,
     ) -> None:
-        """Run tests in waves. A test starts only if the budget covers its largest possible cost.
+        """Run a step's shortcut tests in rounds, for as long as the budget of forward passes lasts.
+
+        A test starts only if the budget covers its largest possible cost. A round is called a wave.
 
         Args:
             step: The name of the step.
@@ -126,7 +129,10 @@ class Budget:
             self.charge(step, names, wave_cost)
 
     def charge(self, step: str, names: Collection[str] | None = None, extra: int = 0) -> None:
-        """Add the cost of a step's rows to `spent`, or only that of the named groups."""
+        """Deduct the forward passes that a step's stored results have used from the budget.
+
+        `names` restricts this to some groups of images, and `extra` adds passes that they share.
+        """
         if self.total is None:
             return
         rows = self.runner.read_rows(step, ["shard", "key", "finding", "requested", "evaluations"])
@@ -138,5 +144,5 @@ class Budget:
 
 
 def _count_affordable(groups: Sequence[Group], cost: Callable[[Group], int], passes: float) -> int:
-    """Count the first groups whose costs fit into some passes together."""
+    """Count how many tests from the start of a list fit into a number of forward passes."""
     return sum(total <= passes for total in accumulate(map(cost, groups)))

@@ -78,7 +78,10 @@ class Examination(NamedTuple):
 
     @property
     def outcome(self) -> dict[str, bool]:
-        """The result as it is stored in Parquet, with the fields of `MISTAKE_TYPE`."""
+        """Whether the image was edited, and whether the edit and its control are classified right.
+
+        The keys are the fields of `MISTAKE_TYPE`, in which the result is stored.
+        """
         is_right, is_control_right = [x == self.label for x in self.predictions] or [False, False]
         return {
             "present": self.pair is not None,
@@ -102,7 +105,7 @@ class Editor(ABC):
         self._objects = work.objects
 
     def annotate(self, view: View) -> AnnotatedImage:
-        """Return a labelled image with its object, if the shortcut's edits need that."""
+        """Return a labelled image with the mask of its object, if the shortcut's edits need it."""
         if not ShortcutRow.read(self.row).needs_objects:
             return AnnotatedImage(view.image_CHW, None)
         assert view.sample is not None and view.sample.label is not None
@@ -110,23 +113,26 @@ class Editor(ABC):
 
     @abstractmethod
     def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
-        """Rebuild the pairs with which the shortcut was tested, each with the name of its test."""
+        """Rebuild the edited and control images that tested the shortcut, with each test's name."""
 
     @abstractmethod
     def locate(self, image: AnnotatedImage) -> EngineCoroutine[Tensor | None]:
-        """Return the mask (H, W) that an edit would take from an image, or None if it has none."""
+        """Return the mask (H, W) of the shortcut in an image, or None if the image lacks it."""
 
     def detect(self, probe: ClassProbe, trio: Trio[AnnotatedImage]) -> EngineCoroutine[bool]:
-        """Check whether the trio's image has the shortcut."""
+        """Check whether the image to edit, `trio.image`, has the shortcut."""
         return (yield from self.locate(trio.image)) is not None
 
     @abstractmethod
     def add(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Give the image the shortcut, which has this region in the carrier."""
+        """Return `trio.image` with the shortcut added, and a control image with a harmless edit.
+
+        `region_HW` is the mask of the shortcut in `trio.carrier`, an image that has it.
+        """
 
     @abstractmethod
     def remove(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Take the shortcut out of the image, in which it has this region."""
+        """Return `trio.image` without the shortcut in `region_HW`, and a control that keeps it."""
 
     def correct(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
         """Return a misclassified image with the shortcut removed, and a control that keeps it."""
@@ -135,17 +141,21 @@ class Editor(ABC):
     def examine(
         self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage], label: int | None
     ) -> EngineCoroutine[Examination]:
-        """Add or remove the shortcut as `test` says, and classify the edit and its control."""
-        pair = yield from self._edit(probe, test, trio)
+        """Add or remove the shortcut as `test` says, and classify the edited and control images."""
+        pair = yield from self._build_edited_pair(probe, test, trio)
         if pair is None:
             return Examination(label)
         logits_2K = yield from probe.run_model(torch.stack(pair))
         return Examination(label, pair, logits_2K.argmax(1).tolist())
 
-    def _edit(
+    def _build_edited_pair(
         self, probe: ClassProbe, test: str, trio: Trio[AnnotatedImage]
     ) -> EngineCoroutine[ImagePair | None]:
-        """Add or remove the shortcut. The result is None for an image that does not suit."""
+        """Return an image with the shortcut added or removed as `test` says, and its control.
+
+        The result is None if the shortcut cannot be located, or if the test needs an image with the
+        shortcut (`present`) or without it (`absent`) and this image does not qualify.
+        """
         if test in ("present", "absent"):
             is_present = yield from self.detect(probe, trio)
             if is_present != (test == "present"):
@@ -159,18 +169,25 @@ class Editor(ABC):
 
     @abstractmethod
     def build_test_pairs(self, images: RepairImages, tests: Iterable[str]) -> list[Pair]:
-        """Build the pairs that judge a repair: those of `tests`, and one of `UNUSED_EDITS`."""
+        """Build edited and control images that show if a repaired model still uses the shortcut.
+
+        They cover the named `tests`, and one of the `UNUSED_EDITS`, which the repair is not fitted
+        to.
+        """
 
     @abstractmethod
     def build_counter_examples(self, images: RepairImages) -> list[Pair]:
-        """Build the pairs to which a repair fits the last layer."""
+        """Build edited and control images for refitting the last layer to ignore the shortcut."""
 
     @abstractmethod
     def build_training_images(self, images: RepairImages) -> list[TrainingImage]:
-        """Build images in which the shortcut says nothing about the label."""
+        """Build training images in which the shortcut says nothing about the label."""
 
 
 def build_added_pairs(image_CHW: Tensor, pair: ImagePair) -> list[Pair]:
-    """Return the test `added`, and the test `faint` that lies between it and the plain image."""
+    """Return an image with an added shortcut and its control, at full and at reduced opacity.
+
+    These are the tests `added` and `faint`. The second blends `pair` with the unedited image.
+    """
     faint_sides = (image_CHW.lerp(side_CHW, FAINT_OPACITY) for side_CHW in pair)
     return [Pair("added", *pair), Pair("faint", *faint_sides)]

@@ -23,7 +23,11 @@ def run_paired_tests(
     planned: Sequence[Row],
     build_pairs: Callable[[Sequence[Row]], Iterator[ImagePair]],
 ) -> EngineCoroutine[list[dict[str, Any]]]:
-    """Add the outcomes to planned entries of `PAIR_TYPE`. The rest of a futile test gets none."""
+    """Build and classify the planned pairs of edited and control images, test by test.
+
+    The result is the planned entries of `PAIR_TYPE` with their outcomes. If a test stops early
+    because its edit changes too few predictions, its remaining entries get no outcome.
+    """
     pairs: list[dict[str, Any]] = []
     for test in TESTS:
         entries = [entry for entry in planned if entry["test"] == test]
@@ -50,7 +54,10 @@ class PairedShortcut(Shortcut):
 
     @cached_property
     def effects(self) -> dict[str, Effect]:
-        """The result of each test that had enough images, by its name in `TESTS`."""
+        """The effect of each edit relative to its control images, by the name of the test.
+
+        Only the `TESTS` that had enough images are included.
+        """
         return {
             test: estimate_effect(test, pairs, self.confidence)
             for test in TESTS
@@ -59,7 +66,7 @@ class PairedShortcut(Shortcut):
 
     @property
     def significant_effects(self) -> list[Effect]:
-        """The effects whose log-odds differ significantly, and whose predictions change too."""
+        """The effects of the edits that change the log-odds significantly, and predictions too."""
         return [
             effect
             for test, effect in self.effects.items()
@@ -67,9 +74,11 @@ class PairedShortcut(Shortcut):
         ]
 
     def _select_pairs(self, test: str) -> list[Row]:
+        """Return the stored results of one test, one for each edited image and its control."""
         return [pair for pair in self.row["pairs"] if pair["test"] == test]
 
     def _list_outcomes(self, tests: Iterable[str]) -> Outcomes:
+        """List, by test, whether each edited image and its control get the shortcut's class."""
         return {
             test: [(pair["hit"], pair["hit_control"]) for pair in self._select_pairs(test)]
             for test in tests
@@ -85,10 +94,11 @@ def count_hypothesis_tests(shortcuts: Iterable[PairedShortcut]) -> int:
 
 
 def add_p_values(shortcuts: Sequence[_Paired], n_tests: int) -> list[_Paired]:
-    """Correct the p value of each test for all planned tests. A stopped test gets the value 1.
+    """Return the shortcuts with p values that are corrected for multiple testing.
 
-    The postponed tests count in the number of tests. Their results do not loosen the correction of
-    the other tests, so the verdict is the same before and after they have run.
+    The correction covers all `n_tests` planned tests, and a test that stopped early gets the value
+    1. Tests that are postponed until after the verdict count too, but their results do not loosen
+    the correction of the other tests. The verdict is thus the same before and after they have run.
     """
     finished = {
         (index, test): effect.p_value

@@ -27,7 +27,7 @@ class Session(Protocol):
     def complete_step(
         self, settings: Mapping[str, Any], unit: str = "images", stage: str = ""
     ) -> Any:
-        """Compute the missing rows of a step.
+        """Let the workers compute the results of a step that are not stored yet.
 
         Args:
             settings: The complete settings of the step.
@@ -73,11 +73,14 @@ class StepRunner:
         return RunDir(self.settings["out"], EVIDENCE)
 
     def read_rows(self, step: str, columns: Sequence[str] | None = None) -> pa.Table:
-        """Return the successful rows of a step. There are none if the step has not run."""
+        """Return the stored results of a step without its failures. It is empty before the step."""
         return read_step_rows(self.run, self.manifest, step, columns)
 
     def run_on_dataset(self, step: str, **overrides: Any) -> None:
-        """Compute the missing rows of a step, and note their fingerprint in the manifest."""
+        """Run a step of the shortcut search on the dataset, and skip results that are stored.
+
+        The manifest records the fingerprint under which the step's results can be found.
+        """
         settings = {**self.settings, "step": step, **overrides}
         outcome = self.session.complete_step(settings, STEP_UNITS.get(step, "images"), self.stage)
         self.manifest[step] = outcome.fingerprints[METHOD]
@@ -85,14 +88,18 @@ class StepRunner:
     def run_on_images(
         self, step: str, images: Iterable[Sequence[Any]], step_file: str | None, **overrides: Any
     ) -> None:
-        """Run a step on some images, each of which starts with its shard and key."""
+        """Run a step of the shortcut search on the listed images, given as (shard, key, ...)."""
         dataset = self._inputs.select_images(self.settings["dataset"], images)
         self.run_on_dataset(step, step_file=step_file, dataset=dataset, **overrides)
 
     def run_on_groups(
         self, step: str, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
     ) -> None:
-        """Run a step on the first image of each group, if any. `values` go into the step's file."""
+        """Run a step of the shortcut search once for each group of images, if there are any.
+
+        Workers are given each group's first image. They read the groups, the `pool` of images of
+        other classes and `values` from the step's input file.
+        """
         if groups:
             step_file = self.write_group_file(groups, pool, **values)
             self.run_on_images(step, [group["tried"][0] for group in groups], step_file)
@@ -100,7 +107,11 @@ class StepRunner:
     def write_group_file(
         self, groups: Sequence[Group], pool: Sequence[ImageRecord], **values: Any
     ) -> str:
-        """Write the input of a step that reads groups, and return its path in the run directory."""
+        """Write the groups of images that a step tests to a JSON file, and return its path.
+
+        The file also holds the `pool` of images of other classes. The path is relative to the run
+        directory.
+        """
         images = [
             image for group in groups for image in (*group["tried"], *group.get("mistakes", ()))
         ]
@@ -117,6 +128,7 @@ class StepRunner:
 
     @property
     def _inputs(self) -> "StepInputs":
+        """The writer of the steps' input files in the run directory."""
         return StepInputs(self.run, "findings")
 
 
@@ -135,11 +147,14 @@ class StepInputs:
         return {**dataset, **dict.fromkeys(("limit", "per_class", "seed", "slice")), "keys": keys}
 
     def write_json(self, values: Mapping[str, Any]) -> str:
-        """Write the values of a step, and return their path in the run directory."""
+        """Write a step's input to a JSON file, and return its path in the run directory."""
         return self._write_hashed_file(json.dumps(values), "json")
 
     def write_key_list(self, images: Iterable[Sequence[Any]]) -> str:
-        """Write images as a file for `dataset.keys`, and return its path in the run directory."""
+        """Write the shards and keys of images to a file, and return its path in the run directory.
+
+        The file has the format that the setting `dataset.keys` expects.
+        """
         image_ids = sorted({(shard, key) for shard, key, *_ in images})
         return self._write_hashed_file(format_key_list(image_ids), "txt")
 

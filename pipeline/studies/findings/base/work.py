@@ -44,7 +44,7 @@ class StepWork(Work):
         _ = self.model.has_features  # This runs the model once, which a host thread must not do.
 
     def release_device_memory(self) -> None:
-        """Free the detector or the encoder, if this step has used one."""
+        """Free the object detector or the auxiliary encoder, if this step has loaded one."""
         release_helper_network()
 
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
@@ -59,7 +59,7 @@ class StepWork(Work):
         return add_inputs(sample, {MASKS_INPUT: masks})
 
     def _describe_reading(self) -> list[Any]:
-        """Return the class names, and the state of any directory of masks."""
+        """List what affects how samples are read: class names and the state of any mask folder."""
         folder = self.objects.masks
         stamps = (
             [stamp_folder("masks.folder", folder.url)] if isinstance(folder, MaskFolder) else []
@@ -67,9 +67,10 @@ class StepWork(Work):
         return [*super()._describe_reading(), *stamps]
 
     def describe_region(self, image: View, region_HW: Tensor, prediction: int) -> Row:
-        """Return the columns `cells` and `share` of a region, and compare it with the object.
+        """Return a region's coarse mask, its share of the image and its overlap with the object.
 
-        An image with annotations also has `outside` and `object_share`, or else `object_error`.
+        These are the columns `cells` and `share`. An annotated image also gets the fraction of the
+        region `outside` the object and the `object_share` of the image, or else an `object_error`.
         """
         columns: Row = {"cells": pool_to_cells(region_HW), "share": float(region_HW.float().mean())}
         try:
@@ -101,11 +102,15 @@ class GroupWork(StepWork):
     shared_logits: dict[bytes, Tensor] = field(default_factory=dict, repr=False)
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the size of the pool, because an active group may hold that many images."""
+        """Return how many images one group may hold at a time, and the tokens per image.
+
+        The number is the size of the shared sample of other classes' images. It determines how many
+        groups are in progress at once.
+        """
         return len(self.pool), count_image_tokens(self.model)
 
     def build_row(self, shard: str, key: str, method_name: str, facet: str) -> Row:
-        """Return a new row that also has the name and the class of the image's group."""
+        """Start a result row with the name and predicted class of the group an image stands for."""
         group = self.groups[shard, key]
         row = super().build_row(shard, key, method_name, facet)
         return row | {"finding": group["name"], "prediction": group["predicted"]}
@@ -120,7 +125,7 @@ class GroupWork(StepWork):
         return self.refs[record.shard, record.key]
 
     def read_annotated(self, record: ImageRecord) -> AnnotatedImage:
-        """Read an image of this step, and its object if the evidence step has found one.
+        """Read an image, and the mask of its object if the first pass over the data found one.
 
         An image or annotations that can no longer be read raise a `ValueError`.
         """
@@ -130,6 +135,9 @@ class GroupWork(StepWork):
         return AnnotatedImage(view.image_CHW, object_HW)
 
     def read_trios(self, trios: Iterable[Sequence[int]]) -> Iterator[Trio[AnnotatedImage]]:
-        """Read the images of each trio, which are given as indices into the pool."""
+        """Read each image to edit, with the source images for its shortcut and for its control.
+
+        The three images are given as indices into the step's list of images, `pool`.
+        """
         for indices in trios:
             yield Trio(*(self.read_annotated(self.pool[index]) for index in indices))

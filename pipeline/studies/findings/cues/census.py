@@ -40,10 +40,11 @@ class CensusWork(StepWork):
     _fitting_lock: threading.Lock = field(default_factory=threading.Lock)
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Look for a known cue in the image, and classify the image without it, as a `CensusRow`.
+        """Look for a known shortcut in an image, and classify the image with the shortcut erased.
 
-        Only findings for the image's predicted class are tried, and the first match is used. An
-        image without a match only gets its prediction and the cost.
+        A control edit is classified too, and the result is a `CensusRow`. Only the shortcuts of the
+        image's predicted class are tried, and the first match is used. An image without a match
+        only gets its prediction and the cost.
         """
         assert image.sample is not None
         prediction, cells = self.first_pass[image.sample.shard, image.sample.key]
@@ -68,7 +69,10 @@ class CensusWork(StepWork):
         return [CensusRow(target=prediction).to_columns() | probe.cost]
 
     def _get_fitted_cue(self, group: Group) -> FittedCue | None:
-        """Return a group's cue, fitted on first use, or None if no cue fits."""
+        """Return the detector and the control edit of the shortcut that a group of images shares.
+
+        They are fitted on first use. The result is None if the images share no such shortcut.
+        """
         with self._fitting_lock:
             if group["name"] not in self._fitted_cues:
                 images = self.image_loader.load(group)
@@ -81,7 +85,7 @@ class PresenceWork(CensusWork):
     """The work that looks for all cues in an image, whatever the model makes of the image."""
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Return the column `cues`."""
+        """List the known shortcuts, such as marks, in an image without running the model."""
         yield from ()
         batch = build_batch(image.image_CHW)
         cues = {group["name"]: self._get_fitted_cue(group) for group in self.groups}

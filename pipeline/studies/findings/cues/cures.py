@@ -29,9 +29,10 @@ class CureWork(StepWork):
     forwards_per_row: ClassVar[int] = 32
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Return the column `cure`, with the fraction of each cell to hide.
+        """Search greedily for patches whose hiding makes the model predict the image's true label.
 
-        It is an empty list if the search fails, or if the label is not a class of the model.
+        The column `cure` holds the fraction of each grid cell to hide. It is an empty list if the
+        search fails, or if the label is not a class of the model.
         """
         assert image.sample is not None
         label = image.sample.label

@@ -44,7 +44,7 @@ class CueEditor(Editor):
         self._translucent_BCHW = images.group.pixels_BCHW if cue.is_translucent else None
 
     def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
-        """Rebuild the pairs of the trial, as the test `added`."""
+        """Rebuild the original test: images of other classes with the shortcut and its control."""
         images = self._load_trial_images().test_images
         images = images[~self.detector.detect(images)]
         black_C11, white_C11 = map(self._work.model.normalise, (0, 1))
@@ -53,31 +53,34 @@ class CueEditor(Editor):
             yield "added", ImagePair(*(side_CHW.clamp(black_C11, white_C11) for side_CHW in pair))
 
     def locate(self, image: AnnotatedImage) -> EngineCoroutine[Tensor | None]:
-        """Find the cue by its pixels, without the model."""
+        """Return the shortcut's mask (H, W) in an image, or None, without running the model."""
         yield from ()
         batch = build_batch(image.pixels_CHW)
         return self.detector.cue.locate(batch)[0] if self.detector.detect(batch) else None
 
     def add(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Add the cue and its control as the trial did."""
+        """Return `trio.image` with the shortcut added, and with a harmless control edit instead."""
         return self._add_with_control(trio.image.pixels_CHW, next(self._positions))
 
     def remove(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Erase the cue as the census does."""
+        """Return `trio.image` with the shortcut erased, and a control image that keeps it."""
         cue, batch = self.detector.cue, build_batch(trio.image.pixels_CHW)
         return ImagePair(
             cue.remove_from(batch)[0], cue.remove_control_from(batch, self._control)[0]
         )
 
     def build_test_pairs(self, images: RepairImages, tests: Iterable[str]) -> list[Pair]:
-        """Add the cue and its control to an image that lacks it, and also more faintly."""
+        """Add the shortcut and its control to an image, fully and faintly, to evaluate a repair.
+
+        The list is empty if the image already has the shortcut.
+        """
         if images.region_HW is not None:
             return []
         image_CHW, position = images.image.pixels_CHW, int(images.rng.integers(self._n_positions))
         return build_added_pairs(image_CHW, self._add_with_control(image_CHW, position))
 
     def build_counter_examples(self, images: RepairImages) -> list[Pair]:
-        """Return the image and then its mirror image, each with and without the cue."""
+        """Return an image and its mirror image with and without the shortcut, for a repair."""
         (image_CHW, _), mirrored_CHW, region_HW, _, rng = images
         cue, overlay = self.detector.cue, self._overlay
         if region_HW is not None:
@@ -97,7 +100,7 @@ class CueEditor(Editor):
         return pairs
 
     def build_training_images(self, images: RepairImages) -> list[TrainingImage]:
-        """Add the cue to an image that lacks it, and remove it from any other image."""
+        """Build a training image: add the shortcut if the image lacks it, or else erase it."""
         pair, _ = self.build_counter_examples(images)
         if images.region_HW is None:
             return [TrainingImage("added", pair.edited_CHW)]
@@ -105,24 +108,28 @@ class CueEditor(Editor):
 
     @cached_property
     def _overlay(self) -> Overlay | None:
-        """A finer estimate of a translucent cue."""
+        """A finer estimate of a translucent shortcut, such as a watermark, or else None."""
         return None if self._translucent_BCHW is None else Overlay.estimate(self._translucent_BCHW)
 
     def _load_trial_images(self) -> TrialImages:
-        """Read the images with a new loader, so that no editor keeps the whole pool in memory."""
+        """Read the images that the shortcut was fitted to, and those that it was tested on.
+
+        A new loader is used, so that no editor keeps the images of all other classes in memory.
+        """
         return TrialImageLoader(self._work, self._work.pool).load(self.group)
 
     def _add_with_control(self, image_CHW: Tensor, position: int) -> ImagePair:
+        """Return an image with the shortcut added, and with the control edit at the same place."""
         cues = (self.detector.cue, self._control)
         return ImagePair(*(_add_cue(cue, image_CHW, position) for cue in cues))
 
 
 def build_batch(image_CHW: Tensor, copies: int = 1) -> ImageBatch:
-    """Return a batch with copies of one image, in which no region is preferred as the evidence."""
+    """Wrap copies of one image in an `ImageBatch`, without marking any region as decisive."""
     evidence_Bcc = torch.zeros(copies, CELLS_PER_SIDE, CELLS_PER_SIDE)
     return ImageBatch(image_CHW.expand(copies, -1, -1, -1), evidence_Bcc)
 
 
 def _add_cue(cue: Cue, image_CHW: Tensor, position: int) -> Tensor:
-    """Add a cue to one image. A moving mark takes its position from the index in a batch."""
+    """Add a shortcut to one image. `position` selects one of the places of a moving mark."""
     return cue.add_to(build_batch(image_CHW, position + 1))[position].clone()

@@ -39,17 +39,17 @@ def build_groups(
     shuffled: Sequence[ImageRecord],
     images_per_group: int,
 ) -> list[Group]:
-    """Group the images that get the same prediction from similar regions.
+    """Group the images that get the same prediction from similar regions, to look for shortcuts.
 
     A group is left out if too few images are of other classes. Every group gets a different first
-    image, because its trial rows are stored under that image.
+    image, because the results of its tests are stored under that image.
 
     Args:
-        evidence: The rows of the evidence step.
+        evidence: The rows of the first pass, with each image's prediction and features.
         is_distinct: False for each row that is counted but not grouped, such as a copy.
         images: The record of each distinct row.
         shuffled: The same records in random order.
-        images_per_group: The largest number of a group's images that cues are fitted to.
+        images_per_group: The largest number of a group's images that shortcuts are fitted to.
 
     Returns:
         The groups, the largest first.
@@ -131,12 +131,11 @@ def _measure_distance_between_classes(rows: pa.Table, seed: int) -> float:
 
 
 def _find_clusters(rows: pa.Table, feature_scale: float) -> Iterator[list[int]]:
-    """Yield the indices of all rows, then of each large enough cluster among them.
+    """Cluster images by the features and the position of the region their prediction rests on.
 
-    The clusters are those of Ward's method (J. Am. Stat. Assoc. 1963).
-
-    A cluster is skipped if it holds more than `MAX_SUBGROUP_FRACTION` of the nearest yielded
-    cluster around it. Nothing is yielded for fewer than `MIN_GROUP_SIZE` rows.
+    It yields the indices of all rows, and then of each large enough cluster of Ward's method (J.
+    Am. Stat. Assoc. 1963). A cluster is skipped if it holds more than `MAX_SUBGROUP_FRACTION` of
+    the nearest yielded cluster around it. Nothing is yielded for fewer than `MIN_GROUP_SIZE` rows.
     """
     features_nD = _read_unit_vectors(rows, "features") / feature_scale
     positions_nD = _read_unit_vectors(rows, "cells") * math.sqrt(POSITION_WEIGHT / 2)

@@ -86,20 +86,21 @@ class Finding(Shortcut):
 
     @cached_property
     def trial(self) -> TrialRow:
-        """The results of adding the cue to images of other classes, under plain names."""
+        """The results of adding the shortcut to images of other classes, as a typed record."""
         return TrialRow.read(self.row)
 
     @property
     def id(self) -> str:
-        """A name such as `mark-1-3fa2`, from the kind, the class and the group."""
+        """An ID such as `mark-1-3fa2`, from the shortcut's kind, class and group of images."""
         digest = compute_fingerprint(self.group["name"])[:ID_DIGITS]
         return f"{self.kind.replace(' ', '-')}-{self.target}-{digest}"
 
     @property
     def severity(self) -> float:
-        """The score by which the cues of overlapping groups are compared.
+        """The score that ranks shortcuts: the effect beyond the control, weighted by kind.
 
-        It is lower for a small group, whose cue contains traces of the individual images.
+        It decides between shortcuts that were found in overlapping groups of images. It is lower
+        for a small group, whose estimate contains traces of the individual images.
         """
         group_size_factor = 1 - 1 / len(self.group["tried"])
         kind_weight = CUE_TYPES[self.kind].ranking_weight
@@ -107,12 +108,12 @@ class Finding(Shortcut):
 
     @property
     def misclassified_images(self) -> list[Row]:
-        """The rows of `images` that have a label which differs from the prediction."""
+        """The rows of the images that have the shortcut and whose label is not their prediction."""
         return [row for row in self.images if row["label"] not in (None, row["prediction"])]
 
     @property
     def impact(self) -> Impact | None:
-        """What the cue does to real mistakes, or None if the dataset has no labels."""
+        """How many real mistakes editing the shortcut corrects, or None without labels."""
         if not self.has_labels:
             return None
         outcomes = {
@@ -130,24 +131,25 @@ class Finding(Shortcut):
 
     @property
     def description(self) -> str:
-        """The cue in a few words, such as "a mark in the upper left"."""
+        """The shortcut in a few words, such as "a mark in the upper left"."""
         return CUE_TYPES[self.kind].description.format(where=self._location)
 
     @property
     def may_be_object(self) -> bool:
-        """Whether it is the colour of the objects, or lies where centred objects do."""
+        """Whether the shortcut may be a true feature: the objects' colour, or a central region."""
         cue_type = CUE_TYPES[self.kind]
         is_central = "{where}" in cue_type.description and self._location == _LOCATION_NAMES[1][1]
         return cue_type.may_define_class or (is_central and self.kind != "place")
 
     @property
     def _location(self) -> str:
+        """Where the shortcut lies in the image, in words such as "in the upper left"."""
         cells_cc = np.reshape(self.trial.cells, (CELLS_PER_SIDE, CELLS_PER_SIDE)).astype(float)
         return _describe_location(cells_cc)
 
     @cached_property
     def summary(self) -> dict[str, Any]:
-        """The finding's row in findings.parquet."""
+        """The shortcut's row in findings.parquet: description, image counts and test results."""
         mistakes = self.misclassified_images
         outside_fractions = [row["outside"] for row in self.images if row["outside"] is not None]
         return {
@@ -180,7 +182,7 @@ class Finding(Shortcut):
 
     @property
     def wording(self) -> Wording:
-        """The words from which the common sentences about it are built."""
+        """The phrases for this shortcut and its control that fill the report's sentences."""
         return Wording(
             subject=self.description,
             noun="cue",
@@ -191,11 +193,14 @@ class Finding(Shortcut):
 
     @property
     def outcomes(self) -> Outcomes:
-        """The results of its trial, as the test `added`."""
+        """Whether each image gets the shortcut's class with the shortcut, and with its control.
+
+        The images are of other classes, and the results are listed under the test `added`.
+        """
         return {"added": list(zip(self.trial.hits, self.trial.control_hits, strict=True))}
 
     def state(self, class_name: str) -> str:
-        """Give the rate of the class when the cue is added."""
+        """Say briefly how often the shortcut, and its control, give other images its class."""
         rate = format_percent(_estimate_rate(self.trial.hits, self.confidence))
         return (
             f"The model takes {self.description} for {class_name}. Added to other images, it gives "
@@ -204,7 +209,10 @@ class Finding(Shortcut):
         )
 
     def describe(self, class_name: str) -> str:
-        """Give the result of its trial, and say what the control is."""
+        """Say in full how often adding the shortcut gives other images its class.
+
+        The text also gives the number of images, and explains the control edit and its rate.
+        """
         rate = format_percent(_estimate_rate(self.trial.hits, self.confidence))
         return (
             f"The model relies on {self.description} to predict {class_name}. Added to "
@@ -214,24 +222,26 @@ class Finding(Shortcut):
         )
 
     def _summarise_outcomes(self) -> dict[str, float | None]:
-        """Return the rate and interval of each test, or None if the test did not run.
+        """Return how often the class is predicted after the shortcut is added, moved or removed.
 
-        The cue is removed (`covered`) from all images that have it. Rows of version 5 and earlier
-        have no control for that test.
+        Each rate, and that of each control, comes with its interval, or is None if its test did not
+        run. The shortcut is removed (`covered`) from all images that have it. Rows of version 5 and
+        earlier have no control for that test.
         """
         get_representative = self.units.get_representative
         distinct = {get_representative(row["shard"], row["key"]): row for row in self.images[::-1]}
         census = list(map(CensusRow.read, distinct.values()))
 
-        def list_hits(predictions: Iterable[int | None]) -> list[bool]:
+        def compare_with_target(predictions: Iterable[int | None]) -> list[bool]:
+            """Return whether each prediction is the shortcut's class, and skip missing ones."""
             return [entry == self.target for entry in predictions if entry is not None]
 
         outcomes = {
             "put": self.trial.hits,
             "put_control": self.trial.control_hits,
             "moved": self.trial.displaced_hits,
-            "covered": list_hits(image.prediction_without_cue for image in census),
-            "covered_control": list_hits(image.control_prediction for image in census),
+            "covered": compare_with_target(image.prediction_without_cue for image in census),
+            "covered_control": compare_with_target(image.control_prediction for image in census),
         }
         columns: dict[str, float | None] = {}
         for name, values in outcomes.items():
@@ -247,10 +257,11 @@ def select_significant_cues(
     confidence: float,
     n_unreached: int = 0,
 ) -> list[Finding]:
-    """Select the trials whose cue has a significantly and clearly larger effect than its control.
+    """Select the candidate shortcuts whose effect significantly and clearly beats their control.
 
-    A sign test over the test images checks that the cue raises the log-odds more than the control.
-    Its p value is corrected for all tests of the search, including the `n_unreached` without a row.
+    A sign test over images of other classes checks that adding the shortcut raises the log-odds of
+    its class more than the control edit does. The p value is corrected for all tests of the search,
+    including the `n_unreached` tests that the budget did not cover.
 
     Returns:
         At most `MAX_FINDINGS` findings, the most severe first, without `images` and `cures`. Of
@@ -283,11 +294,11 @@ def select_significant_cues(
 
 
 def has_enough_test_images(trials: pa.Table) -> bool:
-    """Check whether a trial could have been significant with the number of test images it had.
+    """Check whether the shortcuts were tested on enough images for any to be significant.
 
     Returns:
-        False if even a cue that beat its control on every test image would fail the corrected sign
-        test. True if no trial reached the comparison with its control.
+        False if even a shortcut that beat its control on every image would fail the corrected sign
+        test. True if no test reached the comparison with its control.
     """
     views = map(TrialRow.read, trials.to_pylist())
     max_test_images = max((len(trial.control_hits) for trial in views), default=0)
@@ -298,15 +309,16 @@ def has_enough_test_images(trials: pa.Table) -> bool:
 
 
 def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table) -> list[Finding]:
-    """Add to each finding the images that have its cue, and drop duplicate findings.
+    """Add to each shortcut the dataset's images that show it, and drop duplicate shortcuts.
 
-    The census assigns each image to the strongest finding whose cue it has. A finding that gets
-    fewer than half of its own group's images is a duplicate of a stronger finding.
+    `census` assigns each image to the strongest shortcut that it shows. A shortcut that gets fewer
+    than half of the images it was fitted to is a duplicate of a stronger one. `cures` holds the
+    patches whose hiding corrects misclassified images.
 
     Returns:
         The remaining findings in the same order, with `images` and `cures`.
     """
-    images_by_finding = _index_census(census)
+    images_by_finding = _index_images_by_shortcut(census)
     cure_by_image = {(row["shard"], row["key"]): row for row in cures.to_pylist()}
     confirmed: list[Finding] = []
     for finding in findings:
@@ -324,7 +336,7 @@ def attach_images(findings: Sequence[Finding], census: pa.Table, cures: pa.Table
 
 
 def attach_presence(findings: Sequence[Finding], presence: pa.Table) -> list[Finding]:
-    """Give each finding its `present_in`, from the rows of the step `presence`."""
+    """Return the shortcuts, each with the set of images of any class in which it was detected."""
     images = defaultdict[str, set[tuple[str, str]]](set)
     for row in presence.select(["shard", "key", "cues"]).to_pylist():
         for name in row["cues"]:
@@ -362,7 +374,10 @@ def summarise_evidence_outside_boxes(rows: pa.Table, confidence: float) -> list[
 
 
 def _judge_removal(image: CensusRow) -> dict[str, bool]:
-    """Return whether removing the cue, and its control, correct an image, as in `MISTAKE_TYPE`."""
+    """Return whether erasing the shortcut gives an image its label, and whether the control does.
+
+    The keys are the fields of `MISTAKE_TYPE`.
+    """
     return {
         "present": True,
         "corrected": image.prediction_without_cue == image.label,
@@ -371,16 +386,17 @@ def _judge_removal(image: CensusRow) -> dict[str, bool]:
 
 
 def _estimate_flip_rate(trial: TrialRow) -> float:
-    """Return the share of test images that get the class when the cue is added.
+    """Return the share of other classes' images that get a shortcut's class when it is added.
 
-    If a budget has stopped the trial after its screening, its normalised effect stands in.
+    If the budget only allowed a preliminary test on a few images, the shortcut's normalised effect
+    on the log-odds stands in for the share.
     """
     is_only_screened = not trial.hits and trial.distinctness is not None
     return min(1.0, trial.effect) if is_only_screened else float(np.mean(trial.hits or 0))
 
 
 def find_strongest_trials(trials: Sequence[TrialRow]) -> dict[str, dict[int, TrialRow]]:
-    """Return the trial with the largest normalised effect, by kind of cue and by prediction."""
+    """Return the test result with the largest effect, for each kind of shortcut and each class."""
     strongest = defaultdict[str, dict[int, TrialRow]](dict)
     for trial in sorted(trials, key=lambda trial: (trial.effect, trial.group_name)):
         strongest[trial.subject][trial.target] = trial
@@ -390,11 +406,14 @@ def find_strongest_trials(trials: Sequence[TrialRow]) -> dict[str, dict[int, Tri
 def _compute_effect_over_control(
     trial: TrialRow, strongest: Mapping[int, TrialRow], n_classes: int
 ) -> float:
-    """Return how much a cue's normalised effect exceeds its baseline, or 0 if it is no finding.
+    """Return by how much a candidate shortcut's effect beats its control, or 0 to reject it.
+
+    The effect is the normalised rise in log-odds when it is added to images of other classes. A
+    candidate is rejected if it is weak, common in other classes, or the object itself.
 
     Args:
-        trial: The cue's trial.
-        strongest: The strongest trial of the same kind of cue, for each prediction.
+        trial: The result of the candidate's test.
+        strongest: The strongest result of the same kind of shortcut, for each predicted class.
         n_classes: The number of distinct predictions in the run.
     """
     cue_type = CUE_TYPES[trial.subject]
@@ -425,11 +444,11 @@ def _compute_effect_over_control(
 def _compute_baseline(
     trial: TrialRow, strongest: Mapping[int, TrialRow], n_classes: int
 ) -> tuple[float, float]:
-    """Return the normalised effect and the rate of flipped predictions that a cue has to beat.
+    """Return the effect and the rate of changed predictions that a candidate shortcut must beat.
 
-    They are those of its control. A kind of cue that ordinary objects have too must also beat the
-    median of the other classes' strongest cues of that kind.
-    The effect is never below 0.
+    They are those of its control edit. A kind that ordinary objects have too, such as a colour,
+    must also beat the median of the other classes' strongest candidates of that kind. The effect is
+    normalised, and is never below 0.
     """
     effect = max(0, trial.control_effect)
     flip_rate = float(np.mean(trial.control_hits))
@@ -445,7 +464,7 @@ def _compute_baseline(
 
 
 def _drop_overlapping_findings(findings: Sequence[Finding]) -> list[Finding]:
-    """Keep each finding whose group shares no image with the group of an earlier kept finding."""
+    """Drop each shortcut that was found in some of the same images as an earlier kept shortcut."""
     disjoint: list[Finding] = []
     used_images = set[int]()
     for finding in findings:
@@ -455,8 +474,8 @@ def _drop_overlapping_findings(findings: Sequence[Finding]) -> list[Finding]:
     return disjoint
 
 
-def _index_census(census: pa.Table) -> defaultdict[str, dict[tuple[str, str], Row]]:
-    """Return the rows of the images that have a cue, by finding and then by shard and key."""
+def _index_images_by_shortcut(census: pa.Table) -> defaultdict[str, dict[tuple[str, str], Row]]:
+    """Index the rows of the images that show a shortcut, by shortcut and then by shard and key."""
     census = census.filter(pc.is_valid(census["finding"]))
     columns = ["dataset", "shard", "key", "label", "prediction", "finding", "outside"]
     columns += ["without", "without_control"]

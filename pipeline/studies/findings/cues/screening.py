@@ -28,19 +28,26 @@ MIN_PROMISE = 0.1
 
 
 def read_trials(run: RunDir, manifest: Manifest) -> pa.Table:
-    """Read the rows of the trials. A group that was only screened has those of its screening."""
+    """Read the results of adding candidate shortcuts, such as marks, to images of other classes.
+
+    A group of images that got no full test contributes the results of its quick preliminary test.
+    """
     trials, screenings = (read_step_rows(run, manifest, x) for x in ("trials", "screenings"))
     is_tried = pc.field("finding").isin(trials["finding"].combine_chunks())
     return pa.concat_tables([trials, screenings.filter(~is_tried)]) if len(screenings) else trials
 
 
 def count_unscreened_trials(manifest: Manifest) -> int:
-    """Count the trials without any row, for which the p values are corrected all the same."""
+    """Count the shortcut tests that the budget did not reach, for the multiple-test correction."""
     return len(CUE_TYPES) * count_unreached(manifest, "screenings")
 
 
 def run_trials(budget: Budget, groups: Sequence[Group], pool: Sequence[ImageRecord]) -> None:
-    """Try all cues. Within a budget, screen them first, and try only the most promising."""
+    """Test each group's candidate shortcuts by adding them to images of other classes.
+
+    With a budget of forward passes, all candidates are first screened on a few images, and only the
+    most promising get a full test.
+    """
     runner = budget.runner
     if budget.total is None:
         runner.run_on_groups("trials", groups, pool)
@@ -48,10 +55,13 @@ def run_trials(budget: Budget, groups: Sequence[Group], pool: Sequence[ImageReco
     later_passes = LATER_STEPS_SHARE * budget.total
     n_shared = min(len(pool), MAX_IMAGES_OF_OTHER_CLASSES)
 
-    def allow_screenings() -> float:
-        """Leave enough for the trials of the candidates so far."""
+    def count_screening_allowance() -> float:
+        """Return the forward passes that the quick preliminary tests may still use.
+
+        Passes are held back for later steps, and for the full tests of the candidates so far.
+        """
         screenings = runner.read_rows("screenings")
-        bounds = _bound_trials(rank_candidates(groups, screenings), screenings, pool)
+        bounds = _bound_passes_by_group(rank_candidates(groups, screenings), screenings, pool)
         return budget.left - later_passes - (sum(bounds.values()) + n_shared if bounds else 0)
 
     budget.run_tests(
@@ -60,13 +70,13 @@ def run_trials(budget: Budget, groups: Sequence[Group], pool: Sequence[ImageReco
         pool,
         lambda group: len(CUE_TYPES) * N_SCREENED_IMAGES,
         ranked=rank_by_class(groups),
-        allowance=allow_screenings,
+        allowance=count_screening_allowance,
         usual_cost=lambda group: USUAL_SCREENING_PASSES,
         wave_cost=min(len(pool), 2 * N_SCREENED_IMAGES),
     )
     screenings = runner.read_rows("screenings")
     candidates = rank_candidates(groups, screenings)
-    bounds = _bound_trials(candidates, screenings, pool)
+    bounds = _bound_passes_by_group(candidates, screenings, pool)
     budget.run_tests(
         "trials",
         groups,
@@ -81,7 +91,7 @@ def run_trials(budget: Budget, groups: Sequence[Group], pool: Sequence[ImageReco
 
 
 def rank_candidates(groups: Sequence[Group], screenings: pa.Table) -> list[Group]:
-    """Return the groups with a cue that can become a finding, the most promising first."""
+    """Return the image groups whose shortcut did well in a quick test, the most promising first."""
     trials = list(map(TrialRow.read, screenings.to_pylist()))
     strongest = find_strongest_trials(trials)
     promises: dict[str, float] = {}
@@ -101,10 +111,13 @@ def rank_candidates(groups: Sequence[Group], screenings: pa.Table) -> list[Group
     return sorted(candidates, key=lambda group: -round(promises[group["name"]], 2))
 
 
-def _bound_trials(
+def _bound_passes_by_group(
     candidates: Sequence[Group], screenings: pa.Table, pool: Sequence[ImageRecord]
 ) -> dict[str, int]:
-    """Return the most passes of each candidate's trials, which repeat its screenings first."""
+    """Return the most forward passes that the full shortcut tests of each group of images can use.
+
+    This includes the quick preliminary tests, which a full test repeats first.
+    """
     n_repeated, n_cues = Counter[str](), Counter[str]()
     for trial in map(TrialRow.read, screenings.to_pylist()):
         n_repeated[trial.group_name] += trial.n_requested_passes

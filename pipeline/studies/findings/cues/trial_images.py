@@ -26,7 +26,7 @@ MAD_TO_STD = 1.4826
 
 
 def count_test_images(n_others: int) -> int:
-    """Return how many of the images of other classes are test images. The rest are unrelated."""
+    """Return on how many images of other classes a shortcut is tested. The rest fit its control."""
     return n_others - max(MIN_UNRELATED_IMAGES, n_others // 5)
 
 
@@ -45,7 +45,7 @@ class CueDetector(NamedTuple):
     distinctness: float
 
     def detect(self, images: ImageBatch) -> Tensor:
-        """Decide which images have the cue."""
+        """Return for each image whether it shows the shortcut, by thresholding a score."""
         return self.cue.measure_presence(images) >= self.threshold
 
 
@@ -72,14 +72,21 @@ class TrialImages(NamedTuple):
     unrelated: ImageBatch
 
     def fit_cue(self, kind: str) -> Cue | None:
-        """Fit one of `CUE_TYPES`, or return None if the group is too small or lacks such a cue."""
+        """Estimate a candidate shortcut of one kind, such as a mark, from the group's images.
+
+        `kind` is a key of `CUE_TYPES`. The result is None if the group is too small, or shares
+        nothing of that kind.
+        """
         cue_type = CUE_TYPES[kind]
         if len(self.group) < cue_type.min_images:
             return None
         return cue_type.fit(self.group, self.test_images)
 
     def fit_cue_with_control(self, kind: str) -> FittedCue | None:
-        """Fit a cue with its detector and its control, or return None if `fit_cue` finds none."""
+        """Estimate a shortcut from the group's images, with its detector and its control edit.
+
+        The result is None if the group is too small, or shares nothing of that kind.
+        """
         cue = self.fit_cue(kind)
         if cue is None:
             return None
@@ -87,7 +94,11 @@ class TrialImages(NamedTuple):
         return FittedCue(self.fit_detector(cue), control)
 
     def fit_detector(self, cue: Cue) -> CueDetector:
-        """Build a detector whose threshold is halfway between the group and the test images."""
+        """Build a detector that tells whether an image shows a shortcut, by thresholding a score.
+
+        The threshold is halfway between the median scores of the images that the shortcut was
+        fitted to and of the images of other classes.
+        """
         # Medians are used because some test images may have the cue too.
         group_presence = cue.measure_presence(self.group).median()
         test_presence_O = cue.measure_presence(self.test_images)
@@ -114,10 +125,10 @@ class TrialImageLoader:
     _pool_lock: threading.Lock = field(default_factory=threading.Lock)
 
     def load(self, group: Group) -> TrialImages:
-        """Read the images of a group, and select its test images and unrelated images.
+        """Read a group's images to fit shortcuts to, and images of other classes to test them on.
 
         Returns:
-            The images. A fifth of the pool's images with other predictions are the unrelated set.
+            The images. A fifth of those with other predictions are set aside to fit the controls.
 
         Raises:
             ValueError: If too few images can be read.
@@ -142,16 +153,19 @@ class TrialImageLoader:
 
     @cached_property
     def _select_test_images(self) -> Callable[[Sequence[int]], ImageBatch]:
-        """A selection from the pool. The groups of a class share it, and with it its statistics."""
+        """A cached function that selects, by index, the images on which shortcuts are tested.
+
+        The groups of one class thus share a selection, and with it its pixel statistics.
+        """
         return lru_cache(maxsize=32)(self._readable_pool[0].select)
 
     @cached_property
     def _readable_pool(self) -> tuple[ImageBatch, list[ImageRecord]]:
-        """The readable images of the test pool, and their records."""
+        """The readable images of the sample on which shortcuts are tested, and their records."""
         return self._read_images(self.test_pool)
 
     def _read_images(self, records: Iterable[Sequence]) -> tuple[ImageBatch, list[ImageRecord]]:
-        """Return the images and their records, and skip unreadable images with a warning.
+        """Read images into a batch with their records, and skip unreadable images with a warning.
 
         Raises ValueError if no image can be read.
         """

@@ -60,13 +60,13 @@ class TrialWork(GroupWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each kind of cue."""
+        """The result rows of a group of images: one for each kind of shortcut, such as a mark."""
         return [(METHOD, cue_kind) for cue_kind in CUE_TYPES]
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> PreparedGroup:
-        """Read the images of the group that `ref` represents, and fit the requested cues."""
+        """Read the group of images that `ref` stands for, and fit candidate shortcuts to them."""
         images = self.image_loader.load(self.groups[ref.shard, ref.key])
         sample = self.read_sample(ref)
         cues = {cue_kind: images.fit_cue(cue_kind) for _, cue_kind in requested}
@@ -75,7 +75,10 @@ class TrialWork(GroupWork):
     def compute_columns(
         self, image: PreparedGroup, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Run the trial of each requested kind of cue."""
+        """Add a group's candidate shortcuts to images of other classes, and measure each effect.
+
+        It returns one result row for each kind of shortcut in `facets`.
+        """
         sample, images, cues = image
         group = self.groups[sample.shard, sample.key]
         scale = EffectScale(images, group["log_odds"], self._unchanged_logits)
@@ -104,7 +107,11 @@ class EffectScale(NamedTuple):
     def normalise(
         self, probe: ClassProbe, log_odds_B: Tensor, indices_B: Tensor
     ) -> EngineCoroutine[float]:
-        """Place the mean log-odds of the changed test images with these indices on the scale."""
+        """Rescale the mean log-odds of edited images, so that 0 is no effect and 1 a full effect.
+
+        0 is the mean of the same test images (`indices_B`) before the edit, and 1 is the mean of
+        the images in which the shortcut was found.
+        """
         records, known = self.images.test_records, self.unchanged_logits
         if missing := [index for index in indices_B.tolist() if records[index] not in known]:
             # Which group needs them first depends on the workers, so they are not its request.
@@ -118,16 +125,16 @@ class EffectScale(NamedTuple):
 
 
 def bound_trial_passes(group: Group, n_test_images: int) -> int:
-    """Return the most passes that the trial of one cue can ask for after its screening."""
+    """Return the most forward passes that a shortcut's full test needs after its quick check."""
     return 3 * n_test_images + 2 * (N_CONTENT_IMAGES + len(group["tried"]))
 
 
 def screen_cue(
     probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
 ) -> EngineCoroutine[TrialRow]:
-    """Add a cue to a few test images, to see cheaply whether it deserves a whole trial.
+    """Add a candidate shortcut to a few images of other classes, to see if it merits a full test.
 
-    The row has a `distinctness` only if it does.
+    The result has a `distinctness` only if the candidate passes this quick check.
     """
     effect, detector = yield from _measure_first_effect(probe, images, cue, scale)
     return TrialRow(effect=effect, distinctness=detector.distinctness if detector else None)
@@ -136,7 +143,11 @@ def screen_cue(
 def _measure_first_effect(
     probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
 ) -> EngineCoroutine[tuple[float, CueDetector | None]]:
-    """Return a cue's normalised effect on the first test images, and its detector if it passes."""
+    """Add a candidate shortcut to a few images of other classes, and return its normalised effect.
+
+    The second result is a detector of the shortcut, or None if the effect is too weak or if the
+    images of other classes show the shortcut about as much.
+    """
     effect = 0.0
     # The effect of a kind that objects have too is a baseline for other classes, so it is needed.
     if not cue.occurs_in_objects and images.fit_detector(cue).distinctness < cue.min_distinctness:
@@ -157,11 +168,11 @@ def _measure_first_effect(
 def run_trial(
     probe: ClassProbe, images: TrialImages, cue: Cue, scale: EffectScale
 ) -> EngineCoroutine[TrialRow]:
-    """Measure whether adding a cue to the test images makes the model predict the group's class.
+    """Test whether adding a candidate shortcut to images of other classes gives them its class.
 
-    The trial ends early if the cue has little effect on the first test images, if the test images
-    have about as much of the cue as the group, or if it changes no prediction. Its row then has
-    only `effect` and possibly `hits`.
+    The effect is compared with that of a control edit. The test ends early if the shortcut has
+    little effect on the first images, if those of other classes already show it about as much, or
+    if it changes no prediction. The result then has only `effect` and possibly `hits`.
     """
     effect, detector = yield from _measure_first_effect(probe, images, cue, scale)
     if detector is None:
@@ -212,9 +223,11 @@ def run_trial(
 def _measure_remaining_content(
     probe: ClassProbe, cue: Cue, group: ImageBatch, test_images: ImageBatch
 ) -> EngineCoroutine[float | None]:
-    """Measure how much the model sees in a group once its cue is erased, relative to test images.
+    """Measure how much content is left in images once their shortcut is erased.
 
-    A small value means that the cue is the object itself. None means that it cannot be erased.
+    Content is the distance of the model's features from those of a plain background, relative to
+    that of `test_images`. A small value means that the supposed shortcut is the object itself. None
+    means that it cannot be erased.
     """
     erased_ICHW = cue.erase_with_margin(group)
     if erased_ICHW is None:

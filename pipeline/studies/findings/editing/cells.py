@@ -21,19 +21,19 @@ def pool_to_cells(region_HW: Tensor) -> np.ndarray:
 
 
 def upsample_grid(values_hw: Tensor, size: Sequence[int]) -> Tensor:
-    """Give each pixel the value of its cell, for a grid with any number of cells."""
+    """Enlarge a coarse grid to the size of an image by nearest-neighbour interpolation."""
     maps_11HW = interpolate(values_hw[None, None].float(), tuple(size), mode="nearest-exact")
     return maps_11HW[0, 0].to(values_hw.dtype)
 
 
 def upsample_cells(cells_P: Any, size: Sequence[int]) -> np.ndarray:
-    """Turn the result of `pool_to_cells` into a float32 map (H, W) of the given size."""
+    """Enlarge a flat, stored grid of coarse cells to a float32 map (H, W) of the given size."""
     cells = torch.tensor(np.asarray(cells_P, np.float32))
     return upsample_grid(cells.view(CELLS_PER_SIDE, CELLS_PER_SIDE), size).numpy()
 
 
 def upsample_cells_to_mask(cells_P: Any, size: Sequence[int]) -> np.ndarray:
-    """Turn a stored region back into a pixel mask, without the cells that it barely touches.
+    """Enlarge a region that is stored on a coarse grid to a pixel mask.
 
     Returns:
         A boolean mask (H, W) of the cells whose fraction is above a quarter of the largest.

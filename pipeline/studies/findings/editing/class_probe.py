@@ -70,11 +70,17 @@ class ClassProbe:
 
     @property
     def budgeted_cost(self) -> Row:
-        """The columns of `cost`, and `requested`."""
+        """The forward passes and seconds so far, and the passes that count against the budget.
+
+        The budget counts every requested image, even if its logits came from the cache.
+        """
         return self.cost | {"requested": self.n_requested}
 
     def run_model(self, pixels_BCHW: Tensor, *, features: bool = False) -> EngineCoroutine[Tensor]:
-        """Return the logits (B, K) or features (B, D) of normalised images, and add to `cost`."""
+        """Return the logits (B, K) or features (B, D) of normalised images, and count the cost.
+
+        If the probe has a shared cache, the logits of identical images are computed only once.
+        """
         self.n_requested += len(pixels_BCHW)
         if self.shared is None or features:
             return (yield from self._request_outputs(pixels_BCHW, features))
@@ -89,6 +95,7 @@ class ClassProbe:
         return torch.stack([known[key] for key in keys])
 
     def _request_outputs(self, pixels_BCHW: Tensor, features: bool) -> EngineCoroutine[Tensor]:
+        """Send images to the inference engine, and count the forward passes and their time."""
         images = ObjectRows(list(to_device(pixels_BCHW, self.model.device)))
         outputs, seconds, *_ = yield Request(ForwardProgram(features), images)
         self.cost["evaluations"] += len(pixels_BCHW)
@@ -96,22 +103,25 @@ class ClassProbe:
         return torch.stack(list(outputs))
 
     def measure(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
-        """Return whether the target is each normalised image's top class, and its log-odds (B,)."""
+        """Return whether each image is classified as the target class, and its log-odds (B,)."""
         logits_BK = yield from self.run_model(pixels_BCHW)
         is_top_class = (logits_BK.argmax(1) == self.target).tolist()
         return is_top_class, compute_log_odds(self.model, logits_BK, self.target)
 
     def classify(self, pixels_BCHW: Tensor) -> EngineCoroutine[tuple[list[bool], Tensor]]:
-        """Do the same as `measure`, but clip the log-odds to `MAX_LOG_ODDS`."""
+        """Return whether each image is classified as the target class, and clipped log-odds (B,).
+
+        The log-odds of that class are clipped to `MAX_LOG_ODDS`, so that no image dominates a mean.
+        """
         is_top_class, log_odds_B = yield from self.measure(pixels_BCHW)
         return is_top_class, log_odds_B.clamp(-MAX_LOG_ODDS, MAX_LOG_ODDS)
 
     def compare_pairs(self, pairs: Iterable[tuple[Tensor, Tensor]]) -> EngineCoroutine[list[Row]]:
-        """Measure the target in edited images and in their controls.
+        """Classify pairs of an edited image and its control image, and score the target class.
 
         Returns:
-            The `hit`, `hit_control`, `log_odds` and `log_odds_control` of each pair. A hit is an
-            image whose top class is the target.
+            For each pair, whether the two images are classified as the target class (`hit` and
+            `hit_control`), and their log-odds of it (`log_odds` and `log_odds_control`).
         """
         outcomes: list[Row] = []
         remaining = iter(pairs)
@@ -132,7 +142,11 @@ class ClassProbe:
     def run_test(
         self, test: str, pairs: Iterator[tuple[Tensor, Tensor]], n_pairs: int
     ) -> EngineCoroutine[list[Row]]:
-        """Do the same as `compare_pairs`, but stop early if the test is futile."""
+        """Classify pairs of an edited image and its control, and stop early if the edit is weak.
+
+        The test stops at an interim check if the edit changes too few predictions to become
+        significant. Each classified pair gets the outcome that `compare_pairs` describes.
+        """
         outcomes: list[Row] = []
         for n_seen in plan_looks(n_pairs):
             if outcomes and is_futile(test, outcomes, n_pairs):
@@ -141,7 +155,7 @@ class ClassProbe:
         return outcomes
 
     def measure_content(self, pixels_BCHW: Tensor) -> EngineCoroutine[float]:
-        """Measure how much the model sees in images beyond their plain background colour.
+        """Measure how far the model's features of images are from those of their plain background.
 
         Returns:
             The median distance between the features of an image and of its background alone.
@@ -166,13 +180,19 @@ class ClassProbe:
 
 
 def plan_looks(n_pairs: int) -> list[int]:
-    """Return the numbers of pairs at which a test is examined. The last is the whole test."""
+    """Return the numbers of image pairs after which a test checks whether to stop early.
+
+    The last number is the size of the whole test.
+    """
     fractions = LOOK_FRACTIONS if n_pairs >= MIN_PAIRS_FOR_LOOKS else ()
     return [*(math.ceil(fraction * n_pairs) for fraction in fractions), n_pairs]
 
 
 def is_futile(test: str, outcomes: Sequence[Mapping[str, Any]], n_pairs: int) -> bool:
-    """Return whether the exact 95% interval of the rate of flips is below the detectable rate.
+    """Return whether an edit has changed so few predictions that its test can stop early.
+
+    That is the case if the exact 95% interval of the rate at which only the edit, and not its
+    control, changes the prediction lies below the rate that the whole test could detect.
 
     A stopped test counts as not significant, so stopping cannot add a false finding. A promising
     test runs to its end, because its interval is reported, and later models repeat its pairs.

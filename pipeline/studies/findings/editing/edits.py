@@ -55,10 +55,10 @@ class ImagePair(NamedTuple):
 def paste_region(
     image_CHW: Tensor, region_HW: Tensor, donor_CHW: Tensor, host_CHW: Tensor | None = None
 ) -> ImagePair:
-    """Build the pair of the tests `alone` and `added`.
+    """Paste a region of an image onto another image, and build a control image for that edit.
 
-    It shows the host with the region of the image, and the host with the region of the donor.
-    Without a host, the regions are pasted onto a blank image.
+    The region is pasted onto `host_CHW` (the test `added`), or onto a blank image if that is None
+    (the test `alone`). The control gets the same region of `donor_CHW`, an image of another class.
     """
     device = image_CHW.device
     region_HW, donor_CHW = to_device(region_HW, device), to_device(donor_CHW, device)
@@ -69,7 +69,7 @@ def paste_region(
 
 
 def hide_region(image_CHW: Tensor, region_HW: Tensor, object_HW: Tensor | None = None) -> ImagePair:
-    """Build the pair of the test `removed`.
+    """Blank a region of an image, and build a control image that hides an equal area elsewhere.
 
     Args:
         image_CHW: The image that has the concept.

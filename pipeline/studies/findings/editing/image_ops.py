@@ -26,9 +26,10 @@ def compute_background_colour(pixels_BCHW: Tensor) -> Tensor:
 
 
 def select_by_rank(images: Tensor, rank: int | None = None) -> Tensor:
-    """Return the value of each pixel that has a rank among the images, by default the lower median.
+    """Sort each pixel's values across the images, and return the value at the given rank.
 
-    The smallest value has the rank 0. NumPy sorts with vector instructions, which PyTorch does not.
+    The smallest value has the rank 0, and the default is the lower median. NumPy is used because it
+    sorts with vector instructions, which PyTorch does not.
     """
     rank = (len(images) - 1) // 2 if rank is None else rank
     values = np.moveaxis(images.numpy(), 0, -1).copy()
@@ -89,7 +90,7 @@ def cross_correlate(values_BCHW: Tensor, template_CHW: Tensor) -> Tensor:
 
 
 def correlate_spectra(spectra_BCHF: Tensor, template_CHW: Tensor) -> Tensor:
-    """Do the same as `cross_correlate`, for images whose `rfft2` is known."""
+    """Compute the circular cross-correlation (B, H, W) with a template from images' `rfft2`."""
     template_CHF = rfft2(template_CHW).conj_physical().expand_as(spectra_BCHF[0])
     product_BHF = torch.zeros_like(spectra_BCHF[:, 0])
     for channel, template_HF in enumerate(template_CHF):

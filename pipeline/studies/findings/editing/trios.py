@@ -43,16 +43,18 @@ class TrioPlanner:
             self.by_class[_get_class(image)].append(image)
 
     def list_others(self, target: int, limit: int) -> list[ImageRecord]:
-        """Return the first images that are not of a class."""
+        """Return up to `limit` images, in random order, that are not of the class `target`."""
         return list(islice((image for image in self.images if _get_class(image) != target), limit))
 
     def draw(
         self, target: int, images: Sequence[ImageRecord], carriers: Sequence[ImageRecord]
     ) -> list[Trio[ImageRecord]]:
-        """Give each image its partners, which are repeated only when they run out.
+        """Choose two source images for each image to edit: one with the shortcut, one for control.
 
-        `other` is of the image's own class, or for a misclassified image of `target` of the class
-        that it gets. Failing that, it is of any other class.
+        The image with the shortcut comes from `carriers`. The control's source is of the edited
+        image's own class, or, for a misclassified image of `target`, of its predicted class.
+        Failing that, it is of any class but `target`. Source images are repeated only when they run
+        out.
         """
         fallback = self.list_others(target, len(images))[::-1]
         n_drawn = defaultdict[int | None, int](int)
@@ -63,9 +65,9 @@ class TrioPlanner:
             if rival == target or len(peers) < 2:
                 rival, peers = None, fallback
             # The images come from the front of their class, so their peers come from its middle.
-            other = _pick(peers, len(peers) // 2 + n_drawn[rival], image)
+            other = _pick_source_image(peers, len(peers) // 2 + n_drawn[rival], image)
             n_drawn[rival] += 1
-            if other and (carrier := _pick(carriers, number, image)):
+            if other and (carrier := _pick_source_image(carriers, number, image)):
                 trios.append(Trio(image, carrier, other))
         return trios
 
@@ -73,15 +75,21 @@ class TrioPlanner:
 def index_trios(
     trios: Iterable[Trio[ImageRecord]], pool: dict[ImageRecord, int]
 ) -> list[list[int]]:
-    """Return the numbers that the images have in a step's pool, and add the missing images."""
+    """Replace each image to edit and its two source images with their indices in a shared list.
+
+    `pool` maps the images to their indices. Images that it lacks are added to it.
+    """
     return [[pool.setdefault(image, len(pool)) for image in trio] for trio in trios]
 
 
 def _get_class(image: ImageRecord) -> int:
+    """Return an image's label, or its predicted class if it has no label."""
     return image.prediction if image.label is None else image.label
 
 
-def _pick(images: Sequence[ImageRecord], start: int, edited: ImageRecord) -> ImageRecord | None:
-    """Return the image at an index, or the next if that is the edited image itself."""
+def _pick_source_image(
+    images: Sequence[ImageRecord], start: int, edited: ImageRecord
+) -> ImageRecord | None:
+    """Return the image at a cyclic index, or the next image if that is the edited image itself."""
     candidates = (images[index % len(images)] for index in (start, start + 1) if images)
     return next((image for image in candidates if image[:2] != edited[:2]), None)

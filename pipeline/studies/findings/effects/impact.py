@@ -44,14 +44,19 @@ class Impact(NamedTuple):
 
     @classmethod
     def count(cls, total: int, outcomes: _Outcomes, misses: _Outcomes = ()) -> "Impact":
-        """Add up the entries of `MISTAKE_TYPE` of independent false positives and misses."""
+        """Count the misclassified images that editing a shortcut corrects, and run a sign test.
+
+        `outcomes` describes false positives from which the shortcut was removed, and `misses` false
+        negatives to which it was added. Both hold entries of `MISTAKE_TYPE` for independent images.
+        The test compares the edits with their control edits.
+        """
         gains = [entry["corrected"] - entry["corrected_control"] for entry in (*outcomes, *misses)]
         p_value = float(binom.sf(gains.count(1) - 1, len(gains) - gains.count(0), 0.5))
         return cls(total, *count_outcomes(outcomes), *count_outcomes(misses), p_value)
 
     @property
     def caused(self) -> float:
-        """The estimated number of mistakes that the shortcut causes, or 0 if that is not shown."""
+        """The estimated number of mistakes that the shortcut causes, or 0 if not significant."""
         if self.p_value > CAUSE_ALPHA:
             return 0.0
         by_presence = max(0, self.corrected - self.corrected_control) / max(1, self.examined)
@@ -59,7 +64,10 @@ class Impact(NamedTuple):
 
     @property
     def kind(self) -> str:
-        """`cause`, `risk` if it corrects no more than its control does, or else `unknown`."""
+        """Whether the shortcut is a proven `cause` of mistakes, only a `risk`, or `unknown`.
+
+        It is a risk if editing the shortcut corrects no more mistakes than the control edit does.
+        """
         if self.caused:
             return "cause"
         has_gain = self.corrected + self.restored > self.corrected_control + self.restored_control
@@ -67,7 +75,7 @@ class Impact(NamedTuple):
 
 
 def count_outcomes(outcomes: _Outcomes) -> tuple[int, int, int, int]:
-    """Count the examined mistakes, the edited ones, and those that edit and control correct."""
+    """Count misclassified images: examined, edited, corrected by the edit and by its control."""
     edited, corrected, control = (
         sum(outcome[name] for outcome in outcomes)
         for name in ("present", "corrected", "corrected_control")
@@ -76,7 +84,7 @@ def count_outcomes(outcomes: _Outcomes) -> tuple[int, int, int, int]:
 
 
 def build_impact_columns(impact: Impact | None) -> dict[str, Any]:
-    """Return the columns that all kinds of findings have in findings.parquet."""
+    """Return the columns of findings.parquet that count the real mistakes due to a shortcut."""
     if impact is None:
         return {"impact": "unknown"} | dict.fromkeys(_COLUMNS)
     return {"impact": impact.kind} | dict(zip(_COLUMNS, impact, strict=True))

@@ -47,12 +47,16 @@ class Effect:
 
     @property
     def direction(self) -> int:
-        """The sign that the differences have if the model relies on the region."""
+        """The expected sign of the effect: -1 if a region is removed, and 1 if it is shown."""
         return -1 if self.test == "removed" else 1
 
     @property
     def changes_predictions(self) -> bool:
-        """Whether the log-odds and the whole interval of `change` have the sign of reliance."""
+        """Whether the edit changes predictions in the direction that a shortcut would.
+
+        The whole confidence interval of the change in the class's rate must have the expected sign,
+        and so must the mean change in its log-odds.
+        """
         values = (self.change.low, self.change.high, self.log_odds_change.value)
         return all(self.direction * value > 0 for value in values)
 
@@ -68,7 +72,7 @@ class Effect:
 
 
 def estimate_effect(test: str, pairs: Sequence[Mapping[str, Any]], confidence: float) -> Effect:
-    """Compare edited images with their controls.
+    """Estimate how much an edit changes a class's rate and log-odds, relative to control images.
 
     It needs at least two independent pairs from `ClassProbe.compare_pairs`.
     """
@@ -93,7 +97,8 @@ def correct_p_values(p_values: Sequence[float], n_tests: int | None = None) -> l
     """Correct the p values of one family of tests for all tests of a search.
 
     Args:
-        p_values: The p values of all cues, or those of tests of the other family.
+        p_values: The p values of one family: either the tests of marks, tints, positions and
+            patterns, or the tests of all other kinds of shortcuts.
         n_tests: The size of the family, if it also has tests that ended without a p value.
 
     Returns:

@@ -32,7 +32,11 @@ class Stress(NamedTuple):
 
 
 def estimate_stress(pairs: Sequence[Mapping[str, Any]], confidence: float) -> list[Stress]:
-    """Summarise each direction that has enough entries of `STRESS_TYPE`, the largest loss first."""
+    """Estimate the accuracy lost when a shortcut is removed from its class or added to others.
+
+    `pairs` holds entries of `STRESS_TYPE`, which compare an edited image with its control image. An
+    edit with too few images is left out, and the largest loss comes first.
+    """
     results = []
     for test in DIRECTIONS:
         edited = [pair for pair in pairs if pair["test"] == test and pair["present"]]
@@ -48,7 +52,10 @@ def estimate_stress(pairs: Sequence[Mapping[str, Any]], confidence: float) -> li
 
 
 def build_stress_columns(results: Sequence[Stress]) -> dict[str, Any]:
-    """Return the columns of the directions that were tested, and the largest loss."""
+    """Return table columns with the accuracy after a shortcut is removed or added.
+
+    They also hold the accuracy on the control images, each loss of accuracy and the largest loss.
+    """
     columns: dict[str, Any] = {"stress_loss": results[0].loss.value if results else None}
     for test, n, accuracy, control, loss in results:
         name = f"stress_{test}"

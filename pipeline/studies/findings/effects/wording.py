@@ -62,7 +62,7 @@ def format_log_odds(interval: Interval) -> str:
 
 
 def format_stress(stress: Stress, wording: Wording, class_name: str) -> str:
-    """Return a clause on one direction of a stress test."""
+    """Return a clause with the accuracy after a shortcut is removed or added, and its control."""
     edit = {
         "removed": f"images of {class_name} when {wording.subject} {wording.removal}",
         "added": f"other images when {wording.subject} points to {class_name}",
@@ -74,13 +74,16 @@ def format_stress(stress: Stress, wording: Wording, class_name: str) -> str:
 
 
 def describe_stress(results: Sequence[Stress], wording: Wording, class_name: str) -> str:
-    """State both directions of a stress test. The text is empty if neither was tested."""
+    """State the accuracy on images from which a shortcut was removed or to which it was added.
+
+    The text is empty if neither edit was tested.
+    """
     clauses = ", and ".join(format_stress(stress, wording, class_name) for stress in results)
     return clauses and f"The accuracy is {clauses}. {STRESS_CAVEAT}"
 
 
 def describe_impact(impact: Impact | None, wording: Wording, class_name: str) -> str:
-    """Say how many real mistakes the edits correct, and whether that shows a cause."""
+    """Say how many misclassified images editing a shortcut corrects, and if it is their cause."""
     if impact is None or (impact.total and not impact.examined and not impact.absent):
         return "Whether it causes mistakes is unknown, because no labelled mistake was examined."
     noun, sentences = wording.noun, []

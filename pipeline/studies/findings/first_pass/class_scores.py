@@ -15,7 +15,10 @@ MAX_SCORED_CLASSES = 1024
 
 
 def describe_scores(work: Work, image: View, logits_K: Tensor) -> Row:
-    """Return the `SCORE_COLUMNS`."""
+    """Return an image's log-odds for every class, and its true labels for a multi-label model.
+
+    The result is empty for a softmax over more than `MAX_SCORED_CLASSES` classes.
+    """
     values_K = logits_K.float().numpy()
     if work.model.output == "sigmoid":
         return {"class_log_odds": values_K, "truth": _read_truth(work, image, len(values_K))}
@@ -25,7 +28,7 @@ def describe_scores(work: Work, image: View, logits_K: Tensor) -> Row:
 
 
 def _read_truth(work: Work, image: View, n_outputs: int) -> np.ndarray:
-    """Say for each output whether the image has its label. The dataset may lack some labels."""
+    """Return an image's multi-label ground truth: 1, 0 or `UNKNOWN` for each model output."""
     sample = image.sample
     assert sample is not None
     truth_K = np.full(n_outputs, UNKNOWN, np.int8)

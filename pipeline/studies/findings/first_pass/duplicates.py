@@ -56,7 +56,7 @@ times the range of values around it in both. The second term allows for a slight
 
 
 def make_thumbnail(pixels_HWC: np.ndarray) -> bytes:
-    """Return the uint8 colours (side, side, 3) by which an RGB image is compared with others."""
+    """Shrink an RGB image to the uint8 bytes (side, side, 3) that duplicate checks compare."""
     size = (THUMBNAIL_SIDE, THUMBNAIL_SIDE)
     return Image.fromarray(pixels_HWC).resize(size, Image.Resampling.BILINEAR).tobytes()
 
@@ -71,12 +71,15 @@ def read_grey_picture(reader: RunImageReader, image: ImageName) -> np.ndarray:
 def find_stored_copies(
     run: RunDir, fingerprint: str, rows: pa.Table, read: Callable[[ImageName], np.ndarray]
 ) -> list[list[ImageName]]:
-    """Apply `find_copies` to stored thumbnails, which wait in a temporary file for their class."""
+    """Group the near-duplicate images of each class, from the thumbnails that a run has stored.
+
+    The thumbnails are kept in a temporary file, so that only those of one class are in memory.
+    """
     with tempfile.TemporaryFile() as file:
         lock = threading.Lock()
 
         def spool(batch: pa.Table) -> pa.Table:
-            """Write the thumbnails of a batch, and return the ID and the offset of each."""
+            """Append thumbnails to the temporary file, and return their IDs and offsets."""
             batch = batch.drop_null()
             with lock:
                 offset_n = file.tell() + THUMBNAIL_BYTES * np.arange(len(batch))
@@ -84,6 +87,7 @@ def find_stored_copies(
             return pa.table({"id": format_image_ids(batch), "offset": offset_n})
 
         def read_thumbnail(index: int) -> bytes:
+            """Read the thumbnail of the image with this row index from the temporary file."""
             file.seek(offset_n[index])
             return file.read(THUMBNAIL_BYTES)
 
@@ -102,7 +106,7 @@ def find_copies(
     read: Callable[[ImageName], np.ndarray],
     read_thumbnail: Callable[[int], bytes] | None = None,
 ) -> list[list[ImageName]]:
-    """Group the copies among rows. Images with different labels stay apart.
+    """Group the near-duplicate images of a table. Images with different labels stay apart.
 
     `read_thumbnail` takes the index of a row. By default, it reads the column `thumbnail`.
     """
@@ -110,11 +114,13 @@ def find_copies(
     read = lru_cache(MAX_CACHED_PICTURES)(read)
     names = rows.select(["shard", "key"]).combine_chunks()
 
-    def group_class(index_m: np.ndarray) -> list[list[ImageName]]:
+    def group_copies_in_class(index_m: np.ndarray) -> list[list[ImageName]]:
+        """Group the near-duplicates among the images of one class, given by their row indices."""
         members = list_image_names(names.take(index_m))
 
         @cache
         def verify(first: int, second: int) -> bool:
+            """Check two images with similar thumbnails in detail. Very small images pass."""
             pictures = read(members[first]), read(members[second])
             return min(entry.size for entry in pictures) < MIN_VERIFIED_SIDE**2 or are_copies(
                 *pictures
@@ -125,11 +131,11 @@ def find_copies(
 
     class_n = number_values(rows["label"].to_pylist())
     classes = np.split(class_n.argsort(kind="stable"), np.bincount(class_n).cumsum()[:-1])
-    return [group for index_m in classes for group in group_class(index_m)]
+    return [group for index_m in classes for group in group_copies_in_class(index_m)]
 
 
 def find_conflicting_copies(rows: pa.Table, reader: RunImageReader) -> list[tuple[int, int]]:
-    """Return pairs of rows that hold one picture under different labels.
+    """Return the index pairs of near-duplicate images that have different labels.
 
     Equal thumbnails suffice. Of the other candidates, at most `MAX_VERIFIED_CONFLICTS` are read.
     """
@@ -137,7 +143,8 @@ def find_conflicting_copies(rows: pa.Table, reader: RunImageReader) -> list[tupl
     names, pairs = list_image_names(rows), []
     reads_left = iter(range(MAX_VERIFIED_CONFLICTS))
 
-    def show_one_picture(first: int, second: int) -> bool:
+    def are_same_picture(first: int, second: int) -> bool:
+        """Check whether two images are duplicates, by equal thumbnails or else in detail."""
         if thumbnails[first] == thumbnails[second]:
             return True
         images = names[first], names[second]
@@ -149,7 +156,8 @@ def find_conflicting_copies(rows: pa.Table, reader: RunImageReader) -> list[tupl
 
     @cache
     def verify(first: int, second: int) -> bool:
-        if is_conflict := labels[first] != labels[second] and show_one_picture(first, second):
+        """Check whether two images are duplicates with different labels, and record them if so."""
+        if is_conflict := labels[first] != labels[second] and are_same_picture(first, second):
             pairs.append((first, second))
         return is_conflict
 
@@ -218,7 +226,7 @@ def _filter_duplicate_candidates(
 
 
 def _standardise_brightness(thumbnails_nHWC: np.ndarray) -> np.ndarray:
-    """Return the mean of the channels of `_standardise` for many thumbnails."""
+    """Convert thumbnails to greyscale, after centring each channel and dividing by the contrast."""
     values_nCHW = np.ascontiguousarray(thumbnails_nHWC.transpose(0, 3, 1, 2), np.float32)
     values_nCHW -= values_nCHW.mean((2, 3), keepdims=True)
     return values_nCHW.mean(1) / values_nCHW.std((1, 2, 3)).clip(1)[:, None, None]
@@ -233,13 +241,17 @@ def _standardise(thumbnail_HWC: np.ndarray) -> tuple[np.ndarray, np.ndarray, flo
 
 
 def _decode(*thumbnails: bytes) -> np.ndarray:
-    """Return thumbnails as one array (n, side, side, 3)."""
+    """Decode the bytes of thumbnails into one uint8 array (n, side, side, 3)."""
     values = np.frombuffer(b"".join(thumbnails), np.uint8)
     return values.reshape(-1, THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
 
 
 def _compute_signatures(thumbnails_nHWC: np.ndarray) -> np.ndarray:
-    """Return low frequencies, whose distance is at most the mean difference of two thumbnails."""
+    """Describe thumbnails by their lowest DCT frequencies, for a nearest-neighbour search.
+
+    The vectors ignore mirroring, and their distance is at most the root mean square difference of
+    the standardised thumbnails.
+    """
     spectrum_nHW = fft.dctn(_standardise_brightness(thumbnails_nHWC), axes=(1, 2), norm="ortho")
     lowest_nFF = np.asarray(spectrum_nHW)[:, :N_FREQUENCIES, :N_FREQUENCIES] / THUMBNAIL_SIDE
     lowest_nFF[..., 1::2] = np.abs(lowest_nFF[..., 1::2])  # Mirroring changes the sign of these.

@@ -19,7 +19,7 @@ MAX_EMBEDDING_SIZE = 2048
 
 
 def describe_image(view: View) -> Row:
-    """Return the `DESCRIPTION_COLUMNS` that do not need the model.
+    """Return an image's file properties, thumbnail, brightness, sharpness, size and metadata.
 
     Brightness and sharpness are those of the model's input. Sharpness is the contrast of the finest
     details relative to that of the whole image, so that it does not fall with the light.
@@ -43,7 +43,7 @@ def describe_image(view: View) -> Row:
 
 
 def reduce_features(features_D: Tensor) -> Tensor:
-    """Average neighbouring features until at most `MAX_EMBEDDING_SIZE` are left. This is linear."""
+    """Shorten a feature vector to at most `MAX_EMBEDDING_SIZE` by linear average pooling."""
     size = min(len(features_D), MAX_EMBEDDING_SIZE)
     return adaptive_avg_pool1d(features_D[None].float(), size)[0]
 

@@ -19,7 +19,11 @@ class TablePassWork(StepWork):
     """The work that stores what a first pass stores, except for the features and the evidence."""
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> list[Row]:
-        """Leave the predictions out of the image's columns, where they would form groups."""
+        """Describe an image, and look up its prediction in a table instead of running a model.
+
+        The table's output columns are left out of the image's metadata, where they would be
+        mistaken for attributes by which images can be grouped.
+        """
         assert isinstance(self.model, TableModel)
         row = describe_image(image) | look_up_prediction(self, image)
         attributes = json.loads(row["attributes"])
@@ -32,7 +36,10 @@ class TablePassWork(StepWork):
 
 
 def look_up_prediction(work: Work, image: View) -> Row:
-    """Return an image's `prediction`, its cost, and any scores that the table has."""
+    """Read an image's predicted class and any class scores from a table of predictions.
+
+    The row records a cost of zero forward passes.
+    """
     assert isinstance(work.model, TableModel) and image.sample is not None
     prediction, logits_K = work.model.look_up(image.sample.shard, image.sample.key)
     scores = {} if logits_K is None else describe_scores(work, image, logits_K)

@@ -53,7 +53,10 @@ class Evidence(NamedTuple):
     map_Dhw: Tensor | None = None
 
     def build_mask(self, size: Sequence[int]) -> Tensor:
-        """Return the mask (H, W) of the evidence. It is empty if all cells contribute alike."""
+        """Return the mask (H, W) of the region that contributes most to the prediction.
+
+        The mask is empty if all parts of the image contribute alike.
+        """
         return upsample_grid(self.heat_hw >= MIN_EVIDENCE_HEAT, size)
 
 
@@ -70,7 +73,11 @@ class EvidenceWork(StepWork):
         _ = self._has_feature_map
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Return the columns of the image's only row."""
+        """Classify an image, and return its heatmap, features and properties as one result row.
+
+        The row also describes the region that the prediction rests on, and its overlap with the
+        annotated object.
+        """
         evidence = yield from self.find_evidence(image.image_CHW)
         if self.maps and image.sample and evidence.map_Dhw is not None:
             place = draw_sort_key(self.data.name, image.sample.shard, image.sample.key)
@@ -94,7 +101,7 @@ class EvidenceWork(StepWork):
         return [row | region | description | evidence.cost]
 
     def find_evidence(self, image_CHW: Tensor) -> EngineCoroutine[Evidence]:
-        """Classify an image, and measure how much each of its cells contributes.
+        """Classify an image, and compute a coarse heatmap of what supports the prediction.
 
         An output that is not finite raises a `ValueError`.
         """
@@ -110,7 +117,7 @@ class EvidenceWork(StepWork):
         return has_feature_map(self.model)
 
     def _read_activation_map(self, image_CHW: Tensor) -> EngineCoroutine[Evidence]:
-        """Return the evidence from one pass of the model."""
+        """Compute an image's logits, class activation map and features in one forward pass."""
         rows = ObjectRows([to_device(image_CHW, self.model.device)])
         (inspection,), seconds, *_ = yield Request(InspectionProgram(), rows)
         heat_hw = scale_to_heat(inspection.contribution_hw)
@@ -122,7 +129,10 @@ class EvidenceWork(StepWork):
         )
 
     def _hide_each_patch(self, image_CHW: Tensor) -> EngineCoroutine[Evidence]:
-        """Return the evidence from the loss of log-odds when each patch is hidden."""
+        """Compute an image's logits, features and occlusion heatmap by hiding each patch in turn.
+
+        A patch's heat is the loss in the predicted class's log-odds when the patch is hidden.
+        """
         probe = ClassProbe(self.model, 0)
         image_CHW = to_device(image_CHW, self.model.device)
         patches_NHW = to_device(build_patch_masks(image_CHW.shape[1:]), self.model.device)

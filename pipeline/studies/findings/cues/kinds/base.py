@@ -41,22 +41,22 @@ class Cue(ABC):
     @classmethod
     @abstractmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Estimate the cue of this kind that a group has and other images do not have.
+        """Estimate a possible shortcut of this kind that a group of images has and others lack.
 
         The result is None if the group has nothing of this kind in common.
         """
 
     @abstractmethod
     def add_to(self, images: ImageBatch) -> Tensor:
-        """Add the cue to images that lack it, and return their pixels (B, C, H, W)."""
+        """Add this possible shortcut to images that lack it, and return them (B, C, H, W)."""
 
     @abstractmethod
     def remove_from(self, images: ImageBatch) -> Tensor:
-        """Remove the cue from images that have it, and return their pixels (B, C, H, W)."""
+        """Remove this possible shortcut from images that have it, and return them (B, C, H, W)."""
 
     @abstractmethod
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Score how strongly each image shows the cue.
+        """Score how strongly each image shows this possible shortcut, such as a mark or a tint.
 
         Returns:
             The scores (B,). Higher means more present. The unit depends on the kind of cue.
@@ -64,14 +64,14 @@ class Cue(ABC):
 
     @abstractmethod
     def locate(self, images: ImageBatch) -> Tensor:
-        """Find the pixels that the cue covers in each image.
+        """Find the pixels that this possible shortcut, such as a mark, covers in each image.
 
         Returns:
             Boolean masks, (B, H, W). They may be views of a single mask, so do not write to them.
         """
 
     def render_alone(self, group: ImageBatch) -> Tensor:
-        """Draw an image that shows the cue and little else, for the report.
+        """Draw an image that shows this possible shortcut and little else, for the report.
 
         Returns:
             One normalised image, (1, C, H, W). By default it is the median image of the group. It
@@ -80,7 +80,7 @@ class Cue(ABC):
         return group.pixels_BCHW.median(0, keepdim=True).values
 
     def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> "Cue":
-        """Build a cue that changes images in a comparable way, but should have no effect.
+        """Build a control edit that changes images as much as this shortcut, but is harmless.
 
         Args:
             group: The images that this cue was fitted to.
@@ -95,7 +95,7 @@ class Cue(ABC):
         return control
 
     def build_displaced_cue(self) -> "Cue | None":
-        """Move the cue to another part of the image, to test whether its position matters.
+        """Move this shortcut to another part of the image, to test whether its position matters.
 
         Returns:
             A moved copy of the cue, or None if this kind of cue cannot be moved.
@@ -103,11 +103,11 @@ class Cue(ABC):
         return None
 
     def remove_control_from(self, images: ImageBatch, control: "Cue") -> Tensor:
-        """Change images in a way that is comparable to `remove_from`, but leave the cue in them."""
+        """Return control images that are edited like a removal of the shortcut, but keep it."""
         return control.remove_from(images)
 
     def erase_with_margin(self, images: ImageBatch) -> Tensor | None:
-        """Erase the cue and its surroundings, to test whether the cue is the object itself.
+        """Erase this shortcut and a margin from images, to test whether it is the object itself.
 
         Returns:
             The changed images (B, C, H, W), or None if this cue cannot be an object.

@@ -29,9 +29,10 @@ class ColourCast(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Return the tint that distinguishes the group from the other images.
+        """Estimate the tint that distinguishes a group of images from the other images.
 
-        It holds the mean tones of both sets, and Fisher's discriminant of their channel levels.
+        The result holds the mean level and contrast of each channel in both sets, and Fisher's
+        discriminant of their channel levels.
         """
         group_2C = group.tones_B2C.mean(0)
         usual_2C = others.tones_B2C.mean(0)
@@ -43,7 +44,7 @@ class ColourCast(Cue):
         return cls(group_2C, usual_2C, direction_C)
 
     def add_to(self, images: ImageBatch) -> Tensor:
-        """Shift and scale the pixels from the usual tones to the group's tones."""
+        """Tint images by shifting and scaling their colours to those of the tinted images."""
         group_level_C11, group_contrast_C11 = self.group_tones_2C[..., None, None]
         usual_level_C11, usual_contrast_C11 = self.usual_tones_2C[..., None, None]
         # A separate gain for each channel would also transfer the colour of the group's objects.
@@ -51,18 +52,18 @@ class ColourCast(Cue):
         return group_level_C11 + (images.pixels_BCHW - usual_level_C11) * gain
 
     def remove_from(self, images: ImageBatch) -> Tensor:
-        """Shift and scale the pixels from the group's tones to the usual tones."""
+        """Remove the tint from images, by shifting and scaling their colours to the usual ones."""
         inverse = replace(
             self, group_tones_2C=self.usual_tones_2C, usual_tones_2C=self.group_tones_2C
         )
         return inverse.add_to(images)
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Return how far each image's channel levels lie in the direction of the group's tint."""
+        """Score how strongly each image is tinted: its median colour projected onto the tint."""
         return images.tones_B2C[:, 0] @ self.direction_C
 
     def locate(self, images: ImageBatch) -> Tensor:
-        """Return masks that cover the whole image."""
+        """Return masks that cover the whole image, because a tint affects every pixel."""
         return torch.ones_like(images.pixels_BCHW[:, 0], dtype=torch.bool)
 
 
@@ -84,22 +85,22 @@ class ObjectColour(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Return the cue with the median object colours of the group and of the other images."""
+        """Estimate the median colour of the objects in a group of images, and in other images."""
         return cls(
             group.object_colour_BC.median(0).values, others.object_colour_BC.median(0).values
         )
 
     def add_to(self, images: ImageBatch) -> Tensor:
-        """Recolour each image's foreground with the group's colour."""
+        """Recolour each image's foreground with the colour that is suspected as a shortcut."""
         change_BC11 = (self.group_colour_C - images.object_colour_BC)[..., None, None]
         return images.pixels_BCHW + images.foreground_B1HW * change_BC11
 
     def remove_from(self, images: ImageBatch) -> Tensor:
-        """Recolour each image's foreground with the usual colour."""
+        """Recolour each image's foreground with the median object colour of other classes."""
         return ObjectColour(self.usual_colour_C, self.group_colour_C).add_to(images)
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Return minus the distance of each image's object colour from the group's colour."""
+        """Return minus the distance of each image's object colour from the suspected colour."""
         return -(images.object_colour_BC - self.group_colour_C).norm(dim=1)
 
     def locate(self, images: ImageBatch) -> Tensor:
@@ -107,5 +108,5 @@ class ObjectColour(Cue):
         return images.foreground_B1HW[:, 0] > 0.5
 
     def render_alone(self, group: ImageBatch) -> Tensor:
-        """Return an image of the group's colour, as a view that must not be written to."""
+        """Return an image filled with the suspected object colour, as a read-only view."""
         return self.group_colour_C[:, None, None].expand_as(group.pixels_BCHW[:1])

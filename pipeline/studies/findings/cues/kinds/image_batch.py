@@ -51,8 +51,8 @@ class ImageBatch:
     def __getitem__(self, index: Any) -> "ImageBatch":
         """Select images by a slice, by indices or by a boolean mask.
 
-        The subset inherits the cached properties. Every group is tried on a subset of the same test
-        images, so their properties are computed only once.
+        The subset inherits the cached properties. All shortcuts are tested on subsets of the same
+        images, so the properties of those images are computed only once.
         """
         subset = ImageBatch(self.pixels_BCHW[index], self.evidence_Bcc[index])
         vars(subset).update({name: getattr(self, name)[index] for name in _INHERITED_PROPERTIES})
@@ -60,9 +60,9 @@ class ImageBatch:
 
     @classmethod
     def stack(cls, images: Sequence[Tensor], evidence: Sequence[Tensor]) -> "ImageBatch":
-        """Stack images (C, H, W) and their evidence (c, c) into a batch.
+        """Stack images (C, H, W) and coarse masks (c, c) of their decisive regions into a batch.
 
-        The properties that its subsets inherit are computed portion by portion.
+        The cached properties, such as saliency maps, are computed for a few images at a time.
         """
         batch = cls(torch.stack(list(images)), torch.stack(list(evidence)))
         portions = zip(
@@ -85,13 +85,13 @@ class ImageBatch:
         return _Selection(self, torch.tensor(indices, dtype=torch.long))
 
     def split(self) -> "list[ImageBatch]":
-        """Return views of consecutive portions of `IMAGES_PER_PORTION` images."""
+        """Split the batch into consecutive views of at most `IMAGES_PER_PORTION` images."""
         starts = range(0, len(self), IMAGES_PER_PORTION)
         return [self[start : start + IMAGES_PER_PORTION] for start in starts]
 
     @cached_property
     def pixel_statistics(self) -> tuple[Tensor, Tensor]:
-        """The mean (C, H, W) across the images, and the standard deviation plus the noise level."""
+        """Each pixel's mean (C, H, W) over the images, and its std plus a small noise floor."""
         pixels_BCHW = self.pixels_BCHW
         return pixels_BCHW.mean(0), torch.from_numpy(pixels_BCHW.numpy().std(0)) + PIXEL_NOISE_STD
 
@@ -102,10 +102,10 @@ class ImageBatch:
 
     @cached_property
     def near_evidence_B1HW(self) -> Tensor:
-        """A weight that is 1 in the region that is enough for the prediction, and fades around it.
+        """A soft mask that is 1 in the region that each prediction rests on, and fades around it.
 
-        It fades because players cut through objects. It is 1 everywhere if that region (the
-        evidence) is empty, that is, if a blank image gives the prediction.
+        It fades because the coarse cells of the region cut through objects. It is 1 everywhere if
+        the region is empty.
         """
         has_no_evidence_B11 = self.evidence_Bcc.sum((1, 2), keepdim=True) == 0
         cells_B1cc = (self.evidence_Bcc + has_no_evidence_B11)[:, None]
@@ -126,7 +126,7 @@ class ImageBatch:
 
     @cached_property
     def object_B1HW(self) -> Tensor:
-        """A weight that is 1 where the object may be and fades around it."""
+        """A soft mask of where each image's object may be, estimated from the strength of edges."""
         return _feather((self.saliency_B1HW > MIN_OBJECT_SALIENCY).float(), radius_fraction=0.06)
 
     @cached_property

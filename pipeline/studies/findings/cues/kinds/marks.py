@@ -58,7 +58,7 @@ class FixedMark(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Return the mark of the pixels that most of the group shares and other images lack.
+        """Find a mark, such as a logo: pixels that most images of a group share and others lack.
 
         The result is None if there are no such pixels.
         """
@@ -66,7 +66,10 @@ class FixedMark(Cue):
 
     @classmethod
     def _fit_aligned(cls, shifts_I2: Tensor, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Fit a mark, given its offset in each image of the group. Return None if there is none."""
+        """Align a group's images by the given offsets, and find a mark that only they share.
+
+        A mark consists of nearly identical pixels, such as a logo. The result is None without one.
+        """
         aligned_ICHW = shift_images(group.pixels_BCHW, -shifts_I2)
         median_CHW = select_by_rank(aligned_ICHW)
         spread_HW = _compute_distance_quantile(aligned_ICHW, median_CHW, MIN_FRACTION_WITH_MARK)
@@ -77,7 +80,7 @@ class FixedMark(Cue):
         candidate_HW = spread_HW < MAX_SPREAD_RATIO * max_distance_HW
 
         def select_pixels_unlike(reference_OCP: Tensor) -> Tensor:
-            """Return a mask of the candidates that are far from the reference images."""
+            """Mask the pixels that agree within the group but differ from the reference images."""
             distance_P = _compute_distance_quantile(reference_OCP, median_CHW[:, candidate_HW], 0.5)
             is_far_P = spread_HW[candidate_HW] < MAX_SPREAD_RATIO * distance_P
             return candidate_HW.masked_scatter(candidate_HW, is_far_P)
@@ -94,7 +97,7 @@ class FixedMark(Cue):
         return cls(median_CHW, mask_HW, shifts_I2) if mask_HW.any() else None
 
     def add_to(self, images: ImageBatch) -> Tensor:
-        """Paste the mark onto the images, cycling through its positions in the group."""
+        """Paste the mark onto images, cycling through the positions at which it was found."""
         shifts_B2 = self.shifts_I2[torch.arange(len(images)) % len(self.shifts_I2)]
         aligned_BCHW = shift_images(images.pixels_BCHW, -shifts_B2)
         return shift_images(torch.where(self.mask_HW, self.pixels_CHW, aligned_BCHW), shifts_B2)
@@ -104,7 +107,7 @@ class FixedMark(Cue):
         return erase_region(images.pixels_BCHW, self.locate(images))
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Return minus the mean absolute difference from the mark's pixels."""
+        """Score how well each image matches the mark: minus the mean absolute difference."""
         aligned_BCHW = shift_images(images.pixels_BCHW, -self._find_shifts(images))
         return -(aligned_BCHW - self.pixels_CHW)[:, :, self.mask_HW].abs().mean((1, 2))
 
@@ -113,11 +116,14 @@ class FixedMark(Cue):
         return shift_images(self.mask_HW.expand(len(images), -1, -1), self._find_shifts(images))
 
     def render_alone(self, group: ImageBatch) -> Tensor:
-        """Draw the mark on a blank image, at its position in the group's first image."""
+        """Draw the mark on a blank image, where it lies in the first image it was fitted to."""
         return shift_images((self.pixels_CHW * self.mask_HW)[None], self.shifts_I2[:1])
 
     def build_control(self, group: ImageBatch, unrelated: ImageBatch, others: ImageBatch) -> Cue:
-        """Return a mark of the same shape and position, with pixels from elsewhere in the group."""
+        """Return a control patch with the mark's shape and position, but with harmless content.
+
+        Its pixels come from another part of the images that the mark was fitted to.
+        """
         aligned_ICHW = shift_images(self.remove_from(group), -self.shifts_I2)
         return replace(self, pixels_CHW=shift_by_half(select_by_rank(aligned_ICHW)))
 
@@ -128,7 +134,10 @@ class FixedMark(Cue):
         )
 
     def remove_control_from(self, images: ImageBatch, control: Cue) -> Tensor:
-        """Erase a region of the mark's shape, half the image away from the mark."""
+        """Return control images in which an area of the mark's shape is erased far from the mark.
+
+        The erased area is half the image away, so the mark itself stays.
+        """
         return erase_region(images.pixels_BCHW, shift_by_half(self.locate(images)))
 
     def erase_with_margin(self, images: ImageBatch) -> Tensor:
@@ -149,7 +158,10 @@ class MovingMark(FixedMark):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self | None:
-        """Align the images by their edges and fit a mark. Return None if no moving mark exists."""
+        """Find a mark, such as a logo, that a group's images share at varying positions.
+
+        The images are first aligned by their edges. The result is None if no such mark exists.
+        """
         shifts_I2 = _align_by_edges(group)
         _, counts = shifts_I2.unique(dim=0, return_counts=True)
         if counts.max() >= MIN_FRACTION_WITH_MARK * len(group):
@@ -157,7 +169,7 @@ class MovingMark(FixedMark):
         return cls._fit_aligned(shifts_I2, group, others)
 
     def _find_shifts(self, images: ImageBatch) -> Tensor:
-        """Return the offset (B, 2) at which the mark matches each image with the least squares."""
+        """Find the mark's offset (B, 2) in each image by least-squares template matching."""
         mask_1HW = self.mask_HW[None].float()
         correlation_BHW = cross_correlate(images.pixels_BCHW, self.pixels_CHW * mask_1HW)
         energy_BHW = cross_correlate(images.pixels_BCHW.square(), mask_1HW)
@@ -191,7 +203,7 @@ def _compute_distance_quantile(images: Tensor, reference: Tensor, quantile: floa
 
 
 def _keep_outlined_components(mask_HW: Tensor, shared_HW: Tensor, pixels_CHW: Tensor) -> Tensor:
-    """Return a mask without the connected components that blend into ordinary foreground.
+    """Drop the connected components of a candidate mark that blend into ordinary foreground.
 
     Foreground is ordinary if the other images have it as well. A component that blends into it
     is part of an object. For example, if the group shows squares and the other images show discs,

@@ -34,7 +34,7 @@ class Overlay(NamedTuple):
 
     @classmethod
     def estimate(cls, images_BCHW: Tensor) -> Self:
-        """Estimate the overlay that some images have at the same position.
+        """Estimate a translucent overlay, such as a watermark, that images have at one position.
 
         Returns:
             The overlay. Its opacity is taken to be proportional to its visibility.
@@ -58,16 +58,16 @@ class Overlay(NamedTuple):
         return cls(torch.from_numpy(paint_CHW).float(), torch.from_numpy(opacity_HW).float())
 
     def add_to(self, image_CHW: Tensor) -> Tensor:
-        """Lay the overlay over an image."""
+        """Alpha-blend the overlay onto an image."""
         return (1 - self.opacity_HW) * image_CHW + self.paint_CHW
 
     def remove_from(self, image_CHW: Tensor) -> Tensor:
-        """Undo `add_to`."""
+        """Recover the image below the translucent overlay by inverting the alpha blending."""
         return (image_CHW - self.paint_CHW) / (1 - self.opacity_HW)
 
 
 def _integrate(down_ChW: np.ndarray, right_CHw: np.ndarray) -> np.ndarray:
-    """Return the image (C, H, W) whose vertical and horizontal differences are closest to these.
+    """Reconstruct the image (C, H, W) that best fits given vertical and horizontal gradients.
 
     The cosine transform diagonalises the Poisson equation of this least-squares problem.
     """

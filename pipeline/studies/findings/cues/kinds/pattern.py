@@ -49,7 +49,10 @@ class OverlaidPattern(Cue):
 
     @classmethod
     def fit(cls, group: ImageBatch, others: ImageBatch) -> Self:
-        """Return the overlay that gives the other images the group's mean and std in each pixel."""
+        """Estimate a translucent overlay, such as a watermark, that a group of images shares.
+
+        The overlay gives the other images the group's mean and standard deviation in each pixel.
+        """
         group_mean_CHW, group_std_CHW = group.pixel_statistics
         usual_mean_CHW, usual_std_CHW = others.pixel_statistics
         return cls(
@@ -65,13 +68,14 @@ class OverlaidPattern(Cue):
         return torch.lerp(self.offset_CHW + faded_BCHW, images.pixels_BCHW, images.object_B1HW)
 
     def remove_from(self, images: ImageBatch) -> Tensor:
-        """Return the images minus the pattern's offset. Their contrast is not restored."""
+        """Subtract the overlay's mean offset from images. Their contrast is not restored."""
         return images.pixels_BCHW - self.offset_CHW
 
     def measure_presence(self, images: ImageBatch) -> Tensor:
-        """Return the median cosine similarity of each image's edges with the group's edges.
+        """Score how strongly each image shows the overlay, by the similarity of its edges.
 
-        With the median, an image does not score high merely because it is in the group.
+        The score is the median cosine similarity with the edges of the images that the overlay was
+        fitted to. With the median, an image does not score high merely because it is among them.
         """
         group_edges_IP = normalize(self.edges_ICHW.float().flatten(1))
         similarities = [
@@ -81,7 +85,10 @@ class OverlaidPattern(Cue):
         return torch.cat(similarities).median(1).values
 
     def locate(self, images: ImageBatch) -> Tensor:
-        """Return the area in which the group's images share their edges, as views of one mask."""
+        """Return the overlay's mask for each image: the area where its source images share edges.
+
+        The masks are views of one tensor.
+        """
         energy_1HW = self.edges_ICHW.float().mean(0).square().mean(0, keepdim=True)
         energy_1HW = box_blur(energy_1HW, radius_fraction=0.03)
         lowest, highest = energy_1HW.aminmax()
