@@ -1,4 +1,4 @@
-"""Build the work of one step from the settings that `steps` sends to the workers."""
+"""Build the work of one step from the settings that `search.steps` sends to the workers."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -65,7 +65,7 @@ class StepOptions:
 
 
 def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> StepWork:
-    """Build the work of one step of `pixel-quorum findings`."""
+    """Build the object with which a worker computes one step of the search for shortcuts."""
     options = read_options(StepOptions, settings)
     model = model or load_configured_model(settings, device)
     version = {"findings": ROWS_VERSION, **model.feature_identity}
@@ -86,9 +86,10 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
 def open_test(
     run: RunDir, row: Mapping[str, Any], overrides: Mapping[str, Any], model: Model | None
 ) -> tuple[StepWork, Editor]:
-    """Rebuild the work that has tested a shortcut, and return it with the shortcut's editor.
+    """Rebuild the worker object that tested a stored shortcut, and the shortcut's image editor.
 
-    `overrides` holds the present values of the settings `dataset` and `plugins`.
+    The editor adds the shortcut to images or removes it. `overrides` holds the present values of
+    the settings `dataset` and `plugins`.
     """
     settings = {**run.read_settings(row["fingerprint"]), **overrides, "out": run.out}
     if "trials" in settings:  # Up to version 5, this setting named the step and its file.
@@ -107,20 +108,23 @@ class _StepInput:
 
     @cached_property
     def run(self) -> RunDir:
+        """The run directory of the search for shortcuts."""
         return RunDir(self.options.out, EVIDENCE)
 
     @cached_property
     def file(self) -> dict[str, Any]:
+        """The parsed JSON input that the driver has written for this step."""
         assert self.options.step_file is not None
         return read_step_file(self.run, self.options.step_file)
 
     @cached_property
     def pool(self) -> list[ImageRecord]:
+        """The records of the additional images that the step's edits and control images use."""
         return [ImageRecord(*values) for values in self.file["others"]]
 
     @cached_property
     def for_images(self) -> dict[str, Any]:
-        """The arguments of a work that reads further images."""
+        """The constructor arguments for a step that loads further images and their object boxes."""
         dataset = self.options.dataset | {"keys": self.run.location(self.file["images"])}
         refs = build_dataset({**self.settings, "dataset": dataset}).index()
         return self.common | {
@@ -130,19 +134,19 @@ class _StepInput:
 
     @property
     def for_groups(self) -> dict[str, Any]:
-        """The arguments of a `GroupWork`."""
+        """The constructor arguments for a step that processes classes or groups of images."""
         groups = {tuple(group["tried"][0][:2]): group for group in self.file["groups"]}
         return self.for_images | {"groups": groups, "pool": self.pool}
 
     @property
     def for_concepts(self) -> dict[str, Any]:
-        """The arguments of a `ConceptWork`."""
+        """The constructor arguments for a concept step, with the number of concepts and encoder."""
         values = {"n_concepts": self.file["concepts"], "encoder": self.file.get("encoder")}
         return self.for_groups | values
 
     @property
     def for_census(self) -> dict[str, Any]:
-        """The arguments of a `CensusWork`."""
+        """The constructor arguments for a step that finds the images with a known mark or tint."""
         # The settings of earlier releases lack this. They are only built for their fingerprints.
         fingerprint = self.options.first_pass
         targets = {group["predicted"] for group in self.file["groups"]} if fingerprint else ()
@@ -157,21 +161,24 @@ class _StepInput:
         }
 
     def build_loader(self) -> TrialImageLoader:
+        """Build the loader of the images that test suspected marks, tints and patterns."""
         return TrialImageLoader(EvidenceWork(**self.for_images), self.pool)
 
     def open_editor(self, source: Mapping[str, Any]) -> Editor:
-        """Return the editor of the shortcut whose row has these values."""
+        """Return the editor that adds or removes the stored shortcut which `source` identifies."""
         row, *_ = self.run.read(status="ok", **source).to_pylist()
         overrides = {"dataset": self.options.dataset, "plugins": self.options.plugins}
         return open_test(self.run, row, overrides, self.common["model"])[1]
 
 
 def _build_detection(step: _StepInput) -> StepWork:
+    """Build the worker object that runs the object detector with each class's text prompt."""
     phrases = {int(label): phrase for label, phrase in step.file["phrases"].items()}
     return DetectionWork(**step.common, detector=step.file["detector"], phrases=phrases)
 
 
 def _build_profiles(step: _StepInput, editor_type: type[ConceptEditor]) -> StepWork:
+    """Build the worker object that names concepts or backgrounds, and tests them on real errors."""
     return ProfileWork(
         **step.for_concepts,
         run=step.run,
@@ -219,7 +226,7 @@ _EDITORS: dict[str, Callable[..., Editor]] = {
 
 
 def _read_cells(run: RunDir, fingerprint: Any, prediction: int) -> Iterator[tuple[ImageName, str]]:
-    """Yield each image with a prediction, and the encoded cells of its evidence."""
+    """Yield the name and encoded most salient region of each image that is predicted as a class."""
     where = {"fingerprint": fingerprint, "prediction": prediction, "status": "ok"}
     rows = run.read(["shard", "key", "cells"], **where)
     return zip(list_image_names(rows), map(encode_cells, rows["cells"].to_numpy()), strict=True)
@@ -228,9 +235,10 @@ def _read_cells(run: RunDir, fingerprint: Any, prediction: int) -> Iterator[tupl
 def build_work_arguments(
     settings: Mapping[str, Any], options: StepOptions, model: Model, version: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Open the dataset, and return the arguments of every `StepWork`, with its fingerprint.
+    """Open the dataset, and return the constructor arguments that all steps of a search share.
 
-    `version` holds the name of the study and the version of its rows.
+    They include the fingerprint under which the results are stored. `version` holds the name of the
+    study and the version of its rows.
     """
     data, classes, identity = open_dataset_for_model(settings, model)
     # The name of the file is a hash of its content, so it identifies the input of the step.

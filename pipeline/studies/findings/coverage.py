@@ -30,7 +30,7 @@ def state_result(
     concepts: Sequence[Concept],
     n_untested_contexts: int,
 ) -> str:
-    """Give the number of findings. "No shortcut was found" is said only of what was tested."""
+    """Return the headline of a shortcut search: how many were found, or what was not tested."""
     if n_findings:
         return f"Shortcuts found: {n_findings}."
     if manifest.get("classes") == 1:
@@ -60,7 +60,7 @@ def state_result(
 def explain_untested_contexts(
     manifest: Manifest, evidence: pa.Table, concepts: Sequence[Concept]
 ) -> dict[int, str]:
-    """Return the reason for each class of the dataset whose context was not tested."""
+    """Return, by class, the reason why the reliance on its background was not tested."""
     has_labels = evidence["label"].null_count < len(evidence)
     classes = set(pc.unique(evidence["label" if has_labels else "prediction"]).to_pylist())
     classes -= {None, *(context.target for context in separate_contexts(concepts)[0])}
@@ -94,7 +94,7 @@ def explain_untested_contexts(
 def describe_untested_contexts(
     reasons: Mapping[int, str], format_class: Callable[[int], str]
 ) -> list[str]:
-    """Return a paragraph for each reason why the context of some classes was not tested."""
+    """Return a paragraph for each reason why the backgrounds of some classes were not tested."""
     names_by_reason = defaultdict[str, list[str]](list)
     for target, reason in reasons.items():
         names_by_reason[reason].append(quote_class_name(format_class(target)))
@@ -115,7 +115,7 @@ def describe_coverage(
     concepts: Sequence[Concept],
     swaps: Sequence[Swap],
 ) -> list[str]:
-    """Describe the reach of each part of a search.
+    """Describe for the report what a shortcut search has tested, and what it could have missed.
 
     Returns:
         A paragraph on each kind, and on the chance of a false finding if anything was tested.
@@ -147,7 +147,7 @@ def describe_coverage(
 
 
 def describe_unreached_tests(manifest: Manifest) -> dict[str, str]:
-    """Say for each step which tests the budget has not covered. Complete steps are absent."""
+    """Return, by step, a phrase for the tests skipped because the forward-pass budget ran out."""
     planned = {
         "context": ("the backgrounds of", manifest.get("context_groups", ()), "classes"),
         "screenings": ("the marks and colours of", manifest.get("groups", ()), "groups of images"),
@@ -165,7 +165,7 @@ def describe_unreached_tests(manifest: Manifest) -> dict[str, str]:
 
 
 def describe_budget(manifest: Manifest) -> str:
-    """Say what the budget has left out, or return an empty string if it has covered all tests."""
+    """Say in a sentence which tests the forward-pass budget left out, or return "" if none."""
     phrases = describe_unreached_tests(manifest)
     if not phrases:
         return ""
@@ -176,7 +176,7 @@ def describe_budget(manifest: Manifest) -> str:
 
 
 def _describe_cues(manifest: Manifest, trials: pa.Table, n_significant: int) -> str:
-    """Return the paragraph on marks, colours, positions and patterns."""
+    """Describe how far the search for marks, colours, positions and patterns went, and its gaps."""
     subject = "Marks, colours, positions and overlaid patterns"
     if not manifest["groups"]:
         return (
@@ -204,7 +204,7 @@ def _describe_cues(manifest: Manifest, trials: pa.Table, n_significant: int) -> 
 
 
 def _describe_context(manifest: Manifest, evidence: pa.Table, contexts: Sequence[Concept]) -> str:
-    """Return the paragraph on the tests with the object hidden."""
+    """Describe for how many classes the background was tested, and what could have been missed."""
     n_annotated = len(evidence["object_share"].drop_null())
     errors = sorted(evidence["object_error"].drop_null().to_pylist())
     if not n_annotated:
@@ -234,7 +234,7 @@ def _describe_context(manifest: Manifest, evidence: pa.Table, contexts: Sequence
 
 
 def _describe_concepts(manifest: Manifest, concepts: Sequence[Concept]) -> str:
-    """Return the paragraph on concepts."""
+    """Describe how many concepts were found and tested, or why none were looked for."""
     requirement = (
         f"A class needs {MIN_CONCEPT_IMAGES} images with its prediction, and {MIN_PAIRS} images of "
         "other classes."

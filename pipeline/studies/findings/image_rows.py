@@ -33,10 +33,11 @@ NARROW_COLUMNS = (
 
 
 def read_images(run: RunDir, manifest: Manifest) -> pa.Table:
-    """Read the rows of the evidence step in a fixed order, with what later steps add to them.
+    """Read the stored prediction and properties of every image, sorted by shard and key.
 
-    That is the share of each located object, and the `DESCRIPTION_COLUMNS` of rows that an earlier
-    release has written.
+    The table includes what later steps have added: the area of each located object, and the image
+    properties that an earlier release did not store. In a large dataset, only a sample of the
+    images has features.
     """
     rows = read_step_rows(run, manifest, "evidence", NARROW_COLUMNS)
     rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
@@ -56,7 +57,7 @@ def read_images(run: RunDir, manifest: Manifest) -> pa.Table:
 
 
 def get_description_fingerprint(manifest: Manifest) -> str:
-    """Return the fingerprint of the rows that have the `DESCRIPTION_COLUMNS`."""
+    """Return the fingerprint of the stored rows with image embeddings, scores and metadata."""
     return manifest.get("survey", manifest["evidence"])
 
 
@@ -80,9 +81,10 @@ def read_step_rows(
 
 
 def draw_sample(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:
-    """Mark the simple random half of the sample, and the whole sample.
+    """Choose the images of a large dataset whose features are loaded, as two boolean masks.
 
-    The sample has the first images of each class in the random order of `draw_sort_key`.
+    The first mask is a simple random sample of half the allowed size. The second adds images that
+    fill up the smallest classes. In a small dataset, both masks cover all images.
     """
     if len(rows) <= MAX_SAMPLED_IMAGES:
         return np.ones(len(rows), bool), np.ones(len(rows), bool)
@@ -100,7 +102,7 @@ def draw_sample(rows: pa.Table) -> tuple[np.ndarray, np.ndarray]:
 
 
 def mark_sampled(rows: pa.Table) -> np.ndarray:
-    """Return which rows of `read_images` have features. Any other table counts as whole."""
+    """Return a mask of the images whose features were loaded, or all True if none has features."""
     if "features" not in rows.column_names or rows["features"].null_count == len(rows):
         return np.ones(len(rows), bool)
     return np.asarray(rows["features"].is_valid())
@@ -109,7 +111,7 @@ def mark_sampled(rows: pa.Table) -> np.ndarray:
 def attach_scores(
     run: RunDir, fingerprint: str, rows: pa.Table, is_random_n: np.ndarray
 ) -> pa.Table:
-    """Add the column `class_log_odds` to all rows, or beyond `MAX_SCORES` to the marked rows."""
+    """Add the log-odds of all classes to each image's row, or to a random sample if too large."""
     has_room = is_random_n.all() or rows["truth"].null_count < len(rows)
     if not has_room:
         n_classes = run.read_provenance(fingerprint).get("n_classes") or MAX_SCORES
@@ -124,12 +126,16 @@ def attach_columns(
     columns: Sequence[str],
     is_wanted_n: np.ndarray | None = None,
 ) -> pa.Table:
-    """Stream stored columns into the wanted rows of a table. The other rows get nulls."""
+    """Load stored columns in batches and join them to a table of images by shard and key.
+
+    Rows outside the mask `is_wanted_n` get nulls.
+    """
     names = rows.select(["shard", "key"])
     is_partial = is_wanted_n is not None and not is_wanted_n.all()
     wanted = set(list_image_names(names.filter(is_wanted_n))) if is_partial else None
 
     def select(batch: pa.Table) -> pa.Table:
+        """Keep only the rows of the wanted images in a batch of stored rows."""
         if wanted is None:
             return batch
         return batch.filter(pa.array(map(wanted.__contains__, list_image_names(batch)), pa.bool_()))
@@ -150,5 +156,5 @@ def attach_columns(
 
 
 def format_image_ids(rows: pa.Table) -> pa.ChunkedArray:
-    """Join the shard and key of each row with a tab, as the manifest's key `gone` does."""
+    """Return the image ID of each row, which is its shard and key joined with a tab."""
     return pc.binary_join_element_wise(rows["shard"], rows["key"], "\t")

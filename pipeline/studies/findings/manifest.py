@@ -118,25 +118,25 @@ class Manifest(TypedDict):
 
 
 def create_manifest(**values: Any) -> Manifest:
-    """Return a manifest whose remaining keys the steps have yet to add."""
+    """Create a manifest, the JSON record of a shortcut search, with only the given keys so far."""
     return cast(Manifest, values)
 
 
 def read_manifest(run: Storage) -> Manifest:
-    """Read the manifest of a run directory. It is empty unless a search has finished there."""
+    """Read the JSON record of a run's last shortcut search. It is empty if none has finished."""
     return create_manifest(**run.read_optional_json(MANIFEST_PATH, dict))
 
 
 def is_trusted(manifest: Manifest) -> bool:
-    """Check whether a search has finished, and is recent enough to be shown."""
+    """Check whether a stored shortcut search is finished, and its format recent enough to show."""
     return manifest.get("version", 0) >= MIN_TRUSTED_VERSION
 
 
 def count_unreached(manifest: Manifest, step: str) -> int:
-    """Count the tests of a step that the budget has not covered."""
+    """Count the tests of a step that were skipped because the forward-pass budget ran out."""
     return len(manifest.get("unreached", {}).get(step, ()))
 
 
 def get_located(manifest: Manifest) -> Located:
-    """Return the located objects, or an empty result if none were sought."""
+    """Return the object boxes that a search has detected, or an empty result without any."""
     return manifest.get("located", Located(problem=None, classes={}, objects={}, mistakes={}))

@@ -52,7 +52,7 @@ class FindingReplay:
         self.work, self.editor = open_test(run, self.finding.row, overrides, model)
 
     def measure_pairs(self) -> EngineCoroutine[dict[str, list[dict[str, Any]]]]:
-        """Run the model on the images of `Editor.iter_test_pairs`.
+        """Classify the edited and control images of a stored shortcut's tests with this model.
 
         Returns:
             A coroutine, which returns the result of `ClassProbe.compare_pairs` for each test. The

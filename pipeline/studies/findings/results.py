@@ -80,7 +80,7 @@ class StoredFindings:
     def from_predictions(
         cls, run: RunDir, rows: pa.Table, plugins: Sequence[str], reason: str = NOT_SEARCHED
     ) -> "StoredFindings":
-        """Present the classified images of an audit without a search, which has no findings.
+        """Build a result that holds only predictions, for an audit without a shortcut search.
 
         Args:
             run: The run directory, opened for the kind of `rows`.
@@ -97,23 +97,26 @@ class StoredFindings:
 
     @property
     def contexts(self) -> list[Concept]:
-        """The entries of `concepts` that are the whole context of a class."""
+        """The test results for the whole background of each class."""
         return separate_contexts(self.concepts)[0]
 
     @property
     def parts(self) -> list[Concept]:
-        """The other entries of `concepts`."""
+        """The concepts that are recurring regions of a class's images, not whole backgrounds."""
         return separate_contexts(self.concepts)[1]
 
     @property
     def suspects(self) -> list[Concept]:
-        """The concepts of unknown role that are most likely to be shortcuts. This is a guess."""
+        """The concepts most likely to be shortcuts, of those not known to be object or context.
+
+        This ranking is a guess.
+        """
         guessed = [concept for concept in self.concepts if concept.suspicion]
         return sorted(guessed, key=lambda concept: -(concept.suspicion or 0))[:MAX_SUSPECTS]
 
     @property
     def checks(self) -> dict[str, bool | None]:
-        """Whether the model passes each family of tests, or None if that was not tested whole."""
+        """Whether the model is free of each type of shortcut, or None if not fully tested."""
         families: dict[str, tuple[Sequence[Shortcut], bool]] = {
             "reliance on backgrounds": (
                 self.contexts,
@@ -133,7 +136,7 @@ class StoredFindings:
         }
 
     def find(self, finding_id: str) -> AnyFinding:
-        """Look up a finding, or a concept that need not be a finding.
+        """Look up a confirmed shortcut, or any concept or background, by its ID.
 
         Args:
             finding_id: Its ID, such as `context-701`.
@@ -173,7 +176,7 @@ class StoredFindings:
         return quote_class_name(self.format_class(index))
 
     def describe(self, finding: Shortcut) -> str:
-        """State the result of a cue, a concept or a context, together with its control.
+        """Describe the test results of a shortcut or a concept in words, with their controls.
 
         Args:
             finding: An entry of `findings` or `concepts`.
@@ -191,7 +194,7 @@ class StoredFindings:
 def load_findings(
     run: RunDir, options: AggregationOptions, *, with_images: bool = True
 ) -> StoredFindings:
-    """Read the rows of all steps, and decide which of their tests are findings.
+    """Load the results of a shortcut search, and decide which shortcuts the model relies on.
 
     Args:
         run: The run directory, opened for rows of the kind `EVIDENCE`.
@@ -231,7 +234,7 @@ def load_findings(
     stress_rows = {row.group_name: row for row in map(StressRow.read, stress.to_pylist())}
 
     def complete(shortcut: _Shortcut, **values: Any) -> _Shortcut:
-        """Add the outcomes of the stress test, and the given fields."""
+        """Return a copy of a shortcut with its stored accuracy-loss test and `values` filled in."""
         row = stress_rows.get(shortcut.id, StressRow())
         example = list(zip(row.example_pictures, row.example_predictions, strict=True))
         return replace(shortcut, stress_pairs=row.outcomes, stress_example=example, **values)
@@ -277,7 +280,7 @@ def select_findings(
 
 
 def _count_mistakes(evidence: pa.Table, units: Units) -> Counter[int]:
-    """Count the false positives of each class, and those of one unit only once."""
+    """Count each class's false positives. Duplicates and images of one subject count once."""
     mistakes = evidence.select(["shard", "key", "prediction"]).filter(is_misclassified(evidence))
     unit_m = units.number_images(iter_image_names(mistakes))
     distinct = set(zip(mistakes["prediction"].to_pylist(), unit_m.tolist(), strict=True))
@@ -285,7 +288,7 @@ def _count_mistakes(evidence: pa.Table, units: Units) -> Counter[int]:
 
 
 def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Concept]:
-    """Read and judge the contexts and concepts of a run."""
+    """Load the test results of a run's backgrounds and concepts, with corrected p values."""
     steps = [
         (manifest.get(groups, ()), read_step_rows(run, manifest, step))
         for step, groups in (("context", "context_groups"), ("concepts", "concept_groups"))
@@ -322,14 +325,14 @@ def load_concepts(run: RunDir, manifest: Manifest, confidence: float) -> list[Co
 def load_swaps(
     run: RunDir, manifest: Manifest, concepts: Sequence[Concept], confidence: float
 ) -> list[Swap]:
-    """Read and judge the tests of the edge and of plugins' kinds."""
+    """Load the test results for the image edge and plugin shortcuts, with corrected p values."""
     rows = read_step_rows(run, manifest, "swaps")
     n_other_tests = count_hypothesis_tests(concepts) + _count_unreached_tests(manifest)
     return judge_swaps(manifest, rows, n_other_tests, confidence)
 
 
 def _count_unreached_tests(manifest: Manifest) -> int:
-    """Bound the tests of contexts and concepts that a larger budget would have added.
+    """Bound the background and concept tests that were skipped for lack of forward passes.
 
     They count in the correction, so that no result is significant only because of a small budget.
     """

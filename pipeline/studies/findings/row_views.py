@@ -32,7 +32,7 @@ class RowView:
 
     @classmethod
     def read(cls, row: Mapping[str, Any]) -> Self:
-        """Build the view of a stored row."""
+        """Convert a stored result row into this dataclass, whose fields have readable names."""
         values = {entry.name: row.get(entry.metadata["column"]) for entry in fields(cls)}
         return cls(**{name: value for name, value in values.items() if value is not None})
 

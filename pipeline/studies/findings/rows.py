@@ -210,17 +210,17 @@ class ImageRecord(NamedTuple):
 
 
 def format_image_id(shard: str, key: str) -> str:
-    """Name an image as the manifest does."""
+    """Join an image's shard and key with a tab, to form its ID in the run's JSON files."""
     return f"{shard}\t{key}"
 
 
 def encode_cells(cells_P: np.ndarray) -> str:
-    """Encode the cells that a region covers as hexadecimal digits, with one bit per cell."""
+    """Encode a region's mask on a coarse grid as hexadecimal text, with one bit per grid cell."""
     return np.packbits(cells_P > MIN_CELL_COVERAGE).tobytes().hex()
 
 
 def decode_cells(cells: str | np.ndarray) -> np.ndarray:
-    """Build a binary float32 grid (c, c) from the result or the argument of `encode_cells`."""
+    """Build a region's binary float32 mask (c, c) from hexadecimal text or per-cell coverage."""
     packed = bytes.fromhex(cells if isinstance(cells, str) else encode_cells(cells))
     bits_P = np.unpackbits(np.frombuffer(packed, np.uint8), count=CELLS_PER_SIDE**2)
     return bits_P.reshape(CELLS_PER_SIDE, CELLS_PER_SIDE).astype(np.float32)

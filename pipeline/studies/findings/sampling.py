@@ -20,7 +20,7 @@ FOLDER_SHARD = "images"
 
 
 def draw_sort_key(dataset: str | None, shard: str, key: str) -> int:
-    """Give an image its place in the random order, which is independent of the dataset's name."""
+    """Hash an image's name into a key for reproducible shuffling, ignoring the dataset's name."""
     return hash_name(FOLDER_SHARD if shard == dataset else shard, key)
 
 
@@ -56,7 +56,7 @@ def shuffle_images(images: Iterable[ImageRecord], dataset: str | None = None) ->
 
 
 def select_independent(images: Iterable[ImageRecord], units: Units) -> list[ImageRecord]:
-    """Keep the first image of each unit in each class."""
+    """Keep one image per class from each set of near-duplicates or images of the same subject."""
     firsts: dict[object, ImageRecord] = {}
     for image in images:
         firsts.setdefault((units.get_representative(image.shard, image.key), image.label), image)
@@ -64,16 +64,16 @@ def select_independent(images: Iterable[ImageRecord], units: Units) -> list[Imag
 
 
 def has_context(image: ImageRecord) -> bool:
-    """Check whether an image's object is annotated and leaves enough of the image free."""
+    """Check whether an image's object is annotated and leaves enough background for a test."""
     return image.object_share is not None and image.object_share < MAX_OBJECT_SHARE
 
 
 def select_others(
     images: Sequence[ImageRecord], target: int, limit: int, *, with_context: bool = False
 ) -> list[int]:
-    """Return the indices of the first images with `target` neither as prediction nor as label.
+    """Return the indices of the first images neither labelled nor predicted as class `target`.
 
-    `with_context` takes only the images for which `has_context` holds.
+    `with_context` takes only images with an annotated object and enough background around it.
     """
     indices = (
         index
@@ -87,9 +87,9 @@ def select_others(
 def build_pool(
     shuffled: Sequence[ImageRecord], targets: Iterable[int], limit: int
 ) -> list[ImageRecord]:
-    """Keep only the images that `select_others` can return for some classes.
+    """Collect, for each target class, the first `limit` images of other classes, in one list.
 
-    Up to `limit`, it takes the same images from the pool as from all images.
+    The order is kept, so `select_others` takes the same images from this list as from all images.
     """
     indices = {index for target in set(targets) for index in select_others(shuffled, target, limit)}
     return [shuffled[index] for index in sorted(indices)]

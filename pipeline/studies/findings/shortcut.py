@@ -48,42 +48,42 @@ class Shortcut(ABC):
 
     @property
     def kind(self) -> str:
-        """The name of its kind, such as `context`, `mark` or `edge`."""
+        """The type of the shortcut, such as `context` (the background), `mark` or `edge`."""
         return self.row["objective"]
 
     @property
     def target(self) -> int:
-        """The class that it leads to."""
+        """The index of the class that the shortcut makes the model predict."""
         return self.group["predicted"]
 
     @property
     def id(self) -> str:
-        """A name such as `context-701`."""
+        """The shortcut's identifier, made of its type and class, such as `context-701`."""
         return f"{self.kind}-{self.target}"
 
     @property
     def role(self) -> str:
-        """`context` if it is not the object, or else `object` or `unknown`."""
+        """Whether the shortcut is `context` (outside the object), `object` or `unknown`."""
         return "context"
 
     @property
     def may_be_object(self) -> bool:
-        """Whether it could be a true feature of its class, which no test can rule out."""
+        """Whether the shortcut could be a true feature of its class, which no test rules out."""
         return False
 
     @property
     def needs_objects(self) -> bool:
-        """Whether its edits need images whose object is located."""
+        """Whether adding or removing the shortcut requires the object's box or mask."""
         return bool(ShortcutRow.read(self.row).needs_objects)
 
     @property
     def pictures(self) -> Sequence[str]:
-        """The data URIs of its stored example images, which `wording.caption` describes."""
+        """The thumbnails that illustrate the shortcut in the report, as data URIs."""
         return ShortcutRow.read(self.row).pictures
 
     @property
     def carriers(self) -> list[ImageRecord]:
-        """The tested images that have it."""
+        """The records of the tested images that contain the shortcut."""
         return [ImageRecord(*values) for values in self.group["tried"]]
 
     @property
@@ -94,59 +94,75 @@ class Shortcut(ABC):
     @property
     @abstractmethod
     def wording(self) -> Wording:
-        """The words from which the common sentences about it are built."""
+        """The phrases that the report's sentence templates use for this type of shortcut."""
 
     @property
     @abstractmethod
     def outcomes(self) -> Outcomes:
-        """The results of the tests that show the model's reliance."""
+        """Whether each edited image and its control image get the shortcut's class, by test.
+
+        Only the tests that show the model's reliance on the shortcut are included.
+        """
 
     @property
     @abstractmethod
     def impact(self) -> Impact | None:
-        """What it does to real mistakes, or None without labels or if that was not examined."""
+        """The counts of real misclassifications that removing or adding the shortcut corrects.
+
+        The value is None without labels, or if the misclassified images were not examined.
+        """
 
     @property
     def stress(self) -> list[Stress]:
-        """The accuracies when it points to a wrong class, the largest loss first."""
+        """The accuracies on images edited so that the shortcut points to a wrong class.
+
+        The shortcut is removed from its own class or added to other classes. The largest loss of
+        accuracy comes first.
+        """
         return estimate_stress(self.stress_pairs, self.confidence)
 
     @property
     def cost(self) -> tuple[float, float]:
-        """The largest loss of accuracy in the stress test, and the mistakes that it causes."""
+        """The shortcut's largest accuracy loss on edited images, and the real errors it causes.
+
+        Shortcuts are ranked by this pair of numbers.
+        """
         loss = max((stress.loss.value for stress in self.stress), default=0.0)
         return loss, self.impact.caused if self.impact else 0.0
 
     @property
     def has_direction(self) -> bool:
-        """Whether `measure_presence` can score any image by the model's features."""
+        """Whether the shortcut has a vector in feature space along which images can be scored."""
         return False
 
     @abstractmethod
     def state(self, class_name: str) -> str:
-        """Give the result of its main test in about two sentences, for the verdict."""
+        """Summarise the shortcut's main test in about two sentences, for the audit's conclusion."""
 
     def describe(self, class_name: str) -> str:
-        """Give the results of its tests in full."""
+        """Describe the full results of the shortcut's tests in sentences for the report."""
         return self.state(class_name)
 
     def describe_cost(self, class_name: str) -> str:
-        """Give the result of its stress test, and the real mistakes that it causes."""
+        """Describe the accuracy that the shortcut costs on edited images, and its real errors."""
         stress = describe_stress(self.stress, self.wording, class_name)
         return f"{stress} {describe_impact(self.impact, self.wording, class_name)}".lstrip()
 
     def describe_presence(self, class_name: str) -> tuple[str, str]:
-        """Return the words that follow "Images" for those that have it, and those that lack it."""
+        """Return the phrases "with <shortcut>" and "without <shortcut>", to name image subsets."""
         return f"with {self.description}", f"without {self.description}"
 
     def measure_presence(self, rows: pa.Table) -> np.ndarray | None:
-        """Score labelled rows of the first pass, if possible. Images that have it are positive."""
+        """Score how strongly each labelled image shows the shortcut, or return None if unknown.
+
+        A positive score means that the image has the shortcut. The base class cannot score images.
+        """
         return None
 
     def _select_stress_pairs(self, test: str) -> list[Row]:
-        """Return the stored outcomes of one of the `stress_tests`."""
+        """Return the stored per-image outcomes of one way of adding or removing the shortcut."""
         return [pair for pair in self.stress_pairs if pair["test"] == test]
 
     def _summarise_cost(self) -> dict[str, Any]:
-        """Return the columns on the mistakes and the stress test."""
+        """Return summary columns on the real errors and the accuracy loss due to the shortcut."""
         return build_impact_columns(self.impact) | build_stress_columns(self.stress)

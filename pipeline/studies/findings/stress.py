@@ -31,7 +31,12 @@ def plan_stress(
     mistakes: Sequence[ImageRecord],
     n_images: int = MAX_STRESSED_IMAGES,
 ) -> tuple[list[Group], list[ImageRecord]]:
-    """Return a group for each finding, and the pool. Only labelled images are edited."""
+    """Choose the labelled images in which each shortcut is added or removed to measure its harm.
+
+    A shortcut is removed from images of its class and from false positives. It is added to images
+    of other classes and to false negatives. The result is a plan for each shortcut, and the list of
+    all images that the plans index.
+    """
     labelled = [image for image in shuffled if image.label is not None and image.label >= 0]
     planners = {
         needs: [TrioPlanner(images, needs_objects=needs) for images in (labelled, mistakes)]
@@ -68,7 +73,7 @@ def plan_stress(
 
 
 def count_stress_passes(groups: Sequence[Group]) -> int:
-    """Return the passes of the planned edits and their controls."""
+    """Count the forward passes for classifying all planned edited images and their controls."""
     return sum(2 * len(trios) for group in groups for trios in group["trios"].values())
 
 
@@ -86,13 +91,13 @@ class StressWork(GroupWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each finding."""
+        """The (method, name) key of the single result row that each shortcut gets."""
         return [(METHOD, "stress")]
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Add or remove one shortcut in labelled images, and record which of them stay correct.
 
-        Each edit has a control. The `StressRow` also gets one example of a changed prediction.
+        Each edit has a control image. The result row also gets one example of a changed prediction.
         """
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
@@ -121,6 +126,6 @@ class StressWork(GroupWork):
 
 
 def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:
-    """Return whether an image and its control get their label, while the edited image does not."""
+    """Check whether an image and its control are classified correctly, but its edit is not."""
     edited, control = predictions
     return record.prediction == control == record.label != edited

@@ -25,7 +25,7 @@ SUSPECTS_TITLE = (
 
 
 def summarise_findings(run: RunDir, options: AggregationOptions) -> StudySummary:
-    """Present the findings of a run as tables, terminal text and a section of the report.
+    """Present the shortcuts found in a run as tables, terminal text and a report section.
 
     Returns:
         The summary, whose rows become findings.parquet. All contexts and concepts, whether they are

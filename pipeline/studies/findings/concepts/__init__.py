@@ -9,4 +9,7 @@ Modules:
     work: Runs the tests of one class on a worker.
     verdicts: Holds the result of one concept or context, and tells object from context.
     judging: Controls the error rate, and decides the findings.
+    follow_ups: Runs the postponed tests of the concepts that are the object.
+    profiles: Names each concept, and removes it from misclassified images.
+    sentences, vocabulary: Hold the sentences about the results, and the words that name concepts.
 """

@@ -21,7 +21,7 @@ MIN_CELL_FRACTION = 0.05
 
 
 def fit_components(maps_IDhw: Tensor, n_concepts: int) -> np.ndarray:
-    """Find the directions in feature space that make up the cells of some images.
+    """Find concepts by non-negative matrix factorisation of the images' feature maps.
 
     Returns:
         A component for each concept, (Q, 2 D). If the features have too few dimensions, the last
@@ -39,7 +39,7 @@ def fit_components(maps_IDhw: Tensor, n_concepts: int) -> np.ndarray:
 
 
 def measure_strengths(map_Dhw: Tensor, components_QD: np.ndarray) -> Tensor:
-    """Assign each cell of one image to a concept.
+    """Assign each position of one image's feature map to its strongest concept, if any.
 
     Returns:
         The strength of each concept in the cells that belong to it, and 0 elsewhere, (Q, h, w). A
@@ -56,7 +56,7 @@ def measure_strengths(map_Dhw: Tensor, components_QD: np.ndarray) -> Tensor:
 
 
 def _prepare_cells(maps_IDhw: Tensor) -> np.ndarray:
-    """Return a non-negative row of length 1 for each cell of each image."""
+    """Turn each feature-map position into a non-negative unit vector, as the input of NMF."""
     cells_nD = normalize(maps_IDhw.float().permute(0, 2, 3, 1).flatten(0, 2))
     return torch.cat([cells_nD.relu(), (-cells_nD).relu()], 1).numpy()
 
@@ -64,7 +64,7 @@ def _prepare_cells(maps_IDhw: Tensor) -> np.ndarray:
 def _factorise(
     cells_nD: np.ndarray, rank: int, components_QD: np.ndarray | None
 ) -> tuple[np.ndarray, np.ndarray]:
-    """Return the strengths (n, Q) and the components, which are fitted unless they are given."""
+    """Run NMF, and return the coefficients (n, Q) and the components, fitted unless given."""
     # The driver never factorises, so it need not wait for this import.
     from sklearn.decomposition import non_negative_factorization
     from sklearn.exceptions import ConvergenceWarning

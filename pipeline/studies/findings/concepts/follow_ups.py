@@ -21,7 +21,7 @@ class FollowUpWork(ConceptWork):
 
     @cached_property
     def _tested_rows(self) -> dict[str, dict[str, Row]]:
-        """The rows of the tests, by the name of their class and by their `objective`."""
+        """The stored results of the earlier concept or background tests, by class and concept."""
         columns = [*self.run.kind.identity_columns, "finding", "regions", "grid", "cut_object"]
         columns.append("pairs")
         rows: dict[str, dict[str, Row]] = {}
@@ -40,7 +40,11 @@ class PostponedTestWork(FollowUpWork):
     def compute_columns(
         self, image: ClassImages, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Return the `pairs` of each postponed concept, and only the cost for the others."""
+        """Run the postponed reliance tests of a class's concepts that lie on the object.
+
+        Each such concept gets a result row with the outcomes of its edited and control images. The
+        rows of the other concepts record only their cost in forward passes.
+        """
         rows: list[Row] = []
         for facet in facets:
             probe = ClassProbe(self.model, image.group["predicted"])

@@ -23,7 +23,7 @@ def judge_concepts(
     corrects_contexts_apart: bool = False,
     n_unreached_contexts: int = 0,
 ) -> list[Concept]:
-    """Estimate the effects of all contexts and concepts, and correct for the number of tests.
+    """Estimate the model's reliance on each background and concept, with corrected p values.
 
     The correction covers every test of every class, whatever the role of its concept. The user
     may therefore mark concepts after seeing their results.
@@ -83,7 +83,7 @@ def judge_concepts(
 
 
 def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
-    """Select the contexts and concepts that are not the object, but that the model relies on.
+    """Select the shortcuts: backgrounds and non-object concepts that the model relies on.
 
     Returns:
         The findings, the most severe first. If the whole context of a class is a finding, its
@@ -102,15 +102,15 @@ def select_concept_findings(concepts: Sequence[Concept]) -> list[Concept]:
 
 
 def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
-    """Guess which concepts of unknown role are context that the model relies on.
+    """Score how likely each concept is a shortcut, where it is unknown whether it is the object.
 
-    Such a concept gives the class alone, but unlike the object it hardly counts beside another
-    object. The guess is therefore the change of prediction in the test `alone`, times how much less
-    the concept does in the test `added` than the strongest concept of its class.
+    A shortcut gives the class on a blank image, but unlike the object it hardly counts beside
+    another object. The score is therefore the concept's effect on a blank image, times how much
+    less it does on images of other classes than the strongest concept of its class.
     """
 
     def measure_added(concept: Concept) -> float:
-        """Return the concept's gain of log-odds on other images, for a region of the same area."""
+        """Return the gain in log-odds per unit area when the concept is pasted on other classes."""
         effect = concept.effects.get("added")
         return max(0.0, effect.log_odds_change.value) / concept.region.share if effect else 0.0
 
@@ -119,7 +119,10 @@ def _add_suspicion(concepts: Sequence[Concept]) -> list[Concept]:
         strongest[concept.target] = max(strongest[concept.target], measure_added(concept))
 
     def guess(concept: Concept) -> float:
-        """Return the suspicion. It is 0 unless the region alone clearly gives the class."""
+        """Score from 0 to 1 how likely a concept is a shortcut rather than part of the object.
+
+        The score is 0 unless the concept clearly gives the class when it is shown on a blank image.
+        """
         alone = concept.effects.get("alone")
         if alone is None or not alone.changes_predictions:
             return 0.0

@@ -15,10 +15,10 @@ MAX_CLASS_IMAGES = 64
 
 
 def plan_concept_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
-    """Choose the classes that have enough images for concepts. An image's class is its prediction.
+    """Choose the predicted classes that have enough images for finding and testing concepts.
 
-    Returns:
-        A group for each class. Its concepts are chosen on the first half of `tried`.
+    Each class gets a dictionary with a sample of its images under `tried`. Its concepts are fitted
+    on the first half of that sample.
     """
     groups = _group_by_class(((image.prediction, image) for image in shuffled), MIN_CONCEPT_IMAGES)
     return [
@@ -29,7 +29,7 @@ def plan_concept_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
 
 
 def plan_context_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
-    """Choose the classes that have enough images with an annotated object and room around it.
+    """Choose the classes with enough images for a background test: annotated, with free space.
 
     An annotation describes the labelled object, so an image's class is its label if it has one.
 
@@ -47,9 +47,10 @@ def plan_context_classes(shuffled: Sequence[ImageRecord]) -> list[Group]:
 
 
 def build_donor_pool(shuffled: Sequence[ImageRecord], groups: Sequence[Group]) -> list[ImageRecord]:
-    """Collect the images that serve as donors and hosts for some classes.
+    """Collect the images of other classes that the concept and background tests will need.
 
-    The pool has enough images for `select_others` with either value of `with_context`.
+    These images provide the pixels of control images, or have a region pasted onto them. There are
+    enough for each class in `groups`, both with and without an annotated object.
     """
     targets = [group["predicted"] for group in groups]
     with_context = [image for image in shuffled if has_context(image)]
@@ -62,7 +63,10 @@ def build_donor_pool(shuffled: Sequence[ImageRecord], groups: Sequence[Group]) -
 
 
 def _group_by_class(images: Iterable[tuple[int, ImageRecord]], min_images: int) -> list[Group]:
-    """Return a group for each class with at least `min_images`, keeping the order of its images."""
+    """Group images by class, and describe each class with at least `min_images` in a dictionary.
+
+    The dictionary holds the class, its number of images and its first `MAX_CLASS_IMAGES` images.
+    """
     images_by_class = defaultdict[int, list[ImageRecord]](list)
     for target, image in images:
         images_by_class[target].append(image)

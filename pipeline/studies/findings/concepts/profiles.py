@@ -47,7 +47,11 @@ MIN_NAME_LOG_ODDS = -8.0
 
 
 def bound_profile_passes(n_mistakes: int) -> int:
-    """Return the most passes for one concept's direction, and for its edits of real mistakes."""
+    """Return an upper bound on the forward passes for the follow-up analysis of one concept.
+
+    That analysis computes the concept's activation vector, and removes the concept from
+    `n_mistakes` misclassified images.
+    """
     return 2 * N_DIRECTION_PAIRS + MAX_PASSES_PER_MISTAKE * n_mistakes
 
 
@@ -71,14 +75,18 @@ class ProfileWork(FollowUpWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each row of the tests."""
+        """The (method, name) keys of a class's result rows: one per concept, or its background."""
         concepts = [f"concept {number}" for number in range(self.n_concepts)]
         return [(METHOD, facet) for facet in concepts or ["context"]]
 
     def compute_columns(
         self, image: ClassImages, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Describe each requested context or concept that any image has."""
+        """Name each requested concept or background of a class with an image-text model.
+
+        If the classifier relies on the region, its result row also says whether removing it
+        corrects misclassified images, and holds its concept activation vector.
+        """
         tested = self._tested_rows[image.group["name"]]
         rows: list[Row] = []
         for facet in facets:
@@ -95,11 +103,14 @@ class ProfileWork(FollowUpWork):
         return rows
 
     def _choose_name(self, images: ClassImages, row: RegionRow) -> EngineCoroutine[str | None]:
-        """Return the word that fits the region best, if any fits."""
+        """Name a concept or background by zero-shot matching with a word list, or return None."""
         assert self.image_text_model is not None
         if row.subject == "context":
             words = [*SURROUNDINGS, "a person", "hands"]
-            pictures = [self._draw(member.remove_object()) for member in _select_shown(images, row)]
+            pictures = [
+                self._convert_to_pil(member.remove_object())
+                for member in _select_example_images(images, row)
+            ]
         else:
             words = [*SURROUNDINGS, *THINGS]
             if (phrase := images.group["phrase"]) and not row.needs_objects:
@@ -110,19 +121,19 @@ class ProfileWork(FollowUpWork):
         logits_T = np.median(logits_IT, 0)
         return words[logits_T.argmax()] if logits_T.max() >= MIN_NAME_LOG_ODDS else None
 
-    def _draw(self, pixels_CHW: Tensor) -> Image.Image:
-        """Undo the normalisation of an image."""
+    def _convert_to_pil(self, pixels_CHW: Tensor) -> Image.Image:
+        """Convert a normalised image tensor back to a PIL image."""
         return Image.fromarray(View(pixels_CHW, self.model.preprocessing).pixels_HWC)
 
     def _draw_cut_outs(self, images: ClassImages, row: RegionRow) -> Image.Image:
-        """Return a picture of the concept in the images that have most of it."""
+        """Return a 2 x 2 collage of a concept, cropped from the images where it is largest."""
         members = sorted(range(len(images.members)), key=lambda i: -len(row.cells_by_image[i]))
         members = [member for member in members if row.cells_by_image[member]]
         sheet = Image.new("RGB", (2 * CUT_OUT_SIDE, 2 * CUT_OUT_SIDE))
         for place in range(N_CUT_OUTS):
             member = members[place % len(members)]
             region_HW = images.build_region(row, member)
-            alone = self._draw(images.members[member].pixels_CHW * region_HW)
+            alone = self._convert_to_pil(images.members[member].pixels_CHW * region_HW)
             cut_out = alone.crop(Image.fromarray(region_HW.numpy()).getbbox())
             position = (CUT_OUT_SIDE * (place % 2), CUT_OUT_SIDE * (place // 2))
             sheet.paste(cut_out.resize((CUT_OUT_SIDE, CUT_OUT_SIDE)), position)
@@ -131,7 +142,7 @@ class ProfileWork(FollowUpWork):
     def _find_direction(
         self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[np.ndarray | None]:
-        """Return the mean difference between the features of the region alone and of its control.
+        """Return the mean feature difference between a region shown alone and its control image.
 
         This is a concept activation vector (Kim et al., ICML 2018). A model that exposes only its
         logits has none, because a score along it would merely repeat the model's confidence.
@@ -150,16 +161,22 @@ class ProfileWork(FollowUpWork):
     def _examine_mistakes(
         self, probe: ClassProbe, images: ClassImages, stored: Mapping[str, Any]
     ) -> EngineCoroutine[list[Row]]:
-        """Return an entry of `MISTAKE_TYPE` for each mistake in which the region can be found."""
+        """Remove a concept or background from false positives, and record which become correct.
+
+        Each entry says whether the image has the region, and whether it gets its true label after
+        the removal and after a control edit.
+        """
         row = RegionRow.read(stored)
         editor = self.editor_type(self, self.run, stored)
-        carriers = _select_shown(images, row, len(images.members))
+        carriers = _select_example_images(images, row, len(images.members))
         outcomes = []
         for number, values in enumerate(images.group["mistakes"]):
             record = ImageRecord(*values)
             if row.needs_objects and not has_context(record):
                 continue
-            mistake = self.read_annotated(record if row.needs_objects else _drop_object(record))
+            mistake = self.read_annotated(
+                record if row.needs_objects else _drop_object_annotation(record)
+            )
             carrier = carriers[number % len(carriers)]
             trio = Trio(mistake, carrier, carrier)  # The correction needs no other image.
             examination = yield from editor.examine(probe, "present", trio, record.label)
@@ -167,13 +184,14 @@ class ProfileWork(FollowUpWork):
         return outcomes
 
 
-def _drop_object(record: ImageRecord) -> ImageRecord:
+def _drop_object_annotation(record: ImageRecord) -> ImageRecord:
+    """Return a copy of an image's record that treats its object as not annotated."""
     return record._replace(object_share=None)
 
 
-def _select_shown(
+def _select_example_images(
     images: ClassImages, row: RegionRow, count: int = N_CONTEXT_IMAGES
 ) -> list[AnnotatedImage]:
-    """Return images whose context gives the class, or any images if there are none."""
+    """Return up to `count` images whose region gave the class in a test, or else the first ones."""
     hits = [pair["image"] for pair in row.pairs if pair["hit"]]
     return [images.members[member] for member in hits[:count]] or images.members[:count]

@@ -67,6 +67,6 @@ TOO_FAINT = "It changes predictions, but its effect on the log-odds is too faint
 
 
 def describe_effect(effect: Effect, class_name: str) -> str:
-    """Return a sentence on one test of a concept."""
+    """Say in a sentence how often images get the class after a concept's edit and its control."""
     edit = _EDITS[effect.test].format(name=class_name, n=effect.n, rate=format_percent(effect.rate))
     return f"{edit}, against {effect.control_rate.value:.0%} {_CONTROLS[effect.test]}."

@@ -67,17 +67,17 @@ class Concept(PairedShortcut):
 
     @cached_property
     def region(self) -> RegionRow:
-        """Where it lies in the images of its class, and its stored tests, under plain names."""
+        """The stored row with the concept's location in each image and its test outcomes."""
         return RegionRow.read(self.row)
 
     @property
     def kind(self) -> str:
-        """`context` for everything outside the object, or `concept`."""
+        """The type of shortcut, which is `concept`: a recurring region in a class's images."""
         return "concept"
 
     @property
     def id(self) -> str:
-        """A name such as `context-701` or `concept-701-3fa2`.
+        """The concept's identifier, such as `concept-701-3fa2` for a concept of class 701.
 
         The last part changes with the concept's regions, so an ID never means two concepts.
         """
@@ -85,13 +85,17 @@ class Concept(PairedShortcut):
 
     @cached_property
     def _id(self) -> str:
+        """The cached identifier, made of the class and a short hash of the concept's regions."""
         first_key = ImageRecord(*self.group["tried"][0]).key
         digest = compute_fingerprint([first_key, self.region.subject, self.region.cells_by_image])
         return f"concept-{self.target}-{digest[:ID_DIGITS]}"
 
     @property
     def role(self) -> str:
-        """`object` or `context` by the user's mark or by the annotations, or else `unknown`."""
+        """Whether the concept is part of the `object`, of its `context`, or `unknown`.
+
+        The user's own choice takes precedence over the boxes or masks.
+        """
         if self.mark:
             return self.mark
         if self.region.needs_objects:
@@ -100,12 +104,15 @@ class Concept(PairedShortcut):
 
     @property
     def name(self) -> str | None:
-        """The word that an image-text model has chosen for it, if any. It is only a hint."""
+        """The word that an image-text model has chosen for the concept, if any, as a hint."""
         return ProfileRow.read(self.profile).name
 
     @property
     def impact(self) -> Impact | None:
-        """What it does to real mistakes, or None without labels or if that was not examined."""
+        """The counts of real misclassifications that removing or adding the concept corrects.
+
+        The value is None without labels, or if the misclassified images were not examined.
+        """
         mistakes = ProfileRow.read(self.profile).mistakes
         if self.n_mistakes is None or (self.n_mistakes and mistakes is None):
             return None
@@ -119,10 +126,11 @@ class Concept(PairedShortcut):
 
     @property
     def decisive_effects(self) -> list[Effect]:
-        """The significant effects that are also large enough to show reliance.
+        """The test results that are significant and large enough to show reliance on the concept.
 
-        For the class of a blank image, the region must beat the blank image as well. Otherwise a
-        difference only shows that the donors are evidence for their own classes.
+        If a blank image gets the same class, the region must also give higher log-odds than the
+        blank image. Otherwise a difference only shows that the control images support their own
+        classes.
         """
         if self.is_class_of_blank and not self.beats_blank_image:
             return []
@@ -130,7 +138,7 @@ class Concept(PairedShortcut):
 
     @property
     def is_too_faint(self) -> bool:
-        """Whether there are significant effects, but all of them are faint."""
+        """Whether the concept has significant effects, but all are too small to show reliance."""
         return bool(self.significant_effects) and all(map(self.is_faint, self.significant_effects))
 
     def normalise_effect(self, test: str) -> float:
@@ -148,7 +156,7 @@ class Concept(PairedShortcut):
         return self.effects[test].log_odds_change.value / gap
 
     def is_faint(self, effect: Effect) -> bool:
-        """Check whether a region may get the class only because the model has few alternatives.
+        """Check whether an effect is so small that it may only reflect a lack of other classes.
 
         Args:
             effect: One of `effects`.
@@ -176,35 +184,35 @@ class Concept(PairedShortcut):
 
     @property
     def severity(self) -> float:
-        """The largest change of the rate of the class among the decisive tests, or 0."""
+        """The largest change in how often the class is predicted, in tests that show reliance.
+
+        The value is 0 if no test shows that the model relies on the concept.
+        """
         return max((abs(effect.change.value) for effect in self.decisive_effects), default=0.0)
 
     @property
     def is_class_of_blank(self) -> bool:
-        """Whether the model gives the class to a blank image, too."""
+        """Whether the model also predicts the concept's class for a blank image."""
         return self.region.blank_prediction == self.target
 
     @property
     def counts(self) -> tuple[int, int]:
-        """The images that have the concept, and all images among which they were counted.
-
-        These are the held-out images for a concept. For a context, they are the tested images, and
-        those count that keep their class without the object.
-        """
+        """The number of held-out images that contain the concept, and of all held-out images."""
         regions = self.region.cells_by_image
         return sum(map(bool, regions[len(regions) // 2 :])), self.region.n_held_out
 
     @property
     def sheet(self) -> Image.Image | None:
-        """The most typical cut-outs side by side, or None if there are none."""
+        """One picture of the concept's most typical examples side by side, or None without any."""
         tiles = list(map(decode_tile, self.pictures))
         return Image.fromarray(np.hstack(tiles)) if tiles else None
 
     @cached_property
     def images(self) -> list[Row]:
-        """The examined images that have the concept, or that keep the class without the object.
+        """A row for each examined image that contains the concept, with its region's coarse mask.
 
-        They have the keys of the census rows of a cue.
+        For a background, these are the images that keep their class with the object hidden. The
+        rows have the same keys as those of `Finding.images`.
         """
         images: list[Row] = []
         for member in self._list_members():
@@ -221,7 +229,7 @@ class Concept(PairedShortcut):
 
     @cached_property
     def summary(self) -> dict[str, Any]:
-        """The row in concepts.parquet, and in findings.parquet if this is a finding."""
+        """The concept's statistics as one flat row for concepts.parquet and findings.parquet."""
         n_present, n_images = self.counts
         columns: dict[str, Any] = {
             "id": self.id,
@@ -253,26 +261,33 @@ class Concept(PairedShortcut):
 
     @property
     def wording(self) -> Wording:
-        """The words from which the common sentences about it are built."""
+        """The phrases that the report's sentence templates use for a concept."""
         return CONCEPT_WORDING
 
     @property
     def carriers(self) -> list[ImageRecord]:
-        """The tested images that contain this concept or context."""
+        """The records of the tested images that contain this concept or background."""
         return list(compress(super().carriers, self.region.cells_by_image))
 
     @property
     def outcomes(self) -> Outcomes:
-        """The results of the tests that show the model's reliance."""
+        """Whether each edited image and its control image get the concept's class, by test.
+
+        Only the tests that show the model's reliance on the concept are included.
+        """
         return self._list_outcomes(effect.test for effect in self.decisive_effects)
 
     @property
     def has_direction(self) -> bool:
-        """Whether it has a direction in the space of the model's features."""
+        """Whether a concept activation vector is stored, along which images can be scored."""
         return bool(ProfileRow.read(self.profile).direction)
 
     def measure_presence(self, rows: pa.Table) -> np.ndarray | None:
-        """Score images along its direction, from halfway between its class and the others."""
+        """Score how strongly images show the concept, by projecting embeddings onto its vector.
+
+        Zero lies halfway between the median of the concept's class and that of the other classes.
+        The result is None unless the concept's class scores higher.
+        """
         direction_D = np.array(ProfileRow.read(self.profile).direction, np.float32)
         score_n, start = np.full(len(rows), np.nan), 0
         for chunk in rows["embedding"].chunks:
@@ -286,21 +301,21 @@ class Concept(PairedShortcut):
         return score_n - (own + other) / 2 if own > other else None
 
     def state(self, class_name: str) -> str:
-        """Say in one sentence that the model relies on it."""
+        """Say in a sentence that the model recognises the class by something beside the object."""
         name = self._hint
         return f"The model tells {class_name} by something{name} that is not the object."
 
     def describe(self, class_name: str) -> str:
-        """Give the results of the tests that decide about it, with their caveats."""
+        """Describe the concept's test results in sentences, followed by their caveats."""
         return " ".join([self.describe_tests(class_name), *self.list_caveats(class_name)])
 
     def describe_presence(self, class_name: str) -> tuple[str, str]:
-        """Name the images that have it, and those that lack it."""
+        """Return the phrases "with <concept>" and "without <concept>", to name image subsets."""
         name = f"{self.id}{self._hint}"
         return f"with {name}", f"without {name}"
 
     def describe_tests(self, class_name: str) -> str:
-        """State the results of the tests that decide about a concept."""
+        """Say how common the concept is, whether it is the object, and what its tests show."""
         n_present, n_images = self.counts
         sentences = [
             f"This concept{self._hint} is in {n_present} of {n_images} held-out images "
@@ -319,7 +334,7 @@ class Concept(PairedShortcut):
         return " ".join(sentences)
 
     def list_caveats(self, class_name: str) -> list[str]:
-        """List the caveats on how it was tested, such as the correction for multiple tests."""
+        """List the caveats on the concept's tests, such as the correction for multiple tests."""
         caveats = []
         if self.kind == "concept" and self.effects and not self.significant_effects:
             caveats.append("The tests are corrected for their number.")
@@ -346,44 +361,44 @@ class Concept(PairedShortcut):
 
     @property
     def _hint(self) -> str:
-        """Its name in brackets after a space, or "" without a name."""
+        """The text " (<name>, model-labelled)" for use in sentences, or "" without a name."""
         return f" ({self.name}, model-labelled)" if self.name else ""
 
     def _list_members(self) -> list[int]:
-        """Return the indices of `images` among the tested images."""
+        """Return the indices of the class's sampled images that contain the concept."""
         return [member for member, cells in enumerate(self.region.cells_by_image) if cells]
 
 
 class Context(Concept):
-    """Everything outside the objects of a class. It has only the test `alone`."""
+    """The background of a class, which is tested by classifying images with the object hidden."""
 
     @property
     def kind(self) -> str:
-        """The word `context`."""
+        """The type of shortcut, which is `context`: everything outside the object."""
         return "context"
 
     @property
     def id(self) -> str:
-        """A name such as `context-701`."""
+        """The background's identifier, such as `context-701` for class 701."""
         return f"context-{self.target}"
 
     @property
     def description(self) -> str:
-        """The context in a few words."""
+        """A short phrase that names the background in reports."""
         return "the context around the object"
 
     @property
     def wording(self) -> Wording:
-        """The words from which the common sentences about it are built."""
+        """The phrases that the report's sentence templates use for a background."""
         return CONTEXT_WORDING
 
     @property
     def counts(self) -> tuple[int, int]:
-        """The images that keep their class without the object, and all tested images."""
+        """The number of images that keep their class without the object, and of all tested ones."""
         return len(self._list_members()), len(self.region.pairs)
 
     def state(self, class_name: str) -> str:
-        """Give the rate of the class with the object hidden."""
+        """Say briefly how often the background alone gives the class, compared with a control."""
         effect = self.effects["alone"]
         return (
             f"The model tells {class_name} by the background{self._hint}. With "
@@ -392,7 +407,7 @@ class Context(Concept):
         )
 
     def describe_presence(self, class_name: str) -> tuple[str, str]:
-        """Name the images that have this background, and those that lack it."""
+        """Return phrases that name the images with and without the class's usual background."""
         name = self._hint
         return (
             f"on the usual background of {class_name}{name}",
@@ -400,7 +415,7 @@ class Context(Concept):
         )
 
     def describe_tests(self, class_name: str) -> str:
-        """State the result of the test with the object hidden."""
+        """Describe in full how often and how strongly the class is predicted without its object."""
         n_present, n_images = self.counts
         effect = self.effects["alone"]
         text = (
@@ -420,11 +435,12 @@ class Context(Concept):
         return f"{text} {TOO_FAINT}" if self.is_too_faint else text
 
     def _list_members(self) -> list[int]:
+        """Return the indices of the images that still get the class with the object hidden."""
         return sorted(pair["image"] for pair in self.region.pairs if pair["hit"])
 
 
 def separate_contexts(concepts: Sequence[Concept]) -> tuple[list[Concept], list[Concept]]:
-    """Return the contexts, and the concepts proper."""
+    """Split a list into the whole backgrounds of classes and the remaining concepts."""
     return (
         [concept for concept in concepts if isinstance(concept, Context)],
         [concept for concept in concepts if not isinstance(concept, Context)],

@@ -48,12 +48,12 @@ _ENCODER_LOCK = threading.Lock()
 
 
 def bound_context_passes(group: Group) -> int:
-    """Return the most passes that the test of a class's context can ask for."""
+    """Return an upper bound on the forward passes for testing one class's background."""
     return 2 * len(group["tried"]) + 1
 
 
 def bound_concept_passes(group: Group, n_concepts: int) -> int:
-    """Return the most passes that finding and testing a class's concepts can ask for."""
+    """Return an upper bound on the forward passes for finding and testing a class's concepts."""
     n_images = len(group["tried"])
     limits = (MAX_PAIRS["alone"], MAX_EXTENDED_PAIRS, MAX_EXTENDED_PAIRS)
     n_pairs = sum(min(limit, n_images - n_images // 2) for limit in limits)
@@ -61,7 +61,7 @@ def bound_concept_passes(group: Group, n_concepts: int) -> int:
 
 
 class ClassImages:
-    """The images of one class, and the donors and hosts of its tests, which are read on demand.
+    """The images of one class, and the images of other classes that its tests read on demand.
 
     Args:
         work: The work that reads the images.
@@ -86,7 +86,10 @@ class ClassImages:
     def plan_pairs(
         self, members: Sequence[int], limits: Mapping[str, int], *, cut_object: bool
     ) -> list[Row]:
-        """Give each tested image its own donor and host, so that the pairs are independent.
+        """Plan the pairs of an edited image and a control image that test a region of a class.
+
+        Each pair gets its own images of other classes, so that the pairs are independent: a donor,
+        which provides the control's pixels, and a host, onto which the region is pasted.
 
         Args:
             members: The indices of the images to test, in random order.
@@ -118,12 +121,16 @@ class ClassImages:
         return pairs
 
     def build_region(self, row: RegionRow, member: int) -> Tensor:
-        """Return the mask (H, W) of a concept in the image with the index `member`."""
+        """Return the pixel mask (H, W) of a concept in the class's image with index `member`."""
         cells = row.cells_by_image[member]
         return self.members[member].build_region(cells, row.grid, cut_object=row.needs_objects)
 
     def iter_pairs(self, row: RegionRow, device: torch.device = CPU) -> Iterator[ImagePair]:
-        """Build the images of each entry of a concept's `pairs` on a device."""
+        """Yield the edited image and the control image of each planned test of a concept.
+
+        The concept's region is shown on a blank image, hidden in its own image, or pasted onto an
+        image of another class.
+        """
         for pair in row.pairs:
             image_CHW, object_HW = self.members[pair["image"]]
             image_CHW = to_device(image_CHW, device)
@@ -136,9 +143,11 @@ class ClassImages:
             yield paste_region(image_CHW, region_HW, donor_CHW, host_CHW)
 
     def build_pilot_images(self, row: RegionRow, test: str) -> list[Tensor]:
-        """Apply the edit of a test to a few of the images that chose a concept.
+        """Build a few edited images for a cheap preliminary test of a concept, without controls.
 
-        There are at most `PILOT_IMAGES` images, without controls.
+        Depending on `test`, the concept's region is shown on a blank image, hidden, or pasted onto
+        an image of another class. At most `PILOT_IMAGES` images are used, all from the half on
+        which the concept was fitted.
         """
         members = [member for member in range(len(self.members) // 2) if row.cells_by_image[member]]
         # The tests take their hosts from the front of this list.
@@ -153,7 +162,10 @@ class ClassImages:
         return edited
 
     def measure_evidence_share(self, row: RegionRow) -> float:
-        """Return how much of the first pass's evidence a concept holds where it was chosen."""
+        """Return the mean fraction of an image's most salient region that a concept covers.
+
+        The mean is over the images on which the concept was fitted. It is 1 if none can be used.
+        """
         shares = []
         for member, values in enumerate(self.group["tried"][: len(self.members) // 2]):
             evidence_P = decode_cells(ImageRecord(*values).cells).flatten()
@@ -163,7 +175,7 @@ class ClassImages:
         return float(np.mean(shares)) if shares else 1.0
 
     def _read_other(self, index: int, *, without_object: bool = False) -> Tensor:
-        """Return the pixels of an image of the pool, optionally with its object painted over."""
+        """Load and cache an image of another class, optionally with its object painted over."""
         if (index, without_object) not in self._others:
             image = self.work.read_annotated(self.work.pool[index])
             pixels_CHW = image.remove_object() if without_object else image.pixels_CHW
@@ -184,7 +196,11 @@ class ClassWork(GroupWork):
     def _run_tests(
         self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[list[Row]]:
-        """Return a row's `pairs` with their outcomes, which the rest of a futile test lacks."""
+        """Classify a region's planned edited and control images, and return each pair's outcome.
+
+        A test that is unlikely to show an effect stops early, and its remaining pairs get no
+        outcome.
+        """
         return run_paired_tests(
             probe,
             row.pairs,
@@ -192,7 +208,7 @@ class ClassWork(GroupWork):
         )
 
     def _classify_blank(self, probe: ClassProbe) -> EngineCoroutine[tuple[int, float]]:
-        """Return the prediction for a blank image, and the log-odds of the probe's class in it."""
+        """Return the prediction for a blank image, and the log-odds of the tested class in it."""
         blank_1K = yield from probe.run_model(
             torch.zeros(1, *self.model.preprocessing["input_size"])
         )
@@ -212,13 +228,17 @@ class ContextWork(ClassWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each class."""
+        """The (method, name) key of the single result row that each class's background gets."""
         return [(METHOD, "context")]
 
     def compute_columns(
         self, image: ClassImages, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Test everything outside the object alone, and show the images where it does most."""
+        """Test whether the model still predicts a class when its objects are hidden.
+
+        The result row holds the outcome for each image and its control image, and thumbnails of the
+        backgrounds that give the class most strongly.
+        """
         members = range(len(image.members))
         row = RegionRow(
             grid=[1, 1],
@@ -261,15 +281,16 @@ class ConceptWork(ClassWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each concept of a class."""
+        """The (method, name) keys of a class's result rows, one for each concept."""
         return [(METHOD, f"concept {number}") for number in range(self.n_concepts)]
 
     def compute_columns(
         self, image: ClassImages, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Find all concepts of the class, and test those that are requested.
+        """Cluster a class's image regions into concepts, and test the model's reliance on each.
 
-        The tests of a concept that is the object are only planned. `PostponedTestWork` runs them.
+        The result has a row for each concept named in `facets`. The tests of a concept that lies on
+        the object are only planned. `PostponedTestWork` runs them later.
         """
         maps, cost = yield from self.compute_maps([member.pixels_CHW for member in image.members])
         components_QD = fit_components(torch.stack(maps[: len(maps) // 2]), self.n_concepts)
@@ -282,8 +303,8 @@ class ConceptWork(ClassWork):
         rows: list[Row] = []
         for facet in facets:
             number = self.expected_rows.index((METHOD, facet))
-            row = self._describe_concept(image, strength_IQhw[:, number])
-            is_hopeless = yield from _is_hopeless(probe, image, row)
+            row = self._build_concept_row(image, strength_IQhw[:, number])
+            is_hopeless = yield from _can_skip_tests(probe, image, row)
             pairs = [] if is_hopeless else (yield from self._plan_tests(probe, image, row))
             if not row.is_object:
                 pairs = yield from self._run_tests(probe, image, replace(row, pairs=pairs))
@@ -300,7 +321,7 @@ class ConceptWork(ClassWork):
         return rows
 
     def compute_maps(self, images: Sequence[Tensor]) -> EngineCoroutine[tuple[list[Tensor], Row]]:
-        """Return the feature map (D, h, w) of each image (C, H, W), and the columns of the cost."""
+        """Return each image's feature map (D, h, w), and the forward passes and seconds spent."""
         store = None if self.encoder else self.maps
         maps: list[Any] = [store.find(image_CHW) if store else None for image_CHW in images]
         missing = [index for index, map_Dhw in enumerate(maps) if map_Dhw is None]
@@ -319,11 +340,11 @@ class ConceptWork(ClassWork):
         encoder = load_encoder(self.encoder, self.model.device) if self.encoder else None
         return FeatureMapProgram(encoder)
 
-    def _describe_concept(self, images: ClassImages, strength_Ihw: Tensor) -> RegionRow:
-        """Return the regions and the sheet of a concept.
+    def _build_concept_row(self, images: ClassImages, strength_Ihw: Tensor) -> RegionRow:
+        """Build a concept's result row, with its region in each image and example thumbnails.
 
         A concept that lies mostly outside the objects is tested with the objects cut out, because
-        the cells next to an object still overlap it.
+        the grid cells next to an object still overlap it.
         """
         n_images = len(strength_Ihw)
         row = RegionRow(
@@ -365,10 +386,11 @@ class ConceptWork(ClassWork):
     def _plan_tests(
         self, probe: ClassProbe, images: ClassImages, row: RegionRow
     ) -> EngineCoroutine[list[Row]]:
-        """Return the pairs of a concept's tests, which use the held-out images that have it.
+        """Plan the edited and control images that test a concept on the held-out images.
 
-        The pilot uses the other half of the images. The size of a test therefore does not depend on
-        the tested images, and its p value and intervals stay valid.
+        A test is enlarged if a few preliminary edits of the other half of the images change
+        predictions. Its size therefore does not depend on the tested images, and its p value and
+        intervals stay valid.
         """
         n_images = len(images.members)
         tested = [member for member in range(n_images // 2, n_images) if row.cells_by_image[member]]
@@ -384,9 +406,10 @@ class ConceptWork(ClassWork):
         return images.plan_pairs(tested, limits, cut_object=row.needs_objects)
 
     def _measure_outside(self, images: ClassImages, row: RegionRow, n_chosen: int) -> float | None:
-        """Return the fraction of a concept that lies outside the objects of the first images.
+        """Return the fraction of a concept's area outside the objects in the first images.
 
-        The result is None if fewer than `MIN_PAIRS` of them, or of the donors, have annotations.
+        The result is None if fewer than `MIN_PAIRS` of these `n_chosen` images, or of the images of
+        other classes, have boxes or masks.
         """
         objects = {
             member: image.object_HW
@@ -401,8 +424,15 @@ class ConceptWork(ClassWork):
         return float(outside_IHW.sum() / region_IHW.sum()) if region_IHW.any() else None
 
 
-def _is_hopeless(probe: ClassProbe, images: ClassImages, row: RegionRow) -> EngineCoroutine[bool]:
-    """Screen a concept on the images that chose it, so that the tests of others stay valid."""
+def _can_skip_tests(
+    probe: ClassProbe, images: ClassImages, row: RegionRow
+) -> EngineCoroutine[bool]:
+    """Check cheaply whether a concept matters so little that its full tests can be skipped.
+
+    That holds if the concept covers little of the salient regions, and never gives the class when
+    it is shown on a blank image. Only the images on which it was fitted are used, so that the tests
+    on held-out images stay valid.
+    """
     if row.is_object or images.measure_evidence_share(row) >= MIN_EVIDENCE_SHARE:
         return False
     alone = images.build_pilot_images(row, "alone")

@@ -52,12 +52,12 @@ class DetectionImage:
 
     @property
     def sample(self) -> Sample:
-        """The sample of the image."""
+        """The dataset sample from which the image was decoded."""
         assert self.view.sample is not None
         return self.view.sample
 
     def mark_boxes(self, boxes_N4: np.ndarray) -> tuple[list[list[int]], Tensor]:
-        """Return boxes in pixels, as a table of annotations gives them, and their mask (H, W)."""
+        """Convert boxes from image fractions to pixels, and also return their mask (H, W)."""
         sample = self.sample
         frame = {"units": "fractions", "upright": sample.exif is not False}
         pixels_N4 = np.array(fit_boxes_to_image(boxes_N4.tolist(), frame, sample))
@@ -81,13 +81,13 @@ class DetectionWork(StepWork):
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> DetectionImage:
-        """Decode the image once for both networks."""
+        """Decode an image once, for both the classifier and the object detector."""
         return read_detection_image(self, ref)
 
     def compute_columns(
         self, image: DetectionImage, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Locate the labelled object of one image, and return the columns of a `LocatingRow`."""
+        """Detect the labelled object in one image, and return a result row with its boxes."""
         assert image.sample.label is not None
         probe = ClassProbe(self.model, image.sample.label)
         row = yield from self._locate_object(probe, image)
@@ -96,7 +96,7 @@ class DetectionWork(StepWork):
     def _locate_object(
         self, probe: ClassProbe, image: DetectionImage
     ) -> EngineCoroutine[LocatingRow]:
-        """Return the boxes of the probe's class in an image, or the reason why they are in doubt.
+        """Detect the boxes of an image's labelled object, or return why they cannot be trusted.
 
         If the model still predicts the label with the boxes hidden, the detector may have missed a
         part of the object. It then searches the edited image, and what it finds is hidden too.
@@ -128,7 +128,7 @@ class DetectionWork(StepWork):
     def _search_again(
         self, image: DetectionImage, boxes_N4: np.ndarray, min_score: float
     ) -> EngineCoroutine[np.ndarray]:
-        """Return the boxes that the detector finds outside some boxes, once these are hidden."""
+        """Grey out the known boxes, run the detector again, and return any new boxes it finds."""
         assert image.sample.label is not None
         hidden = Image.new("1", image.whole.size)
         for box in boxes_N4 * DETECTOR_SIDE:
@@ -168,7 +168,7 @@ def drop_enclosed_boxes(boxes_N4: np.ndarray) -> np.ndarray:
 
 
 def _is_new_box(box_4: np.ndarray, hidden_HW: np.ndarray) -> bool:
-    """Return whether a box is more than the detector's response to the hidden region itself."""
+    """Check whether enough of a detected box lies outside the hidden area to be a new object."""
     left, top, right, bottom = (box_4 * DETECTOR_SIDE).round().astype(int)
     inside_hw = hidden_HW[top:bottom, left:right]
     return bool(inside_hw.size) and inside_hw.mean() < MAX_HIDDEN_SHARE

@@ -53,11 +53,11 @@ class _PatchProgram(SmallBatchProgram):
     """Answers with unit features (h, w, D) for each image (3, H, W) with values from 0 to 1."""
 
     def count_tokens(self, model: Model) -> int:
-        """Count the encoder's patches."""
+        """Return the number of patch tokens per image in the encoder, for sizing batches."""
         return GRID**2
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Run the encoder on the model's device, on a few images at a time."""
+        """Compute the unit-length DINOv2 patch features (B, h, w, D) of a batch of images."""
         encoder = get_helper_network(load_encoder, DEFAULT_ENCODER, model.device)
         portions = stack_on_device(model, pieces).split(IMAGES_PER_REQUEST)
         maps_BDhw = torch.cat([encode_pixels(encoder, portion) for portion in portions])
@@ -66,21 +66,25 @@ class _PatchProgram(SmallBatchProgram):
 
 @dataclass(frozen=True, kw_only=True)
 class ForegroundWork(GroupWork):
-    """The work that finds the foregrounds of a class's `tried` and `mistakes`."""
+    """The work that segments the objects in a class's sampled and misclassified images."""
 
     forwards_per_row: ClassVar[int] = N_TRAINING_IMAGES
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each class."""
+        """The (method, name) key of the single result row that each class gets."""
         return [(METHOD, "foreground")]
 
     def measure_smallest_request(self) -> tuple[int, int]:
-        """Return the images and the tokens of a request to the encoder."""
+        """Return the size of the smallest encoder batch: its images, and the tokens per image."""
         return IMAGES_PER_REQUEST, GRID**2
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
-        """Return `foregrounds`, which ends early if the class is given up, and a few tiles."""
+        """Segment the foreground of one class's images with a linear probe on DINOv2 patches.
+
+        The result row holds each image's foreground as boxes, and a few thumbnails. The list ends
+        early if too few of the first images get a reliable mask.
+        """
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
         records = [ImageRecord(*values) for values in (*group["tried"], *group["mistakes"])]
@@ -95,12 +99,14 @@ class ForegroundWork(GroupWork):
             for member, map_hwD in zip(members, maps, strict=True):
                 probability_P = probe.predict_proba(map_hwD.flatten(0, 1).numpy())[:, 1]
                 mask_hw = build_mask(probability_P.reshape(GRID, GRID))
-                foregrounds.append(None if mask_hw is None else _describe(member, mask_hw, tiles))
+                foregrounds.append(
+                    None if mask_hw is None else _build_foreground_entry(member, mask_hw, tiles)
+                )
         row = LocatingRow(foregrounds=foregrounds, pictures=tiles)
         return [row.to_columns() | {"evaluations": 0}]
 
     def _fit_probe(self, records: Sequence[ImageRecord]) -> EngineCoroutine[Any]:
-        """Return a logistic regression whose class 1 is a patch from the centre."""
+        """Fit a logistic regression that tells central patches (object) from corner patches."""
         from sklearn.linear_model import LogisticRegression  # The driver need not wait for this.
 
         shifts_I2 = np.random.default_rng(0).integers(GRID, size=(len(records), 2))
@@ -123,11 +129,12 @@ class ForegroundWork(GroupWork):
         return probe.fit(torch.cat(patches).numpy(), np.repeat([0, 1], len(patches[0])))
 
     def _read(self, record: ImageRecord) -> DetectionImage:
+        """Load an image both as the classifier's input and as an uncropped picture."""
         return read_detection_image(self, self.find_ref(record))
 
 
 def build_mask(probability_hw: np.ndarray) -> np.ndarray | None:
-    """Return the patches to hide, with a margin of one patch, or None if the probe is unsure."""
+    """Turn patch probabilities into an object mask with a one-patch margin, or None if unsure."""
     low, high = UNSURE_RANGE
     is_unsure_hw = (probability_hw > low) & (probability_hw < high)
     if is_unsure_hw.mean() > MAX_UNSURE_SHARE or probability_hw.max() < high:
@@ -137,14 +144,20 @@ def build_mask(probability_hw: np.ndarray) -> np.ndarray | None:
 
 
 def convert_to_boxes(mask_hw: np.ndarray) -> np.ndarray:
-    """Return a box (N, 4), in fractions of the image, for each run of patches in a row."""
+    """Convert a mask to boxes (N, 4) in image fractions, one per horizontal run of patches."""
     rows, columns = np.nonzero(np.diff(mask_hw, axis=1, prepend=False, append=False))
     boxes_N4 = np.stack([columns[::2], rows[::2], columns[1::2], rows[::2] + 1], axis=1)
     return boxes_N4 / np.tile(mask_hw.shape[::-1], 2)
 
 
-def _describe(image: DetectionImage, mask_hw: np.ndarray, tiles: list[str]) -> Row | None:
-    """Return an entry of `FOREGROUND_TYPE`, and add a tile if the image can be tested."""
+def _build_foreground_entry(
+    image: DetectionImage, mask_hw: np.ndarray, tiles: list[str]
+) -> Row | None:
+    """Convert a foreground mask to pixel boxes and the fraction of the input that they cover.
+
+    A thumbnail is appended to `tiles` if enough background is left for a test. The result is None
+    if the foreground lies outside the model's input.
+    """
     try:
         boxes, object_HW = image.mark_boxes(convert_to_boxes(mask_hw))
     except ValueError:  # The foreground lies outside the model's input.
@@ -156,4 +169,5 @@ def _describe(image: DetectionImage, mask_hw: np.ndarray, tiles: list[str]) -> R
 
 
 def _to_pixels(image: DetectionImage) -> Tensor:
+    """Convert the uncropped image to an RGB tensor from 0 to 1 at the encoder's input size."""
     return to_tensor(image.whole.convert("RGB").resize([ENCODER_SIDE_PIXELS] * 2))

@@ -60,7 +60,10 @@ _UNREADABLE = "which the detector cannot read"
 
 
 def convert_to_phrase(class_name: str) -> str:
-    """Return the words of a name such as `001.Black_footed_Albatross` or `tench, Tinca tinca`."""
+    """Turn a class name such as `001.Black_footed_Albatross` into plain lower-case words.
+
+    Of a list of synonyms, such as `tench, Tinca tinca`, only the first is kept.
+    """
     spaced = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", class_name.partition(",")[0])
     return " ".join(re.findall(r"[^\W\d_]+", spaced)).lower()
 
@@ -73,9 +76,10 @@ def names_an_object(phrase: str) -> bool:
 
 
 def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
-    """Return why the detector cannot be asked for a phrase, or None if it can.
+    """Return why a phrase is unfit as the object detector's prompt for some images, or None.
 
-    The columns of the log-odds are the phrase, `MEANINGLESS_WORDS` and `UNSUITABLE_IMAGES`.
+    `logits_IT` holds an image-text model's log-odds for each image. Its columns are the phrase,
+    `MEANINGLESS_WORDS` and `UNSUITABLE_IMAGES`.
     """
     match_I1, meaningless_IT, unsuitable_IT = np.hsplit(logits_IT, [1, 1 + len(MEANINGLESS_WORDS)])
     unsuitable_T = np.median(unsuitable_IT, 0)
@@ -88,7 +92,10 @@ def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
 
 
 def may_need_another_phrase(problem: str | None) -> bool:
-    """Check whether a class has no boxes for another reason than the kind of its images."""
+    """Check whether another detector prompt might help a class whose objects were not located.
+
+    It cannot help if the detector is unable to read the images at all, as with X-rays.
+    """
     return problem is not None and _UNREADABLE not in problem
 
 
@@ -110,13 +117,13 @@ class PhraseWork(GroupWork):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each class."""
+        """The (method, name) key of the single result row that each class gets."""
         return [(METHOD, "phrase")]
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
     ) -> PhraseCheck:
-        """Read the images of the class that `ref` represents."""
+        """Load a few images of one class, together with the detector prompt to check on them."""
         group = self.groups[ref.shard, ref.key]
         refs = (self.refs[shard, key] for shard, key, *_ in group["tried"])
         images = [read_detection_image(self, member).whole for member in refs]
@@ -125,7 +132,10 @@ class PhraseWork(GroupWork):
     def compute_columns(
         self, image: PhraseCheck, facets: Sequence[str]
     ) -> EngineCoroutine[list[Row]]:
-        """Return `object_error`, which is None if the detector can be asked for the phrase."""
+        """Check with an image-text model that a class's detector prompt describes its images.
+
+        The result row holds the reason why the prompt cannot be used, or None.
+        """
         _, phrase, images = image
         texts = [f"a photo of a {words.lower()}." for words in (phrase, *MEANINGLESS_WORDS)]
         logits_IT = yield from match_texts(

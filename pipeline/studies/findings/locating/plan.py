@@ -61,7 +61,7 @@ class ObjectSearch:
     def locate_sample(
         self, shuffled: Sequence[ImageRecord], class_names: Sequence[str], image_side: float
     ) -> None:
-        """Locate the objects of a random sample of each class whose name allows it."""
+        """Detect the objects in a random sample of each class, with its name as the prompt."""
         samples = _sample_classes(shuffled, MAX_LOCATED_IMAGES)
         self.located["problem"] = self._find_general_problem(bool(samples), image_side)
         if self.located["problem"]:
@@ -81,7 +81,7 @@ class ObjectSearch:
     def locate_foregrounds(
         self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
     ) -> None:
-        """Look for the foregrounds of the classes for which the detector's boxes do not suffice."""
+        """Segment the foregrounds of the classes that have too few usable detected boxes."""
         groups = self._plan_foregrounds(shuffled, mistakes)
         if not groups or (len(groups) == 1 and not self.located["objects"]):
             return
@@ -103,14 +103,14 @@ class ObjectSearch:
             self.located.update(objects={}, mistakes={})
 
     def _count_testable(self) -> Counter[int]:
-        """Count the images of each label whose object leaves enough context."""
+        """Count, by label, the images whose located object leaves enough background for a test."""
         entries = self.located["objects"].values()
         return Counter(entry["label"] for entry in entries if entry["share"] < MAX_OBJECT_SHARE)
 
     def _plan_foregrounds(
         self, shuffled: Sequence[ImageRecord], mistakes: Sequence[ImageRecord]
     ) -> list[Group]:
-        """Return a sample of each such class, and its mistakes outside that sample."""
+        """Choose sampled and misclassified images to segment, for classes with too few boxes."""
         n_testable = self._count_testable()
         samples = _sample_classes(shuffled, MAX_CLASS_IMAGES)
         wrong = _sample_classes(mistakes, MAX_EXAMINED_MISTAKES)
@@ -127,7 +127,10 @@ class ObjectSearch:
         ]
 
     def _accept_foregrounds(self, group: Group, foregrounds: Sequence[Any]) -> None:
-        """Store the foregrounds of a class if they are trusted and do better than the boxes."""
+        """Replace a class's detected boxes by its segmented foregrounds, if these are reliable.
+
+        The boxes are kept if they leave more images with enough background for a test.
+        """
         label, n_sampled = group["predicted"], len(group["tried"])
         shares = [entry["share"] for entry in foregrounds[:n_sampled] if entry]
         if len(shares) < MIN_FOUND_SHARE * n_sampled:
@@ -148,7 +151,7 @@ class ObjectSearch:
                 found[format_image_id(*image[:2])] = LocatedObject(label=label, **entry)
 
     def _add_problem(self, group: Group, problem: str) -> None:
-        """Append a reason to that for which the detector has given a class no boxes, if any."""
+        """Append a sentence to any recorded reason why a class has no object boxes."""
         if first := self.located["classes"][group["name"]]["problem"] or self.located["problem"]:
             self._reject_class(group["predicted"], f"{first} {problem}")
 
@@ -165,7 +168,10 @@ class ObjectSearch:
 
     @property
     def _phrases(self) -> dict[int, str]:
-        """The phrase of each class that the detector has no problem with so far."""
+        """The object detector's text prompt for each class that is still in use, by label.
+
+        Rejected classes, and classes whose foregrounds were segmented instead, are left out.
+        """
         classes = self.located["classes"].items()
         return {
             int(label): entry["phrase"]
@@ -174,7 +180,7 @@ class ObjectSearch:
         }
 
     def _run_step(self, step: str, images: Sequence[ImageRecord], step_file: str) -> None:
-        """Run a step whose failure does not end the audit, and note one of its errors.
+        """Run an object-locating step on the workers, and record an error instead of raising it.
 
         A worker may be unable to download a network that the driver has.
         """
@@ -186,17 +192,20 @@ class ObjectSearch:
         )
 
     def _reject_class(self, label: int, problem: str) -> None:
-        """Record why a class gets no boxes."""
+        """Exclude a class from object detection, and record the reason."""
         self.located["classes"][str(label)]["problem"] = problem
 
     def _has_two_classes(self) -> bool:
-        """Return whether a test is still possible. A class that is left alone is rejected too."""
+        """Check that at least two classes remain for detection, and reject a sole remaining class.
+
+        A background test needs the objects of a second class for its control images.
+        """
         if len(self._phrases) == 1:
             self._reject_class(next(iter(self._phrases)), _NO_CONTROL)
         return bool(self._phrases)
 
     def _find_general_problem(self, has_labels: bool, image_side: float) -> str | None:
-        """Return a reason that applies to all classes, and is known without any download."""
+        """Return why no object can be detected (disabled, no labels, tiny images), or None."""
         if not self.options.detector or not self.options.image_text_model:
             return "The search for objects is switched off."
         if not has_labels:
@@ -206,7 +215,10 @@ class ObjectSearch:
         return None
 
     def _prepare_networks(self) -> str | None:
-        """Download both networks and check the phrases' length, or return why a download fails."""
+        """Load the detector and the image-text model, and return an error message if that fails.
+
+        Classes whose prompt is too long for the detector are rejected.
+        """
         try:
             load_network("image_text_model", str(self.options.image_text_model))
             self._reject_long_phrases(load_network("detector", str(self.options.detector)))
@@ -219,7 +231,7 @@ class ObjectSearch:
         return None
 
     def _reject_long_phrases(self, detector: Network) -> None:
-        """Reject the classes whose phrase would be cut, because its noun usually comes last."""
+        """Reject the classes whose detector prompt would be truncated, and so lose its noun."""
         for label, phrase in self._phrases.items():
             if n_tokens := count_excess_tokens(detector, phrase):
                 problem = f"The phrase {phrase!r} is too long for the detector."
@@ -229,7 +241,10 @@ class ObjectSearch:
     def _choose_phrases(
         self, samples: Mapping[int, Sequence[ImageRecord]], class_names: Sequence[str]
     ) -> None:
-        """Give each class the user's phrase or its own name, and reject the hopeless classes."""
+        """Choose each class's detector prompt: the user's phrase, or else the class's name.
+
+        A class is rejected if it has too few images, or if its prompt names no object.
+        """
         phrases = dict(enumerate(map(convert_to_phrase, class_names)))
         for name, phrase in self.options.phrases.items():
             labels = find_model_classes(str(name), class_names)
@@ -245,7 +260,7 @@ class ObjectSearch:
                 self._reject_class(label, "The name of the class does not say what the object is.")
 
     def _check_phrases(self, samples: Mapping[int, Sequence[ImageRecord]]) -> None:
-        """Reject the classes whose phrase does not describe their images."""
+        """Reject the classes whose images an image-text model cannot match to their prompt."""
         groups = [
             {
                 "name": str(label),
@@ -269,7 +284,7 @@ class ObjectSearch:
     def _detect_and_reject_unreliable_classes(
         self, samples: Mapping[int, Sequence[ImageRecord]]
     ) -> None:
-        """Store the boxes of each class whose detection rate reaches `MIN_FOUND_SHARE`."""
+        """Run the object detector, and keep the boxes of classes where it succeeds often enough."""
         phrases = self._phrases  # Both rounds get the same phrases, so that they share their rows.
         rounds = [(MAX_LOCATED_IMAGES, MIN_FOUND_SHARE)]
         if any(len(samples[label]) >= 2 * N_PILOT_IMAGES for label in phrases):
@@ -295,7 +310,10 @@ class ObjectSearch:
     def _detect(
         self, step: str, images: Sequence[ImageRecord], phrases: Mapping[int, str]
     ) -> dict[str, LocatedObject]:
-        """Return the label, the boxes and their share for each image whose object is found."""
+        """Run the object detector, and return the label, boxes and covered area by image ID.
+
+        Images whose object is not found are left out.
+        """
         if not images:
             return {}
         step_file = self.runner.write_step_file(detector=self.options.detector, phrases=phrases)
@@ -317,7 +335,7 @@ class ObjectSearch:
 def _sample_classes(
     shuffled: Sequence[ImageRecord], limit: int
 ) -> defaultdict[int, list[ImageRecord]]:
-    """Return the first images of each label."""
+    """Group shuffled images by label, and keep at most `limit` images of each label."""
     samples = defaultdict[int, list[ImageRecord]](list)
     for image in shuffled:
         if image.label is not None and len(samples[image.label]) < limit:
@@ -328,7 +346,7 @@ def _sample_classes(
 def attach_objects(
     images: Sequence[ImageRecord], objects: Mapping[str, LocatedObject]
 ) -> list[ImageRecord]:
-    """Return the images, with the `object_share` of those that are among the located objects."""
+    """Return the image records, with each located object's fraction of the image filled in."""
     entries = (objects.get(format_image_id(image.shard, image.key)) for image in images)
     return [
         image._replace(object_share=entry["share"]) if entry else image
@@ -337,6 +355,6 @@ def attach_objects(
 
 
 def build_step_input(objects: Mapping[str, LocatedObject]) -> dict[str, Any]:
-    """Return the entry of a step's file from which `ObjectLocator` gets the boxes, if any."""
+    """Return the located boxes by image ID, as an entry for the workers' JSON input, if any."""
     boxes = {image: entry["boxes"] for image, entry in objects.items()}
     return {"located": boxes} if boxes else {}

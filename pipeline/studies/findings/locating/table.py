@@ -16,7 +16,7 @@ HASH_FILE = "findings/located_boxes.sha256"
 
 
 def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequence[str]) -> None:
-    """Write one line for each box, unless the user has changed the existing table."""
+    """Write the detected object boxes to a CSV file, unless the user has edited that file."""
     records = [
         dict(
             zip(COLUMNS, [_get_key(image), _get_class_name(entry, class_names), *box], strict=True)
@@ -39,7 +39,7 @@ def save_box_table(run: Storage, located: Mapping[str, Any], class_names: Sequen
 
 
 def _get_key(image_id: str) -> str:
-    """Return the key of an image, which the reader of boxes takes as the end of its path."""
+    """Return the key from an image ID "<shard><tab><key>", for the CSV file's path column."""
     return image_id.partition("\t")[2]
 
 

@@ -47,7 +47,10 @@ class InspectionProgram(SmallBatchProgram):
     """An engine program that answers with an `Inspection` for each image (C, H, W)."""
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
-        """Run the model forwards, and only its last layers backwards."""
+        """Compute each image's logits, features, last feature map and class activation map.
+
+        The model runs forwards, and only its last layers run backwards.
+        """
         images_BCHW = stack_on_device(model, pieces).to(model.dtype)
         outputs = [to_host(output.float()) for output in _inspect(model, images_BCHW)]
         spent(len(images_BCHW))
@@ -65,14 +68,14 @@ class FeatureMapProgram(SmallBatchProgram):
     encoder: nn.Module | None = None
 
     def count_tokens(self, model: Model) -> int:
-        """Count the input of whichever network gives the features."""
+        """Return one image's size in tokens for the encoder or the classifier, to size batches."""
         encoder: Any = self.encoder
         if encoder is None:
             return super().count_tokens(model)
         return count_input_tokens(max(encoder.pretrained_cfg["input_size"]))
 
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> Tensor:
-        """Return the feature maps with at most `MAX_CELLS_PER_SIDE` cells per side, on the CPU."""
+        """Compute a batch's feature maps, pooled to at most `MAX_CELLS_PER_SIDE`, on the CPU."""
         images_BCHW = stack_on_device(model, pieces)
         if self.encoder is None:
             _, _, maps_BDhw, _ = _inspect(model, images_BCHW.to(model.dtype))
@@ -93,7 +96,7 @@ def coarsen_maps(maps: Tensor) -> Tensor:
 
 
 def has_feature_map(model: Model) -> bool:
-    """Check whether `InspectionProgram` works for a model. This runs the model once.
+    """Check whether a model exposes a usable spatial feature map, by running it once.
 
     Returns:
         False for a model that exposes no layers, no gradients or only a tiny feature map.
@@ -127,12 +130,15 @@ def load_encoder(
 
 
 def _inspect(model: Model, images_BCHW: Tensor) -> tuple[Tensor, Tensor, Tensor, Tensor]:
-    """Return the fields of `Inspection` for a batch."""
+    """Return a batch's logits, head features, last feature maps and gradient-times-map heatmaps."""
     feature_map = model.feature_map
     outputs: list[Tensor] = []
 
     def start_graph(layer: nn.Module, inputs: Any, output: Tensor) -> Tensor:
-        """Make the feature map the first tensor with a gradient. Later layers may overwrite it."""
+        """Record the layer's output in a forward hook, and start the autograd graph there.
+
+        The hook returns a copy, because later layers may overwrite their input.
+        """
         outputs.append(output.detach().requires_grad_())
         return outputs[-1].clone()
 

@@ -12,15 +12,15 @@ BASE_WIDTH_FACTOR = 2
 
 @lru_cache(maxsize=1)
 def get_helper_network(load: Callable[..., Any], *arguments: Hashable) -> Any:
-    """Return `load(*arguments)`. Only the last network is kept, because a step needs only one."""
+    """Load an auxiliary network, such as the detector, and cache only the most recent one."""
     return load(*arguments)
 
 
 def release_helper_network() -> None:
-    """Free the memory of the network that was used last."""
+    """Drop the cached auxiliary network, such as the detector, to free its memory."""
     get_helper_network.cache_clear()
 
 
 def count_input_tokens(side: int) -> int:
-    """Count the tokens of the batch budget that a square image takes."""
+    """Convert a square image's size to tokens, the unit in which batch sizes are limited."""
     return max(1, side * side // PIXELS_PER_TOKEN)

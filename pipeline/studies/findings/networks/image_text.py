@@ -49,7 +49,7 @@ class Network(NamedTuple):
 
 
 def load_network(setting: str, name: str, device: torch.device | str = "cpu") -> Network:
-    """Load the network that one of the settings in `MODEL_TYPES` names.
+    """Load the OWL-ViT detector or the SigLIP image-text model, with its tokenizer.
 
     Raises:
         UsageError: If a package is missing, the download fails, or the architecture is another.
@@ -77,7 +77,7 @@ def count_excess_tokens(detector: Network, phrase: str) -> int:
 
 
 def detect_objects(name: str, image: Image.Image, phrase: str) -> EngineCoroutine[np.ndarray]:
-    """Search an image for a phrase. The result is cached on disk by the image's content.
+    """Detect the objects that a text prompt names in an image with OWL-ViT, cached on disk.
 
     Returns:
         A row for each candidate: its score from 0 to 1, and its left, top, right and bottom edges
@@ -106,7 +106,7 @@ def _run_cached(
     rows: Sequence[Any],
     keys: Sequence[Sequence[bytes]],
 ) -> EngineCoroutine[list[np.ndarray]]:
-    """Return the result of each row, and run the program only on those that are not cached."""
+    """Return a network's output for each input, and compute only those not in the disk cache."""
     keys = [_build_cache_key(kind, program.name, key) for key in keys]
     results: list[Any] = [_results.read(key) for key in keys]
     if missing := [index for index, result in enumerate(results) if result is None]:
@@ -124,12 +124,12 @@ class _DetectionProgram(SmallBatchProgram):
     name: str
 
     def count_tokens(self, model: Model) -> int:
-        """Count the detector's input, whatever the size of the audited model's is."""
+        """Return one image's size in tokens for the object detector, to size batches."""
         return BASE_WIDTH_FACTOR * count_input_tokens(DETECTOR_SIDE)
 
     @torch.inference_mode()
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
-        """Return the scored boxes of each row."""
+        """Run OWL-ViT on a batch of (image, prompt) pairs, and return each image's scored boxes."""
         network = get_helper_network(load_network, "detector", self.name, model.device)
         module = network.module
         images, phrases = zip(*(row for piece in pieces for row in piece), strict=True)
@@ -153,12 +153,12 @@ class _MatchProgram(SmallBatchProgram):
     texts: tuple[str, ...]
 
     def count_tokens(self, model: Model) -> int:
-        """Count the input of the default model, which reads 224 pixels."""
+        """Return one 224-pixel image's size in tokens for the image-text model, to size batches."""
         return BASE_WIDTH_FACTOR * count_input_tokens(224)
 
     @torch.inference_mode()
     def launch(self, model: Model, pieces: list[ObjectRows], spent: ForwardCounter) -> list[Any]:
-        """Return the log-odds of all texts for each row."""
+        """Run SigLIP on a batch of images, and return each image's log-odds for every text."""
         network = get_helper_network(load_network, "image_text_model", self.name, model.device)
         module = network.module
         side = module.config.vision_config.image_size
@@ -191,7 +191,7 @@ def _embed_texts(name: str, network: Network, texts: Sequence[str]) -> Tensor:
 
 
 def _resize(image: Image.Image, side: int) -> np.ndarray:
-    """Return the pixels of an image that is squashed into a square, as both networks expect."""
+    """Resize an image to a square array without cropping, as OWL-ViT and SigLIP expect."""
     return np.array(image.resize((side, side), Image.Resampling.BICUBIC))
 
 

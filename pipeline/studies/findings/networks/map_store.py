@@ -27,7 +27,10 @@ class MapStore:
         self._lock = threading.Lock()
 
     def offer(self, image_CHW: Tensor, map_Dhw: Tensor, place: int) -> None:
-        """Keep a map if its image's place in the random order is among the first seen so far."""
+        """Cache an image's feature map on disk if the image comes early in the shuffled order.
+
+        `place` is the image's sort key, which must be among the `MAX_KEPT_MAPS` lowest seen so far.
+        """
         with self._lock:
             if len(self._negated_places) < MAX_KEPT_MAPS:
                 heapq.heappush(self._negated_places, -place)
@@ -36,9 +39,10 @@ class MapStore:
         _feature_maps.write(self._build_key(image_CHW), map_Dhw.contiguous().numpy())
 
     def find(self, image_CHW: Tensor) -> Tensor | None:
-        """Return the map (D, h, w) of an image, if a worker on this machine has kept it."""
+        """Return an image's cached feature map (D, h, w), or None if this machine has none."""
         map_Dhw = _feature_maps.read(self._build_key(image_CHW))
         return None if map_Dhw is None else torch.from_numpy(map_Dhw)
 
     def _build_key(self, image_CHW: Tensor) -> list[bytes]:
+        """Build the cache key of an image from the model's identity and the image's pixels."""
         return [self._identity, image_CHW.numpy().tobytes()]

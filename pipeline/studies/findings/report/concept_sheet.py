@@ -18,7 +18,7 @@ _TEMPLATE = Path(__file__).with_suffix(".html")
 def build_concept_sheet(
     stored: StoredFindings, concept: Concept, *, has_images: bool
 ) -> dict[str, Any]:
-    """Return the values of the macro `concept_sheet`."""
+    """Collect the text, thumbnails and test results that the report shows for a concept."""
     rows = [[test, *format_effect(effect)] for test, effect in concept.effects.items()]
     class_name = stored.quote_class(concept.target)
     statement = concept.describe_tests(class_name)
@@ -36,7 +36,7 @@ class ConceptSheet(Sheet[Concept]):
     """Shows the cut-outs and the tests of a concept."""
 
     def render(self, gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML for the report."""
+        """Render a concept's example regions and test results as HTML for the report."""
         sheet = build_concept_sheet(self.stored, self.finding, has_images=has_images)
         return render_template(_TEMPLATE, statement="", concepts=[sheet])
 
@@ -45,7 +45,7 @@ class ContextSheet(Sheet[Concept]):
     """Shows a context, and the concepts within it."""
 
     def render(self, gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML for the report."""
+        """Render the test results of a class's background, and of the concepts in it, as HTML."""
         stored, context, class_name = self.stored, self.finding, self.class_name
         parts = [
             part
@@ -64,7 +64,7 @@ class ContextSheet(Sheet[Concept]):
 
 
 def format_effect(effect: Effect) -> list[str]:
-    """Format the result of one test, with a cell for each of the `EFFECT_HEADINGS`."""
+    """Format one test as table cells: images, edited and control rates, difference, log-odds."""
     return [
         str(effect.n),
         format_percent(effect.rate),

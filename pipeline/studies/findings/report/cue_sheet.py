@@ -23,27 +23,27 @@ _RowWithRegion = tuple[Mapping[str, Any], Any]
 
 
 class CueSheet(Sheet[Finding]):
-    """Shows a cue, the images that have it, its trial and its cures."""
+    """Shows a mark, tint, position or pattern, with its images, its test and corrected errors."""
 
     @property
     def gallery_images(self) -> Sequence[Row]:
-        """The images that have the cue."""
+        """The rows of the images that have this mark, tint or other cue, as a gallery filter."""
         return self.finding.images
 
     @property
     def linked_images(self) -> Sequence[Row]:
-        """The images on the sheet."""
+        """The rows of the example images that this shortcut's part of the report links to."""
         shown = (*_select_cue_images(self.finding), *_select_cured_images(self.finding))
         return [row for row, _ in shown]
 
     def draw_examples(self) -> list[np.ndarray]:
-        """Return images with the cue, dimmed outside it."""
+        """Return example images with the shortcut, such as a mark, dimmed outside its region."""
         assert self.stored.image_reader is not None
         shown = _highlight_regions(_select_cue_images(self.finding), self.stored.image_reader)
         return [pixels_HWC for _, pixels_HWC in shown]
 
     def render(self, gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML for the report."""
+        """Render the test results and example images of a mark, tint or other cue as HTML."""
         finding, image_reader = self.finding, self.stored.image_reader
         sheet = finding.summary | {
             "class_name": self.class_name,
@@ -60,7 +60,7 @@ class CueSheet(Sheet[Finding]):
 
 
 def _build_sheet_images(finding: Finding, image_reader: RunImageReader) -> dict[str, Any]:
-    """Return the encoded images that the report shows for a finding, by their template names."""
+    """Return the encoded example images that the report shows for a shortcut, by template name."""
     trial = finding.trial
     classes_before = [
         quote_class_name(image_reader.format_class(prediction))
@@ -76,7 +76,7 @@ def _build_sheet_images(finding: Finding, image_reader: RunImageReader) -> dict[
 
 
 def _select_cue_images(finding: Finding) -> list[_RowWithRegion]:
-    """Return the first images that have the cue, each with the cue's region."""
+    """Return the first few images that have a shortcut, such as a mark, each with its region."""
     return [(row, row["cells"]) for row in finding.images[:MAX_IMAGES_PER_FINDING]]
 
 
@@ -108,7 +108,10 @@ def _build_tiles(
 def _highlight_regions(
     images: Sequence[_RowWithRegion], image_reader: RunImageReader
 ) -> Iterator[tuple[Mapping[str, Any], np.ndarray]]:
-    """Yield each readable image's row and its uint8 pixels, dimmed outside its region."""
+    """Load images, and yield each one's row and its uint8 pixels, dimmed outside its region.
+
+    Images that cannot be read are skipped.
+    """
     for row, cells_P in images[:MAX_IMAGES_PER_FINDING]:
         if not image_reader.try_read(row["shard"], row["key"]):
             continue

@@ -16,7 +16,11 @@ MAX_TILES = 16
 
 
 def draw_hidden_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, str]]:
-    """Return the `image`, `key` and `class_name` of each tile. Located boxes have another sheet."""
+    """Draw thumbnails with the annotated object hidden, so that users can check their annotations.
+
+    Each entry has an `image`, a `key` and a `class_name`. The list is empty if a detector has found
+    the boxes, because the report shows those elsewhere.
+    """
     reader = stored.image_reader
     rows = [] if "located" in stored.manifest else _sample_rows(stored)
     if reader is None or not rows:
@@ -42,7 +46,7 @@ def draw_hidden_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, s
 
 
 def _sample_rows(stored: StoredFindings) -> list[tuple[int, dict[str, Any]]]:
-    """Take random rows from the classes in turn, first from those with a finding or a problem."""
+    """Sample annotated images evenly by class, preferring classes with a shortcut or problem."""
     urgent = {finding.target for finding in stored.findings}
     urgent.update(map(int, stored.manifest.get("object_problems", {})))
     rows_by_class = group_annotated_rows(stored.evidence)

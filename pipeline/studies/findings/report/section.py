@@ -42,7 +42,7 @@ def build_section(
     gallery_size: int,
     linked_images: object = (),
 ) -> Section:
-    """Render the findings, the concepts of each class, and the limits of the search.
+    """Render the report's HTML section on shortcuts, concepts and the limits of the search.
 
     If there are findings, the section comes first. A `gallery_size` of 0 leaves out all images.
     `linked_images` is unused, because the section has no gallery of its own.
@@ -137,11 +137,12 @@ def build_tracker_samples(stored: StoredFindings, limit: int) -> Iterator[dict[s
 
 
 def _open_sheet(stored: StoredFindings, finding: Shortcut) -> Sheet:
+    """Return the object that renders a shortcut in the report, chosen by the shortcut's type."""
     return _SHEETS.get(type(finding), Sheet)(stored, finding)
 
 
 def _list_located_objects(run: RunDir, stored: StoredFindings) -> list[dict[str, Any]]:
-    """Return a sheet of boxes for each class whose objects were sought. Findings come first."""
+    """Collect thumbnails of each class's detected objects, classes with shortcuts first."""
     rows = read_step_rows(run, stored.manifest, "objects")
     tiles = defaultdict[int, list[str]](list)
     for row in map(LocatingRow.read, rows.sort_by("key").to_pylist()):
@@ -163,7 +164,7 @@ def _list_located_objects(run: RunDir, stored: StoredFindings) -> list[dict[str,
 
 
 def _group_concepts_by_class(stored: StoredFindings) -> list[list[Concept]]:
-    """Return the concepts of each class. Findings and suspicious concepts come first."""
+    """Group the concepts by class, with the classes that have shortcuts or suspects first."""
     classes_with_findings = {finding.target for finding in stored.findings}
     concepts_by_class: dict[int, list[Concept]] = {}
     for concept in sorted(

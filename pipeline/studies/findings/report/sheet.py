@@ -29,16 +29,16 @@ class Sheet(Generic[_Shortcut]):
 
     @property
     def gallery_images(self) -> Sequence[Row]:
-        """The images that the report's gallery offers as a filter."""
+        """The images with this shortcut, as a filter for the report's gallery. Empty by default."""
         return ()
 
     @property
     def linked_images(self) -> Sequence[Row]:
-        """The images of the gallery to which the sheet links."""
+        """The gallery images that this shortcut's report entry links to. Empty by default."""
         return ()
 
     def render(self, gallery_link: str, *, has_images: bool) -> str:
-        """Return the HTML for the report."""
+        """Render a shortcut's description and example thumbnails as HTML for the report."""
         return render_template(
             Path(__file__).with_suffix(".html"),
             id=self.finding.id,

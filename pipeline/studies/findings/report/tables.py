@@ -36,7 +36,7 @@ misclassified: How many of the images that wrongly get this prediction have the 
 
 
 def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
-    """Describe a cue, a concept or a context as one row of a summary file.
+    """Describe a shortcut or a concept as one flat row of a summary file.
 
     Returns:
         Its `summary`, with the name of its class and a `statement` in words.
@@ -46,7 +46,7 @@ def build_record(stored: StoredFindings, finding: AnyFinding) -> dict[str, Any]:
 
 
 def build_cue_table(stored: StoredFindings) -> Table:
-    """Tabulate the cues that are findings."""
+    """Tabulate the marks, tints, positions and patterns that the model was found to rely on."""
     records = [build_record(stored, cue) for cue in stored.cues]
     cells = [
         [
@@ -88,7 +88,7 @@ def build_context_table(stored: StoredFindings) -> Table:
 
 
 def describe_context_table(stored: StoredFindings) -> str:
-    """Explain the control and the rule behind the table of `build_context_table`."""
+    """Write the caption of the table of background tests, explaining its control and criteria."""
     text = (
         f"{CONTEXT_EXPLANATION} A class is a finding if it is predicted clearly more often than "
         "with the control. The strength compares the change of log-odds with the change that whole "
@@ -108,7 +108,7 @@ def describe_context_table(stored: StoredFindings) -> str:
 
 
 def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], title: str) -> Table:
-    """Tabulate concepts with the difference that each test makes to the rate of their class."""
+    """Tabulate concepts with how much each edit changes how often their class is predicted."""
     cells = [
         [
             concept.id,
@@ -130,7 +130,7 @@ def build_concept_table(stored: StoredFindings, concepts: Sequence[Concept], tit
 
 
 def build_outside_table(stored: StoredFindings, confidence: float) -> Table:
-    """Tabulate the fraction of the evidence that lies outside the objects, by predicted class.
+    """Tabulate the fraction of the salient region outside the object, by predicted class.
 
     The table has no rows without boxes or masks.
     """

@@ -19,13 +19,17 @@ SEARCH_OPTIONS = (
 
 
 def select_changed_options(options: FindingsOptions) -> dict[str, Any]:
-    """Return those `SEARCH_OPTIONS` that differ from their defaults."""
+    """Return the options that affect a search's results and differ from their defaults."""
     values, defaults = asdict(options), asdict(FindingsOptions())
     return {name: values[name] for name in SEARCH_OPTIONS if values[name] != defaults[name]}
 
 
 def inherit_options(options: FindingsOptions, previous: Mapping[str, Any]) -> FindingsOptions:
-    """Complete options that mark concepts, because the IDs are those of the previous search."""
+    """Reuse the previous search's options if the user declares concepts as object or context.
+
+    The concept IDs that the user gives are valid only with those options. Options that differ from
+    their defaults are kept.
+    """
     if options.objects is None and options.context is None:
         return options
     values = {**asdict(options), **previous, **select_changed_options(options)}
@@ -61,7 +65,10 @@ def build_step_settings(settings: Mapping[str, Any], options: FindingsOptions) -
 def update_marks(
     marks: Mapping[str, str], options: FindingsOptions, ids: set[str]
 ) -> dict[str, str]:
-    """Replace the marks of each role that the options list. An unknown ID raises UsageError."""
+    """Update the user's labelling of concept IDs as object or context from the options.
+
+    A list in the options replaces all earlier IDs of its role. An unknown ID raises UsageError.
+    """
     updated = dict(marks)
     for name, role, listed in (
         ("objects", "object", options.objects),

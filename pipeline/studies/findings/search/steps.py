@@ -103,7 +103,7 @@ def compute_findings(
     steps: Sequence[Step] | None = None,
     located: Located | None = None,
 ) -> None:
-    """Compute the missing rows of all steps, and write the manifest that `load_findings` reads.
+    """Run or resume the whole search for a classifier's shortcuts, and store its results.
 
     No stored orders are needed. A step is skipped if it has too few images. Finally, the rows that
     the new rows replace are deleted.
@@ -170,7 +170,7 @@ class Search:
 
     def classify_images(self) -> None:
         """Run the model on every image, and draw the sample for the tests of shortcuts."""
-        self.evidence = _survey_images(self.runner)
+        self.evidence = _classify_dataset(self.runner)
         self.is_repeated = self._previous.get("evidence") == self.manifest["evidence"]
         self._is_sampled_n = mark_sampled(self.evidence)
         self.images = _build_image_records(self.evidence, self._is_sampled_n)
@@ -196,17 +196,17 @@ class Search:
         self.select_independent_images()
 
     def select_independent_images(self) -> None:
-        """Read the units again, and keep the first image of each unit and class for the tests."""
+        """Reload the sets of duplicates and subjects, and keep one image per set and class."""
         with_siblings = not self.manifest.get("ignores_siblings")
         self.units = Units.load(self.runner.run, self._copies, with_siblings=with_siblings)
         self.shuffled = select_independent(self._all_shuffled, self.units)
 
     def _drop_stray_groups(self, groups: Sequence[Group]) -> list[Group]:
-        """Return the groups whose class has not been set aside."""
+        """Drop the image groups of classes that are rarely predicted and are no image's label."""
         return [group for group in groups if group["predicted"] not in self._stray_classes]
 
     def locate_objects(self) -> None:
-        """Check the boxes or masks, or let the detector stand in if no image has any."""
+        """Validate the dataset's boxes or masks, or detect the objects if no image has any."""
         annotations = (self.evidence[name] for name in ("object_share", "object_error"))
         if any(len(column.drop_null()) for column in annotations):
             box_fit = self.runner.settings["dataset"].get("box_fit")
@@ -240,7 +240,10 @@ class Search:
         )
 
     def test_concepts(self) -> None:
-        """Find and test the concepts of each class, and apply the user's marks."""
+        """Find each class's concepts (recurring regions), and test the model's reliance on them.
+
+        The user's choices of which concepts are object or context are applied afterwards.
+        """
         boxes = build_step_input(self._located["objects"])
         groups = self._drop_stray_groups(plan_concept_classes(self.shuffled))
         has_feature_map = self.evidence["grid"].null_count < len(self.evidence)
@@ -258,7 +261,7 @@ class Search:
             groups = []
         self.manifest.update({"concept_groups": groups, "encoder": encoder})
         pool = build_donor_pool(self.shuffled, groups)
-        self._promise_passes_to_findings()
+        self._reserve_passes_for_findings()
         self._budget.run_tests(
             "concepts",
             groups,
@@ -280,7 +283,11 @@ class Search:
             self._marking_error = error
 
     def test_cues(self) -> None:
-        """Run the trials, and then the census and the cures of those cues that are findings."""
+        """Test marks, tints, positions and patterns by adding them to images of other classes.
+
+        For each that the model relies on, find the images that have it, and the regions to hide so
+        that its misclassified images become correct.
+        """
         runner, independent = self.runner, {image[:2] for image in self.shuffled}
         is_distinct_n = self._is_sampled_n.copy()
         is_distinct_n[self._is_sampled_n] = [image[:2] in independent for image in self.images]
@@ -297,7 +304,7 @@ class Search:
         self.manifest["untried"] = len(all_groups) - len(groups)
         targets = (group["predicted"] for group in groups)
         pool = build_pool(shuffled, targets, MAX_IMAGES_OF_OTHER_CLASSES)
-        self._promise_passes_to_findings()
+        self._reserve_passes_for_findings()
         run_trials(self._budget, groups, pool)
 
         findings = select_significant_cues(
@@ -330,8 +337,8 @@ class Search:
         for step in ("census", "cures"):
             self._budget.charge(step)
 
-    def _promise_passes_to_findings(self) -> None:
-        """Set aside what it takes to weigh the findings so far with the smallest stress tests."""
+    def _reserve_passes_for_findings(self) -> None:
+        """Reserve forward passes of the budget for measuring the harm of the shortcuts so far."""
         if self._budget.total is not None:
             findings = self._list_findings()
             groups, _ = self._plan_stress(findings, MIN_STRESSED_IMAGES)
@@ -340,11 +347,16 @@ class Search:
     def _plan_stress(
         self, findings: Sequence[AnyFinding], n_images: int
     ) -> tuple[list[Group], list[ImageRecord]]:
+        """Choose the images in which each shortcut is added or removed to measure accuracy loss."""
         objects = self._located["objects"] | self._located["mistakes"]
         mistakes = attach_objects(self._mistakes, objects)
         return plan_stress(findings, self.shuffled, mistakes, n_images)
 
     def _bound_profiles(self, findings: Sequence[AnyFinding]) -> int:
+        """Bound the forward passes for the follow-up analysis of background and concept shortcuts.
+
+        That analysis removes them from misclassified images, and computes their activation vectors.
+        """
         n_mistakes = Counter(image.prediction for image in self._mistakes)
         return sum(
             bound_profile_passes(min(n_mistakes[finding.target], MAX_EXAMINED_MISTAKES))
@@ -353,13 +365,18 @@ class Search:
         )
 
     def _list_findings(self) -> list[AnyFinding]:
+        """Return the shortcuts of all types that the tests have confirmed so far, sorted by ID."""
         run, confidence = self.runner.run, self.options.confidence
         concepts = load_concepts(run, self.manifest, confidence)
         swaps = load_swaps(run, self.manifest, concepts, confidence)
         return sorted(select_findings(self._cues, concepts, swaps), key=lambda entry: entry.id)
 
     def test_swaps(self) -> None:
-        """Test the edge and the plugins' kinds. A mark at the edge is not to be reported twice."""
+        """Test reliance on the image edge and on plugins' shortcut types, by copying them over.
+
+        Images with a mark that was already found are left out, so that a mark at the edge is not
+        reported twice.
+        """
         kinds = self._kinds
         marks = [cue for cue in self._cues if cue.trial.share < MAX_MARK_SHARE]
         marked = {image for cue in marks for image in cue.present_in}
@@ -368,7 +385,7 @@ class Search:
         self.manifest["swap_groups"] = groups
         self.manifest["kinds"] = {name: describe_kind(kind) for name, kind in kinds.items()}
         needs_objects = any(kind.needs_objects for kind in kinds.values())
-        self._promise_passes_to_findings()
+        self._reserve_passes_for_findings()
         self._budget.run_tests(
             "swaps",
             groups,
@@ -380,7 +397,7 @@ class Search:
         )
 
     def weigh_findings(self) -> None:
-        """Run the stress tests, examine the mistakes, and save what the verdict needs."""
+        """Measure the accuracy that each shortcut can cost and the errors it causes, and save."""
         if self.manifest.get("marks"):  # A mark can make a finding of what seemed to be the object.
             self._test_postponed()
         findings = self._list_findings()
@@ -398,14 +415,14 @@ class Search:
         self.evidence = self.evidence.select(["pixels"])  # The verdict reads the rows anew.
 
     def finish_without_network(self) -> None:
-        """Save the first pass of a table of predictions, on which no shortcut can be tested."""
+        """Save a search that has only a table of predictions, and so cannot test any shortcut."""
         n_classes = len(pc.unique(self.evidence["prediction"]))
         self.manifest.update({"groups": [], "untried": 0, "classes": n_classes})
         self.manifest["not_searched"] = NO_NETWORK
         self._save()
 
     def describe_concepts(self) -> None:
-        """Test and name the concepts that are no findings, and delete the replaced rows."""
+        """Finish the search: test and name the remaining concepts, and delete outdated rows."""
         if "object_concepts" not in self.manifest:
             self._test_postponed()
         self._profile_concepts({concept.id for concept in self._concepts})
@@ -416,13 +433,16 @@ class Search:
 
     @property
     def _examined(self) -> list[Concept]:
-        """The concepts that are removed from mistakes. The user may mark any as context later."""
+        """The backgrounds and concepts that the model relies on, except those on the object.
+
+        They are removed from misclassified images, since the user may later declare any a shortcut.
+        """
         return [entry for entry in self._concepts if entry.is_relied_on and entry.role != "object"]
 
     def _test_postponed(self) -> None:
-        """Test the concepts that are the object."""
+        """Run the reliance tests that were postponed because their concepts lie on the object."""
         postponed = [concept for concept in self._concepts if concept.is_postponed]
-        objectives = _list_objectives(postponed)
+        objectives = _list_row_names_by_class(postponed)
         all_groups = self.manifest.get("concept_groups", [])
         groups = [{**group, "postponed": objectives[group["predicted"]]} for group in all_groups]
         # A concept that the user has marked is tested even beyond the budget.
@@ -439,7 +459,10 @@ class Search:
         )
 
     def _profile_concepts(self, needed: Collection[str]) -> None:
-        """Run the profiles of the classes that have one of the needed contexts or concepts."""
+        """Name the backgrounds and concepts with the given IDs, and test them on real errors.
+
+        The work is done for whole classes, and classes that are already done are skipped.
+        """
         sources = (("context", "context", 0), ("concept", "concepts", self.options.concepts))
         for source, concepts in zip(sources, separate_contexts(self._concepts), strict=True):
             targets = {concept.target for concept in concepts if concept.id in needed}
@@ -455,9 +478,15 @@ class Search:
         concepts: Sequence[Concept],
         wanted: Collection[int],
     ) -> None:
-        """Name the contexts or the concepts, and remove the examined ones from real mistakes."""
+        """Run the step that names the backgrounds or the concepts of the `wanted` classes.
+
+        Those that the model relies on are also removed from misclassified images, to see whether
+        that corrects them.
+        """
         ids = {concept.id for concept in self._examined}
-        objectives = _list_objectives([concept for concept in concepts if concept.id in ids])
+        objectives = _list_row_names_by_class(
+            [concept for concept in concepts if concept.id in ids]
+        )
         targets = {concept.target for concept in concepts}
         all_groups = self.manifest[f"{kind}_groups"]
         groups = [
@@ -468,7 +497,8 @@ class Search:
                 "phrase": self._get_phrase(target),
             }
             for group in all_groups
-            if (target := group["predicted"]) in targets and (self._namer or objectives[target])
+            if (target := group["predicted"]) in targets
+            and (self._naming_model or objectives[target])
         ]
         due = [group for group in groups if group["predicted"] in wanted]
         if not due:
@@ -480,7 +510,7 @@ class Search:
             ids=[concept.id for concept in concepts],
             concepts=n_concepts,
             encoder=self.manifest.get("encoder"),
-            image_text_model=self._namer,
+            image_text_model=self._naming_model,
             **build_step_input(self._located["objects"] | self._located["mistakes"]),
         )
         step = f"{kind}_profiles"
@@ -488,7 +518,7 @@ class Search:
         self._budget.charge(step, [group["name"] for group in due])
 
     def _save(self) -> None:
-        """Write the near-duplicates, the table of located boxes and, last, the manifest."""
+        """Write the near-duplicates, the detected boxes and, last, the search's JSON manifest."""
         run = self.runner.run
         save_groups(run, COPIES_PATH, self.units.copies)
         if "located" in self.manifest:
@@ -502,7 +532,7 @@ class Search:
 
     @property
     def _mistakes(self) -> list[ImageRecord]:
-        """The misclassified images in random order, with only one of each unit and class."""
+        """The misclassified images in random order, one per class and duplicate set or subject."""
         wrong = (
             image for image in self._all_shuffled if image.label not in (None, image.prediction)
         )
@@ -510,7 +540,7 @@ class Search:
         return drop_objects(independent, self.manifest.get("object_problems", {}))
 
     def _sample_mistakes(self, targets: set[int]) -> defaultdict[int, list[ImageRecord]]:
-        """Return a random sample of the images that wrongly get each class, with their objects."""
+        """Sample the false positives of each target class, and locate their objects if needed."""
         mistakes = defaultdict[int, list[ImageRecord]](list)
         wrong = [image for image in self._mistakes if image.prediction in targets]
         for image in attach_objects(wrong, self._located["objects"]):
@@ -523,8 +553,11 @@ class Search:
         return mistakes
 
     @cached_property
-    def _namer(self) -> str | None:
-        """The model that names the concepts. If it is None, the manifest says why."""
+    def _naming_model(self) -> str | None:
+        """The name of the image-text model that names concepts, or None if none can be used.
+
+        The reason for None is recorded in the manifest.
+        """
         namer = self.options.image_text_model
         if min(self._image_side, *self.reader.preprocessing["input_size"][1:]) < MIN_IMAGE_SIDE:
             self.manifest["no_names"] = f"The images have less than {MIN_IMAGE_SIDE} pixels a side."
@@ -558,16 +591,16 @@ TEST_STEPS = (
 LAST_STEPS = (Step("the concepts that are no findings", Search.describe_concepts),)
 
 
-def _list_objectives(concepts: Sequence[Concept]) -> defaultdict[int, list[str]]:
-    """Return the `objective` of each concept's row, by class."""
+def _list_row_names_by_class(concepts: Sequence[Concept]) -> defaultdict[int, list[str]]:
+    """Return the names under which concepts are stored, such as "concept 2", grouped by class."""
     objectives = defaultdict[int, list[str]](list)
     for concept in concepts:
         objectives[concept.target].append(concept.region.subject)
     return objectives
 
 
-def _survey_images(runner: StepRunner) -> pa.Table:
-    """Look at every image once, and return the rows of the dataset's images in a fixed order."""
+def _classify_dataset(runner: StepRunner) -> pa.Table:
+    """Classify every image of the dataset, and return their result rows in a fixed order."""
     runner.run_on_dataset("evidence")
     runner.settings = {**runner.settings, "first_pass": runner.manifest["evidence"]}
     current = [pa.array([], pa.string())] + [
@@ -585,7 +618,7 @@ def _survey_images(runner: StepRunner) -> pa.Table:
 
 
 def _discard_replaced_rows(runner: StepRunner) -> None:
-    """Delete the rows about earlier groups and classes of the same model."""
+    """Delete the stored test results of this model that the present search has superseded."""
     stored = set[str]()
     for metadata in runner.run.read_all_metadata():
         config = metadata["config"]
@@ -601,7 +634,7 @@ def _discard_replaced_rows(runner: StepRunner) -> None:
 
 
 def _build_image_records(evidence: pa.Table, is_sampled_n: np.ndarray) -> list[ImageRecord]:
-    """Return what the later steps need to know about each sampled image."""
+    """Convert each sampled image's row to a record of its prediction, label and salient region."""
     evidence = evidence.select(list(ImageRecord._fields)).filter(is_sampled_n)
     columns = {name: evidence[name].to_pylist() for name in ImageRecord._fields if name != "cells"}
     columns["cells"] = list(map(encode_cells, evidence["cells"].to_numpy()))

@@ -44,7 +44,7 @@ class Edge(ShortcutKind):
 
 
 def _blend(outer_CHW: Tensor, inner_CHW: Tensor, side: float) -> Tensor:
-    """Fade to another image in a central rectangle. A sharp seam would change many predictions."""
+    """Blend one image into the centre of another, softly, since a seam would change predictions."""
     distances = (((torch.arange(n) + 0.5) / n - 0.5).abs() for n in outer_CHW.shape[1:])
     weight_H, weight_W = (
         ((side / 2 - distance) / EDGE_WIDTH + 0.5).clamp(0, 1) for distance in distances

@@ -24,16 +24,23 @@ class SwapEditor(Editor):
         self._kind = work.kinds[self.group["kind"]]
 
     def iter_test_pairs(self) -> Iterator[tuple[str, ImagePair]]:
-        """Rebuild the pairs of the test `added`."""
+        """Rebuild the edited and control images that tested a transferable part, such as the edge.
+
+        Each pair comes with the test name `added`.
+        """
         return (("added", pair) for pair in self._work.iter_pairs(self._kind, self.group["trios"]))
 
     def locate(self, image: AnnotatedImage) -> EngineCoroutine[Tensor | None]:
-        """Return the whole image, because a kind need not be a region."""
+        """Return a mask of the whole image, because the shortcut need not be a region."""
         yield from ()
         return torch.ones_like(image.pixels_CHW[0], dtype=torch.bool)
 
     def detect(self, probe: ClassProbe, trio: Trio[AnnotatedImage]) -> EngineCoroutine[bool]:
-        """Check whether the image's part acts more like the carrier's than like the other's."""
+        """Check whether an image's edge, or other tested part, acts like the shortcut.
+
+        The part is copied onto a neutral image. It must give higher log-odds of the class than the
+        mean of the parts from an image with the shortcut and from an image of another class.
+        """
         _, carrier, other = trio
         neutral = carrier._replace(pixels_CHW=(carrier.pixels_CHW + other.pixels_CHW) / 2)
         edits = [self._kind.transfer(neutral, source) for source in trio]
@@ -41,20 +48,33 @@ class SwapEditor(Editor):
         return bool(log_odds_3[0] > log_odds_3[1:].mean())
 
     def add(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Take it from the carrier, and for the control from the other image."""
+        """Give an image the edge, or other tested part, of an image that has the shortcut.
+
+        The control image gets that part from an image of another class.
+        """
         return self._transfer_both(trio.image, trio.carrier, trio.other)
 
     def remove(self, trio: Trio[AnnotatedImage], region_HW: Tensor) -> ImagePair:
-        """Take it from the other image, and for the control from the carrier."""
+        """Replace an image's edge, or other tested part, by that of an image of another class.
+
+        The control image gets that part from an image that has the shortcut.
+        """
         return self._transfer_both(trio.image, trio.other, trio.carrier)
 
     def build_test_pairs(self, images: RepairImages, tests: Iterable[str]) -> list[Pair]:
-        """Give it to the host, at full strength and more faintly."""
+        """Build edited and control images that show whether a repaired model uses the shortcut.
+
+        The edge, or other tested part, is copied onto an image of another class, once at full
+        strength and once more faintly.
+        """
         donor, host = images.partners
         return build_added_pairs(host.pixels_CHW, self._transfer_both(host, images.image, donor))
 
     def build_counter_examples(self, images: RepairImages) -> list[Pair]:
-        """Show it on a blank image, and exchange it between two classes."""
+        """Build image pairs for refitting the last layer so that the model ignores the shortcut.
+
+        The edge, or other tested part, is shown on a blank image and exchanged between two classes.
+        """
         image, (donor, host) = images.image, images.partners
         blank = image._replace(pixels_CHW=torch.zeros_like(image.pixels_CHW))
         replaced, added = self.build_training_images(images)
@@ -65,7 +85,7 @@ class SwapEditor(Editor):
         ]
 
     def build_training_images(self, images: RepairImages) -> list[TrainingImage]:
-        """Exchange it between two classes."""
+        """Build two training images whose edge, or other tested part, is from another class."""
         donor, host = images.partners
         return [
             TrainingImage("replaced", self._kind.transfer(images.image, donor)),
@@ -73,4 +93,5 @@ class SwapEditor(Editor):
         ]
 
     def _transfer_both(self, image: AnnotatedImage, *sources: AnnotatedImage) -> ImagePair:
+        """Return two copies of an image, each with the edge or other tested part of one source."""
         return ImagePair(*(self._kind.transfer(image, source) for source in sources))

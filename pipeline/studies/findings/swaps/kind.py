@@ -38,7 +38,7 @@ class ShortcutKind(ABC):
     def propose(
         self, classes: Mapping[int, Sequence[ImageRecord]]
     ) -> Mapping[int, Sequence[ImageRecord]]:
-        """Choose the candidates. By default, every class is tested with all its images.
+        """Choose the classes and images to test for this shortcut. By default, all are tested.
 
         Args:
             classes: The independent images of each class, in random order. Each has a `shard`, a
@@ -51,7 +51,9 @@ class ShortcutKind(ABC):
 
     @abstractmethod
     def transfer(self, image: AnnotatedImage, source: AnnotatedImage) -> Tensor:
-        """Give an image this part or property of another image, without changing either argument.
+        """Return a copy of an image that has the tested part or property of another image.
+
+        Neither argument may be changed.
 
         Args:
             image: The image that keeps its object, and thus its label.

@@ -38,17 +38,17 @@ class Swap(PairedShortcut):
 
     @property
     def kind(self) -> str:
-        """The `name` of the kind."""
+        """The name of the tested part or property of the image, such as `edge`."""
         return self.group["kind"]
 
     @property
     def description(self) -> str:
-        """The `description` of the kind."""
+        """The tested part or property in a few words, such as "the edge of the image"."""
         return self.record["description"]
 
     @property
     def wording(self) -> Wording:
-        """The words from which the common sentences about it are built."""
+        """The phrases that the report's sentence templates use for this type of shortcut."""
         control = "the same edit with a source that is not of this class"
         return Wording(
             subject=self.description,
@@ -62,13 +62,16 @@ class Swap(PairedShortcut):
 
     @cached_property
     def reference(self) -> Effect | None:
-        """The effect of the kind's reference, if that was measured."""
+        """The effect of copying a baseline part, such as the centre for the edge, or None."""
         pairs = self._select_pairs("reference")
         return estimate_effect("reference", pairs, self.confidence) if pairs else None
 
     @property
     def is_relied_on(self) -> bool:
-        """Whether it changes log-odds and predictions, and clearly outweighs any reference."""
+        """Whether copying the part, such as the edge, significantly moves images to the class.
+
+        The effect must also clearly exceed that of any baseline part, such as the image's centre.
+        """
         if not self.significant_effects:
             return False
         if not self.reference:
@@ -85,12 +88,15 @@ class Swap(PairedShortcut):
 
     @property
     def outcomes(self) -> Outcomes:
-        """The results of the test `added`."""
+        """Whether each image that was given the tested part, and its control, get the class."""
         return self._list_outcomes(["added"])
 
     @property
     def impact(self) -> Impact | None:
-        """What it does to real mistakes, or None without a stress test."""
+        """The counts of real misclassifications that exchanging the tested part corrects.
+
+        The value is None if the misclassified images were not examined.
+        """
         if not self.stress_pairs:
             return None
         return Impact.count(self.n_mistakes, *map(self._select_stress_pairs, ("present", "absent")))
@@ -110,7 +116,7 @@ class Swap(PairedShortcut):
 
     @cached_property
     def summary(self) -> dict[str, Any]:
-        """The row in findings.parquet."""
+        """The shortcut's statistics as one flat row for findings.parquet."""
         columns = {
             "id": self.id,
             "name": self.id,
@@ -126,7 +132,10 @@ class Swap(PairedShortcut):
         return columns | self._summarise_cost()
 
     def state(self, class_name: str) -> str:
-        """Give the rate of the class with the swap and with its control."""
+        """Say how often other images get the class when given its edge or other tested part.
+
+        The text also gives the rate for the control images.
+        """
         effect = self.effects["added"]
         return (
             f"The model tells {class_name} by {self.description}. When {effect.n} images of other "
@@ -135,7 +144,10 @@ class Swap(PairedShortcut):
         )
 
     def describe(self, class_name: str) -> str:
-        """Also give the change of the log-odds, and that of the reference."""
+        """Describe in full how copying the tested part changes predictions and log-odds.
+
+        The text also gives the change for any baseline part, such as the image's centre.
+        """
         text = (
             f"It changes the log-odds by {format_log_odds(self.effects['added'].log_odds_change)}"
         )
@@ -148,7 +160,10 @@ class Swap(PairedShortcut):
 def judge_swaps(
     manifest: Manifest, rows: pa.Table, n_other_tests: int, confidence: float
 ) -> list[Swap]:
-    """Correct the swaps for their own number and the `n_other_tests` of contexts and concepts."""
+    """Build each class's result for the edge and plugin shortcuts, with corrected p values.
+
+    The correction for multiple testing also counts the `n_other_tests` of backgrounds and concepts.
+    """
     groups, kinds = manifest.get("swap_groups", []), manifest.get("kinds", {})
     rows_by_name = {row["finding"]: row for row in rows.to_pylist()}
     swaps = []
@@ -169,7 +184,7 @@ def judge_swaps(
 
 
 def describe_swap_coverage(manifest: Manifest, swaps: Sequence[Swap]) -> list[str]:
-    """Return a paragraph for each kind, on the classes for which it was tested."""
+    """Say for the image edge and each plugin's shortcut type how many classes were tested."""
     paragraphs = []
     for name, record in manifest.get("kinds", {}).items():
         classes = format_count(sum(swap.kind == name for swap in swaps), "classes")

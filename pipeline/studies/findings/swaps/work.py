@@ -32,7 +32,10 @@ MIN_SWAPS = 12
 
 
 def build_kinds(paths: Sequence[str], plugins: Sequence[str]) -> dict[str, ShortcutKind]:
-    """Return our kinds and those of the setting `kinds` by name, or raise UsageError."""
+    """Instantiate the built-in shortcut types and those at the given import paths, by name.
+
+    An invalid class or name raises UsageError.
+    """
     kinds: dict[str, ShortcutKind] = {kind.name: kind for kind in BUILT_IN_KINDS}
     for path in paths:
         kind = build_component({"_target_": path}, "kinds", plugins)
@@ -49,7 +52,7 @@ def build_kinds(paths: Sequence[str], plugins: Sequence[str]) -> dict[str, Short
 
 
 def describe_kind(kind: ShortcutKind) -> KindRecord:
-    """Return what is stored about a kind, so that its results can be read without its code."""
+    """Return a shortcut type's attributes for storage, so that reports do not need its code."""
     return {
         "description": kind.description,
         "advice": kind.advice,
@@ -62,7 +65,12 @@ def describe_kind(kind: ShortcutKind) -> KindRecord:
 def plan_swaps(
     kinds: Mapping[str, ShortcutKind], shuffled: Sequence[ImageRecord]
 ) -> tuple[list[Group], list[ImageRecord]]:
-    """Return a group for each kind and class, and the pool. Trio i has the carrier `tried[i]`."""
+    """Choose the images for testing each transferable part, such as the edge, for each class.
+
+    The result is a plan for each test, and the list of all images that the plans index. A plan
+    holds triples: an image of another class to edit, an image of the tested class that provides the
+    part, and an image that provides the control's part. Triple i takes the part from `tried[i]`.
+    """
     groups: dict[tuple[str, str], Group] = {}
     pool: dict[ImageRecord, int] = {}
     predictions = {image.prediction for image in shuffled}
@@ -86,21 +94,21 @@ def plan_swaps(
 
 @dataclass(frozen=True, kw_only=True)
 class SwapWork(GroupWork):
-    """The work that tests one kind for one class, and then the kind's reference."""
+    """The work that tests whether a class is predicted from a part, such as the image's edge."""
 
     forwards_per_row: ClassVar[int] = MAX_CLASS_IMAGES
     kinds: Mapping[str, ShortcutKind]
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, str]]:
-        """One row for each group."""
+        """The (method, name) key of the single result row that each tested part and class gets."""
         return [(METHOD, "swap")]
 
     def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
         """Test whether other images get a class when they take a part, such as the edge, from it.
 
-        A completed test is repeated with the kind's reference, such as the centre. The row also
-        gets pictures of the images whose prediction has changed.
+        A completed test is repeated with a baseline part, such as the centre. The result row also
+        gets thumbnails of the images whose prediction has changed.
         """
         assert image.sample is not None
         group = self.groups[image.sample.shard, image.sample.key]
@@ -128,6 +136,9 @@ class SwapWork(GroupWork):
         return [row.to_columns() | probe.budgeted_cost]
 
     def iter_pairs(self, kind: ShortcutKind, trios: Sequence[Sequence[int]]) -> Iterator[ImagePair]:
-        """Build the edited image and the control of each trio."""
+        """Yield images given a part, such as the edge, from the tested class, each with a control.
+
+        Each triple indexes the image to edit, the source of the part, and the control's source.
+        """
         for image, carrier, other in self.read_trios(trios):
             yield ImagePair(kind.transfer(image, carrier), kind.transfer(image, other))
