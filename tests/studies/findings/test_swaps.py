@@ -108,7 +108,8 @@ def test_the_kind_of_the_manual_reaches_the_verdict_the_repair_and_the_night(tmp
     verdict = json.loads(Path("run/report/verdict.json").read_text())
     (finding,) = verdict["findings"]
     assert (finding["id"], finding["stress_added"]) == ("tint-0", 0)
-    assert "tells “cat” by the tint of the image. In a stress" in " ".join(verdict["text"].split())
+    text = " ".join(verdict["text"].split())
+    assert "a stress test edits the tint of the image to mislead about “cat”" in text
     assert "<code>tint-0</code>" in Path("run/report/index.html").read_text()
 
     assert run_job_inline("repair", "out=run", "findings=[tint-0]", plugins) == 0

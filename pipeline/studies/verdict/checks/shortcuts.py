@@ -227,11 +227,11 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
     name = classes = quote_class(verdict, worst.target)
     if n_others := len({finding.target for finding in findings}) - 1:
         classes += f" and {format_count(n_others, 'other classes')}"
-    text = f"The model tells {name} by {worst.wording.subject}."
+    text = worst.state(name)
     for stress in worst.stress[:1]:
-        text += (
-            f" In a stress test that edits this to mislead, it is right on "
-            f"{format_percent(stress.accuracy)} of {stress.n} images, against "
+        text = (
+            f"When a stress test edits {worst.wording.subject} to mislead about {name}, the model "
+            f"is right on {format_percent(stress.accuracy)} of {stress.n} images, against "
             f"{stress.control_accuracy.value:.0%} after a neutral edit."
         )
     if n_caused := round(worst.cost[1]):
