@@ -116,7 +116,10 @@ class StoredFindings:
 
     @property
     def checks(self) -> dict[str, bool | None]:
-        """Whether the model is free of each type of shortcut, or None if not fully tested."""
+        """For each type of shortcut: False if found, True if fully tested, and otherwise None.
+
+        The concepts beside the object are listed only if one of them is a finding.
+        """
         families: dict[str, tuple[Sequence[Shortcut], bool]] = {
             "reliance on backgrounds": (
                 self.contexts,

@@ -26,7 +26,10 @@ MAD_TO_STD = 1.4826
 
 
 def count_test_images(n_others: int) -> int:
-    """Return on how many images of other classes a shortcut is tested. The rest fit its control."""
+    """Return how many of the images with other predictions a suspected shortcut is added to.
+
+    The remaining images are used to fit its control.
+    """
     return n_others - max(MIN_UNRELATED_IMAGES, n_others // 5)
 
 

@@ -29,7 +29,7 @@ class MapStore:
     def offer(self, image_CHW: Tensor, map_Dhw: Tensor, place: int) -> None:
         """Cache an image's feature map on disk if the image comes early in the shuffled order.
 
-        `place` is the image's sort key, which must be among the `MAX_KEPT_MAPS` lowest seen so far.
+        `place` is the image's sort key. Only the `MAX_KEPT_MAPS` lowest seen so far are kept.
         """
         with self._lock:
             if len(self._negated_places) < MAX_KEPT_MAPS:

@@ -103,9 +103,10 @@ class Swap(PairedShortcut):
 
     @cached_property
     def images(self) -> list[Row]:
-        """The class's images whose edge, or other part, turned another image into that class.
+        """The class's images whose border, or other tested part, gave another image that class.
 
-        They are rows for the export of findings, in which the marked region is the whole image.
+        The part was blended into the other image, and its control did not give the class. They are
+        rows for the export of findings, in which the marked region is the whole image.
         """
         shared = {"dataset": self.row["dataset"], "without": None}
         return [
@@ -160,9 +161,10 @@ class Swap(PairedShortcut):
 def judge_swaps(
     manifest: Manifest, rows: pa.Table, n_other_tests: int, confidence: float
 ) -> list[Swap]:
-    """Build each class's result for the edge and plugin shortcuts, with corrected p values.
+    """Evaluate the tests that move a part of an image, such as its border, between classes.
 
-    The correction for multiple testing also counts the `n_other_tests` of backgrounds and concepts.
+    The p values are corrected for all planned tests, including those without a row and the
+    `n_other_tests` of backgrounds and concepts.
     """
     groups, kinds = manifest.get("swap_groups", []), manifest.get("kinds", {})
     rows_by_name = {row["finding"]: row for row in rows.to_pylist()}

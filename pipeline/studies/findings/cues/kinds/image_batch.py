@@ -51,8 +51,8 @@ class ImageBatch:
     def __getitem__(self, index: Any) -> "ImageBatch":
         """Select images by a slice, by indices or by a boolean mask.
 
-        The subset inherits the cached properties. All shortcuts are tested on subsets of the same
-        images, so the properties of those images are computed only once.
+        The subset takes the `_INHERITED_PROPERTIES` from this batch. All shortcuts are tested on
+        subsets of the same images, so these properties are computed only once.
         """
         subset = ImageBatch(self.pixels_BCHW[index], self.evidence_Bcc[index])
         vars(subset).update({name: getattr(self, name)[index] for name in _INHERITED_PROPERTIES})
