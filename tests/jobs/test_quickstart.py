@@ -45,8 +45,10 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
 
 
 @pytest.mark.thorough
-def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(tmp_path, resnet18):
-    output = run_job("quickstart", f"out={tmp_path}").stdout
+def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(
+    tmp_path, resnet18, forked_worker_env
+):
+    output = run_job("quickstart", f"out={tmp_path}", env=forked_worker_env).stdout
     verdict = json.loads((tmp_path / "report" / "verdict.json").read_text())
     finding = verdict["findings"][0]
     assert (finding["class"], finding["impact"]) == ("eight", "cause")

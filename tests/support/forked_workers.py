@@ -28,7 +28,9 @@ from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 WORKER_MODULES = """
     pipeline.runtime.run.image_pipeline pipeline.models.timm pipeline.models.tokens
     pipeline.studies.evaluate.build pipeline.studies.undesirable.build
-    torch.fx.experimental.symbolic_shapes
+    pipeline.studies.audit.build pipeline.studies.fill_trial.build pipeline.studies.findings.build
+    pipeline.studies.repair.build pipeline.studies.similarity.build
+    sklearn.decomposition sklearn.linear_model torch.fx.experimental.symbolic_shapes
     grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
 """.split()
 """The modules that workers and Ray import, either at startup or lazily."""
@@ -56,6 +58,11 @@ def use_forked_workers(*import_paths: str) -> Iterator[dict[str, str]]:
                 yield {"FORKED_WORKERS": name, "PYTHONPATH": path}
             finally:
                 server.kill()
+
+
+def add_import_path(env: dict[str, str], path: Path) -> dict[str, str]:
+    """Return the result of `use_forked_workers` with one more directory in `PYTHONPATH`."""
+    return env | {"PYTHONPATH": os.pathsep.join(filter(None, [env.get("PYTHONPATH"), str(path)]))}
 
 
 def _serve(listener: socket.socket) -> None:

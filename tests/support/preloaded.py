@@ -17,6 +17,9 @@ JOB_MODULES = """
     pipeline.results.reevaluation.nightly
     pipeline.studies.evaluate.report.section pipeline.studies.undesirable.section
     pipeline.analysis.report.page pipeline.analysis.statistics.decision
+    jobs.audit jobs.findings jobs.run jobs.verify jinja2 pipeline.results.verification
+    pipeline.studies.findings.search.steps pipeline.studies.findings.study
+    pipeline.studies.verdict.presentation pipeline.studies.verdict.steps
 """.split()
 """The modules that jobs import, either at startup or lazily."""
 

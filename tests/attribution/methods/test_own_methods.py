@@ -22,6 +22,7 @@ from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.one_image import build_curves_work
+from tests.support.forked_workers import add_import_path
 from tests.support.processes import ROOT, run_job
 
 pytestmark = pytest.mark.filterwarnings("ignore:images. The normalisation")
@@ -164,7 +165,7 @@ def read_rows(out="run"):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("workers", [1, 2])
-def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers):
+def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers, forked_worker_env):
     methods, paths = [], []
     for name, location in zip(CLASSES, ("a", "b.tar", "c/0.tar"), strict=True):
         write_files(location, compute_captum_files(name))
@@ -172,7 +173,7 @@ def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers):
         paths.append(f"methods.Stored{name}.path={location.removesuffix('/0.tar')}")
     cluster = ("cluster.threads=1", f"cluster.actors={workers}", "engine.images_in_flight=1")
     arguments = ("model.weights=pets.pth", f"methods=[{','.join(methods)}]", "tracking=disabled")
-    place = {"cwd": Path.cwd(), "env": {"PYTHONPATH": str(ROOT)}}
+    place = {"cwd": Path.cwd(), "env": add_import_path(forked_worker_env, ROOT)}
     run_job("evaluate", *SETTINGS, *cluster, *arguments, *paths, "out=run", **place)
     rows = read_rows()
     for name in CLASSES:

@@ -15,6 +15,7 @@ from pipeline.inference.masking.donors import Donors
 from pipeline.inference.players import build_prefix_coalitions
 from pipeline.inference.players.regions import build_grid_regions
 from tests.support import pets
+from tests.support.forked_workers import add_import_path
 from tests.support.processes import ROOT, run_job
 
 
@@ -90,7 +91,9 @@ def test_the_second_masking_must_differ_from_the_first_and_need_no_donors():
 
 
 @pytest.mark.thorough
-def test_two_workers_give_the_rows_of_one_with_interactions_under_the_runs_masking(tmp_path):
+def test_two_workers_give_the_rows_of_one_with_interactions_under_the_runs_masking(
+    tmp_path, forked_worker_env
+):
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}] * 2, with_boxes=False)
     torch.save(pets.network(grass=5).state_dict(), tmp_path / "pets.pth")
     settings = (
@@ -101,10 +104,10 @@ def test_two_workers_give_the_rows_of_one_with_interactions_under_the_runs_maski
         "tracking=disabled",
     )
     settings += ("methods=[moxi_robust]", "masking@curve_masking=donors", "cluster.threads=1")
-    results = []
+    results, env = [], add_import_path(forked_worker_env, ROOT)
     for n_workers in (1, 2):
         arguments = (f"cluster.actors={n_workers}", f"out=run{n_workers}")
-        run_job("evaluate", *settings, *arguments, cwd=tmp_path, env={"PYTHONPATH": str(ROOT)})
+        run_job("evaluate", *settings, *arguments, cwd=tmp_path, env=env)
         rows = pq.read_table(tmp_path / f"run{n_workers}" / "results")
         results.append(rows.sort_by([("key", "ascending"), ("objective", "ascending")]).to_pylist())
     assert len(results[0]) == 8

@@ -17,9 +17,9 @@ def image_list(tmp_path):
     return tmp_path / "images.csv"
 
 
-def test_an_audit_prints_a_warning_about_its_list_once(image_list, tmp_path):
+def test_an_audit_prints_a_warning_about_its_list_once(image_list, tmp_path, shared_ray):
     settings = [*SETTINGS, "findings.enabled=false", "engine.ranking=fp32", f"out={tmp_path}/run"]
-    process = run_job("audit", str(image_list), *settings)
+    process = run_job("audit", str(image_list), *settings, shared_ray)
     assert (process.stdout + process.stderr).count(WARNING) == 1
 
 
