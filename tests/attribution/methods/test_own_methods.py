@@ -20,9 +20,9 @@ from pipeline.attribution.methods import HeatMap
 from pipeline.attribution.methods.captum import Captum
 from pipeline.errors import UsageError
 from tests.support import pets
+from tests.support.forked_workers import add_import_path
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.one_image import build_curves_work
-from tests.support.forked_workers import add_import_path
 from tests.support.processes import ROOT, run_job
 
 pytestmark = pytest.mark.filterwarnings("ignore:images. The normalisation")
