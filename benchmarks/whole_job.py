@@ -64,9 +64,13 @@ def run_peer(data: Path, n_images: int, result: Path) -> None:
     import quantus
     from torch.fx.experimental.optimization import fuse
 
+    class PatchFlipping(quantus.PixelFlipping):
+        def custom_preprocess(self, x_batch: np.ndarray, **kwargs: object) -> None:
+            """Skip a check of the step size that forgets the channels, which the metric counts."""
+
     plain = timm.create_model(MODEL, pretrained=True).eval().to(memory_format=torch.channels_last)
     fused = fuse(plain).eval().to(memory_format=torch.channels_last)
-    metric = quantus.PixelFlipping(
+    metric = PatchFlipping(
         features_in_step=3 * PATCH_SIDE**2,
         perturb_baseline=0.0,
         normalise=False,
