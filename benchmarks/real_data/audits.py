@@ -34,9 +34,13 @@ def prepare_model(options: argparse.Namespace, name: str, seed: int) -> Path:
 
 
 def build_command(data: Path, weights: Path, out: Path, *settings: str) -> list[str]:
-    """Return the arguments of `python -m` for an audit that ends with its verdict."""
+    """Return the arguments of `python -m` for an audit that ends with its verdict.
+
+    Its tests have no budget, unless the settings give one.
+    """
     model = (*MODEL_SETTINGS, f"model.weights={weights}")
-    return ["jobs.audit", str(data), *model, f"out={out}", "evidence.enabled=false", *settings]
+    scope = ("evidence.enabled=false", "findings.budget=unlimited")
+    return ["jobs.audit", str(data), *model, f"out={out}", *scope, *settings]
 
 
 def audit_model(options: argparse.Namespace, name: str, seed: int) -> dict[str, Any]:
