@@ -109,6 +109,7 @@ TRANSFORMS = {
 
 
 @pytest.mark.parametrize("name", TRANSFORMS)
+@pytest.mark.thorough
 def test_any_deterministic_transform_works_with_folders_paths_and_streams(name, folder, tmp_path):
     ImageOps.expand(Image.open(folder / "+ve/00.png"), 9).save(folder / "+ve/99.png")
     transform = TRANSFORMS[name]

@@ -44,6 +44,7 @@ def write_partial_celeba(root: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["cub", "celeba"])
+@pytest.mark.thorough
 def test_the_head_is_trained_for_the_evaluated_model_on_other_images(name):
     _, training, evaluation, _ = map(compose_settings, read_experiment_commands(name))
     assert training["model"] == evaluation["model"]

@@ -107,6 +107,7 @@ def test_jobs_run_as_modules_beside_another_pipeline(project):
     assert result.returncode == 0 and "Change settings" in result.stdout, result.stderr
 
 
+@pytest.mark.thorough
 def test_the_source_never_imports_itself_as_pipeline_or_jobs():
     """Those names may belong to the user's project."""
     for file in [*(ROOT / "pipeline").rglob("*.py"), *(ROOT / "jobs").glob("*.py")]:

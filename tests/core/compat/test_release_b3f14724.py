@@ -83,6 +83,7 @@ def test_a_smaller_command_keeps_the_rows_of_the_other_images(monkeypatch):
     assert sum(row.get("own_value") is not None for row in after) == 2
 
 
+@pytest.mark.thorough
 def test_a_recommendation_from_stored_rows_computes_nothing():
     before = read_curves()
     same_rows = ("methods=[moxi_fast,gradcam,random_0]", "dataset.seed=null")
@@ -90,6 +91,7 @@ def test_a_recommendation_from_stored_rows_computes_nothing():
     assert read_curves() == before
 
 
+@pytest.mark.thorough
 def test_an_interruption_before_the_old_rows_are_removed_leaves_no_duplicate(monkeypatch):
     before = read_curves()
     with monkeypatch.context() as patch:
@@ -106,6 +108,7 @@ def interrupt(*_):
     raise KeyboardInterrupt
 
 
+@pytest.mark.thorough
 def test_a_stored_order_gets_its_interactions_under_its_own_masking(monkeypatch):
     forbid_searches(monkeypatch)
     for curve_masking in ("blur", "zero"):

@@ -119,6 +119,7 @@ class BrightnessSegmenter(nn.Module):
         return torch.cat([6 - 12 * self.mean(x_BCHW), 12 * self.mean(x_BCHW) - 6], 1)
 
 
+@pytest.mark.thorough
 def test_gradient_methods_point_at_the_region():
     image_CHW = torch.zeros(3, SIZE, SIZE)
     image_CHW[:, 16:24, 40:48], image_CHW[:, 48:56, 8:16] = 0.9, 0.2

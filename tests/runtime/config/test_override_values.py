@@ -66,6 +66,7 @@ def test_lists_numbers_and_quotes_are_parsed_by_setting_type(override, value):
     assert compose_value(evaluate.main, *TIMM, override) == value
 
 
+@pytest.mark.thorough
 def test_method_lists_need_no_brackets():
     for names in ("gradcam,random_0", "[gradcam,random_0]", "[gradcam, random_0]"):
         assert list(compose_value(evaluate.main, *DATA, f"methods={names}")) == [

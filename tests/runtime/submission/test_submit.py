@@ -277,6 +277,7 @@ def test_package_errors_name_large_and_missing_files(checkout):
         build_package(str(checkout), ["data/none"], 50)
 
 
+@pytest.mark.thorough
 def test_no_request_is_sent_to_another_host_without_a_token(monkeypatch, tmp_path):
     """The HTTP client is replaced, so a request that slips through fails the test unsent."""
     monkeypatch.setattr("requests.Session.request", lambda *_, **__: pytest.fail("It was sent."))

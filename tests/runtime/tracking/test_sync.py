@@ -104,6 +104,7 @@ class TimingOutRun:
 
 @pytest.mark.parametrize("outage", ["at the end", "from the beginning"])
 @pytest.mark.parametrize("is_remote", [False, True])
+@pytest.mark.thorough
 def test_failed_online_run_is_kept_for_sync(is_remote, outage, tmp_path, monkeypatch, caplog):
     def init(mode, **kwargs):
         if mode == "online" and outage == "from the beginning":

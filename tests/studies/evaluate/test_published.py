@@ -26,6 +26,7 @@ def build_settings(*overrides: str) -> dict:
     return evaluate.main.settings([*required, *SMALL_MODEL, *overrides])
 
 
+@pytest.mark.thorough
 def test_published_numbers_do_not_change_fingerprints():
     plain = build_work("evaluate", build_settings())
     with_published = build_work(

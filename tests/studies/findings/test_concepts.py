@@ -189,6 +189,7 @@ def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):
     assert square.is_relied_on and square not in stored.findings
 
 
+@pytest.mark.thorough
 def test_an_edit_that_changes_predictions_in_the_pilot_gets_all_held_out_images(dataset, tmp_path):
     """Class 0 needs its square and nothing else."""
     session = InProcessSession(build_model(grass=0))
@@ -357,6 +358,7 @@ def test_the_report_the_export_and_python_show_findings_and_sheets(stored, out):
         pixel_quorum.load_findings(out / "to")
 
 
+@pytest.mark.thorough
 def test_a_damaged_step_file_is_written_again(stored, dataset, out):
     files = [path for path in out.glob("findings/*") if path != out / MANIFEST_PATH]
     contents = [path.read_bytes() for path in files]

@@ -76,6 +76,7 @@ def test_edits_that_are_built_on_a_gpu_give_the_results_of_the_cpu(dataset, tmp_
     )
 
 
+@pytest.mark.thorough
 def test_a_context_that_changes_no_prediction_stops_early_and_is_not_significant(dataset, tmp_path):
     """The grass raises the log-odds of every image, but never enough to change its prediction."""
     stored = search_for_findings(

@@ -52,6 +52,7 @@ def audit(*settings, out):
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 
+@pytest.mark.thorough
 def test_a_table_gives_the_verdict_of_its_model_and_can_be_compared_with_another(capsys):
     save_predictions("grass.csv", grass=20)
     table = audit("grass.csv", "model=grass.csv", out="table")
