@@ -161,3 +161,15 @@ def assert_path_matches_order(attribution, game, objective):
     sets_CN = build_prefix_coalitions(attribution.order, game.n)
     value_C = game(sets_CN if objective == "insertion" else ~sets_CN).value_C
     torch.testing.assert_close(get_path_values(attribution), value_C)
+
+
+def count_curve_inputs(rows: list[dict]) -> int:
+    """Count the different masked images on the rows' curves, each of which costs one pass."""
+    inputs = set()
+    for row in rows:
+        if not (order := row["order"]):
+            continue
+        for k in range(len(order) + 1):
+            visible = order[:k] if row["objective"] == "insertion" else order[k:]
+            inputs.add((row["key"], frozenset(visible)))
+    return len(inputs)

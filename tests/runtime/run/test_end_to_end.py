@@ -26,6 +26,7 @@ from tests.support.files import write_tar
 from tests.support.hosted import format_gpu_overrides
 from tests.support.processes import ROOT, JobProcess, kill_and_wait, run_job
 from tests.support.report_data import read_inline_images
+from tests.support.searches import count_curve_inputs
 
 NETWORK = "test_resnet"
 MODEL = (f"model.name={NETWORK}", "model.weights=random")
@@ -223,12 +224,12 @@ def test_new_curve_masking_reuses_stored_orders(finished_run, tmp_path, demo_sha
         "cluster.actors=1",
         shared_ray,
     )
-    # Only the full image, the empty image and the curves need forward passes.
-    progress = json.loads((out / "progress.json").read_text())
-    assert progress["spent"]["forwards"] == 8 * (2 + 3 * 3)
     before = read_rows_by_identity(finished_run)
     after = [row for row in read_rows(out) if row["curve_masking"] == "blur"]
     assert len(after) == 8 * 3
+    # Only the curves need forward passes.
+    progress = json.loads((out / "progress.json").read_text())
+    assert progress["spent"]["forwards"] == count_curve_inputs(after)
     for row in after:
         original = before[row["key"], row["method"], row["objective"]]
         for column in ("order", "order_fingerprint", "evaluations", "seconds", "interaction"):
