@@ -2,7 +2,8 @@
 
 The command times a few images on this machine and writes no files. For each method it prints the
 forward passes, the device hours, the memory that the largest batch needs in addition to the model,
-and the size of the results.
+and the size of the results. A run can need a few passes less, because a point that two curves share
+is evaluated once.
 
     pixel-quorum plan experiment=quickstart
 """

@@ -12,7 +12,7 @@ from ...core.system.pipe_permission import PIPE_PREFIX
 from ...errors import UsageError
 from .error_messages import read_experiment_jobs
 from .override_values import get_setting_kind, has_unclosed_bracket, parse_override_value
-from .shorthands import resolve_shorthand
+from .shorthands import PREDICTION_SUFFIXES, resolve_shorthand
 from .yaml_files import CONF_DIR
 
 ALLOW_PIPE_SETTING = "dataset.allow_pipe"
@@ -162,9 +162,10 @@ def _explain_stray_word(
     problem = f"{word!r}: Write settings as key=value"
     if (CONF_DIR / "experiment" / f"{word}.yaml").is_file():
         return f"{problem}, such as experiment={word}."
-    if positional_setting and not previous.endswith("=") and resolve_shorthand("model", word):
-        return f"{problem}, such as model={word}."
     path_hint = " No file or directory has this name." if positional_setting else ""
+    if positional_setting and not previous.endswith("=") and resolve_shorthand("model", word):
+        is_table = word.lower().endswith(PREDICTION_SUFFIXES)  # A table may be the data as well.
+        return f"{problem}, such as model={word}.{path_hint if is_table else ''}"
     if "=" in previous and not previous.startswith("-"):
         joined = previous + word if previous.endswith("=") else f"{previous} {word}"
         return f"{problem}. If it belongs to {previous}, write {shlex.quote(joined)}.{path_hint}"

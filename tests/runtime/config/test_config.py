@@ -336,6 +336,8 @@ def test_positional_paths_select_the_dataset(tmp_path, monkeypatch):
         UsageError, match="'resnet50': Write settings as key=value, such as model=resnet50"
     ):
         compose_dataset("pets", "resnet50")
+    with pytest.raises(UsageError, match="No file or directory has this name"):
+        compose_dataset("misspelt.csv")
 
 
 def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
