@@ -86,6 +86,7 @@ def main(settings: dict[str, Any]) -> None:
 def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     """Return the settings of the last evaluation or audit, or of the last one with a method."""
     from pixel_quorum.core.storage import RunDir
+    from pixel_quorum.models.prediction_table import NEEDS_NETWORK, is_prediction_table
     from pixel_quorum.results.verification import read_last_accepted_settings
     from pixel_quorum.studies.base import load_row_kinds
     from pixel_quorum.studies.findings.rows import EVIDENCE
@@ -94,6 +95,8 @@ def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     runs = [run for run in runs if run.kind.study != "undesirable"]
     stored = [settings for run in runs for settings in run.list_settings()]
     if not stored:
+        if any(is_prediction_table(x["model"]) for x in RunDir(out, EVIDENCE).list_settings()):
+            raise UsageError(NEEDS_NETWORK)
         raise UsageError(
             f"out={out}: This directory has no results. Run pixel-quorum evaluate first."
         )

@@ -17,6 +17,7 @@ from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...errors import UsageError
 from ...models import Model
+from ...models.prediction_table import NEEDS_NETWORK, is_prediction_table
 from ..base import AggregationOptions
 from ..base.work.loading import build_model_loader
 from ..findings.base.editor import UNUSED_EDITS
@@ -93,6 +94,8 @@ def repair_model(
     settings = source.build_settings(
         source.run.location(REPAIRS_DIRECTORY, WORK_DIRECTORY), command
     )
+    if is_prediction_table(settings["model"]):
+        raise UsageError(NEEDS_NETWORK)
     # The weights are saved in fp32, so they are fitted and measured in fp32.
     settings["engine"] = {**settings["engine"], "precision": "fp32"}
     model = session.load_model(settings)

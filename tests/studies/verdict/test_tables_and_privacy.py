@@ -9,6 +9,7 @@ import pytest
 import torch
 from PIL import Image
 
+from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.wandb_files import read_wandb_run
@@ -66,6 +67,9 @@ def test_a_table_gives_the_verdict_of_its_model_and_can_be_compared_with_another
         check = table["checks"][name]
         assert check["status"] == "not_tested" and "needs the network" in check["reason"]
     assert "pixel-quorum repair" not in table["text"]
+    for job in ("findings", "repair"):
+        with pytest.raises(UsageError, match="Give the model itself"):
+            run_job_inline(job, "out=table")
 
     save_predictions("sound.csv", grass=0)
     audit("all.csv", "model=sound.csv", out="sound")
