@@ -19,9 +19,19 @@ SPLIT_SEPARATOR = "+"
 MAX_SPLITS = 20
 """A column with more different values is not taken for a split."""
 
-_FLAG_COLUMN = re.compile(r"is(?:(train)(?:ing)?|(test)|(val)(?:id|idation)?)(?:image|set)?")
+_FLAG_COLUMN = re.compile(
+    r"(?:is|in|for|used(?:for|in)|(?=train|h[oe]ldout))"
+    r"(?:(train)(?:ing)?|(test|h[oe]ldout)|(val)(?:id|idation)?)(?:image|set)?"
+)
 """Matches a column of yes and no, such as fastai's `is_valid` or CUB's `is_training_image`."""
-_FLAGS = {"1": True, "true": True, "yes": True, "0": False, "false": False, "no": False}
+_FLAGS = {
+    **dict.fromkeys(("1", "true", "t", "yes", "y", "wahr", "vrai", "verdadero"), True),
+    **dict.fromkeys(("0", "false", "f", "no", "n", "falsch", "faux", "falso"), False),
+}
+_SPLIT_COLUMN = re.compile(r"(data)?(set|subset|split|partition)|phase|usage")
+"""Matches the name of a column in which a single split among unknown values is enough."""
+MAX_FLAGS_BESIDE_TRAIN = 1
+"""Beside more columns of yes and no, one that is called `train` is a class, as in PASCAL VOC."""
 _FOLD_COLUMN = re.compile(
     r"(k|cv|val|strat|stratified)?fold(id|idx|index|no|num|number)?|split(id)?|partition"
 )
@@ -56,11 +66,25 @@ def collect_column_values(
 
 
 def find_split_column(columns: ColumnValues) -> str | None:
-    """Return the column `split`, or else the first column whose values say train, val or test."""
+    """Return the column `split`, or else the first column whose values say train, val or test.
+
+    Names of splits win over yes and no, since `is_valid` may be the result of a check of quality.
+    """
     if columns.get("split"):
         return "split"
-    candidates = [column for column, values in columns.items() if _are_splits(values)]
-    return min(candidates, key=lambda column: len(columns[column]) < 2, default=None)
+    n_flags = sum(bool(x) and all(y.lower() in _FLAGS for y in x) for x in columns.values())
+    candidates = [
+        column
+        for column, values in columns.items()
+        if _are_splits(column, values)
+        and (normalize_name(column) != "train" or n_flags <= MAX_FLAGS_BESIDE_TRAIN)
+    ]
+    return min(candidates, key=lambda x: (len(columns[x]) < 2, is_flag_column(x)), default=None)
+
+
+def is_flag_column(column: str) -> bool:
+    """Return whether a name is one such as `is_valid`, whose cells stand for two splits."""
+    return bool(_FLAG_COLUMN.fullmatch(normalize_name(column)))
 
 
 def find_fold_column(columns: ColumnValues) -> str | None:
@@ -87,12 +111,14 @@ def choose_split_names(names: Collection[str], split: str) -> set[str]:
     return {name for name in names if match_split_in_name(name, split)}
 
 
-def _are_splits(values: Collection[str]) -> bool:
+def _are_splits(column: str, values: Collection[str]) -> bool:
     """Accept plain names of splits, or a training and a held-out split among few other values."""
     if not 0 < len(values) <= MAX_SPLITS:
         return False
     n_training = sum(map(is_training_split, values))
     n_held_out = sum(map(is_held_out_split, values))
+    if _SPLIT_COLUMN.fullmatch(normalize_name(column)) and any(map(is_split_name, values)):
+        return True
     if n_training and n_held_out:
         return 2 * (n_training + n_held_out) > len(values)
     # Alone, "valid" is as likely to be the result of a check of quality.

@@ -58,6 +58,12 @@ SCORES = {
     "bare logits": name_columns("{}", LOGITS_NK),
     "numbered": name_columns("logit{}", LOGITS_NK, "012") | {"pred": PREDICTION_N},
     "numbers": name_columns("{}", P_NK, "012"),
+    "class prefix": name_columns("prob_class_{}", P_NK, "012"),
+    "confidences": name_columns("conf_{}", P_NK) | {"output": PATHS},
+    "one-hot labels": name_columns("class_{}", np.eye(3, dtype=int)[LABEL_N])
+    | name_columns("prob_{}", P_NK),
+    "highest": name_columns("logit_{}", LOGITS_NK) | {"logit_max": LOGITS_NK.max(1)},
+    "stray": name_columns("{}_score", P_NK) | {"quality_score": LABEL_N / 3 + 0.3},
     "lists": {"probs": P_NK.tolist(), "label": LABEL_N},
     "arrays": {"logits": list(LOGITS_NK)},
     "percent": {f"P({x})": [f"{p:.4%}" for p in P_NK[:, k]] for k, x in enumerate(NAMES)},
@@ -95,6 +101,14 @@ def test_a_spreadsheet_changes_no_score(saving):
         {"Predicted Class": [name.upper() for name in PREDICTED_NAMES], "score": P_NK.max(1)},
         {"y_pred": PREDICTION_N.astype(float), "confidence": P_NK.max(1)},
         {"label": PREDICTION_N},
+        {"label": PREDICTED_NAMES, "score": P_NK.max(1)},
+        {"label": np.roll(LABEL_N, 1), "Predicted_Species": PREDICTED_NAMES},
+        {"pred": [f"LABEL_{x}" for x in PREDICTION_N], "pred_name": PREDICTED_NAMES},
+        {"pred": PREDICTION_N} | name_columns("class_{}", np.eye(3, dtype=int)[LABEL_N]),
+        {"pred": PREDICTION_N, "max_prob": P_NK.max(1), "true_prob": P_NK[range(30), LABEL_N]},
+        {"pred": PREDICTION_N, "probs": (-np.sort(-P_NK)).tolist()},
+        name_columns("pred_{}", np.argsort(-P_NK), "123")
+        | name_columns("prob_{}", -np.sort(-P_NK), "123"),
     ],
 )
 def test_classes_are_read_as_names_or_numbers(columns):
@@ -115,14 +129,84 @@ def test_images_are_found_by_the_ends_of_their_paths(paths):
     assert look_up(model)[0] == PREDICTION_N.tolist()
 
 
-@pytest.mark.parametrize(("column", "scored"), [("p_ant", 0), ("p_bee", 1), ("probability", 1)])
-def test_a_single_score_belongs_to_the_class_that_it_names(column, scored):
-    kept = LABEL_N < 2
-    pd.DataFrame({"path": PATHS, "label": [NAMES[x] for x in LABEL_N]})[kept].to_csv("val/two.csv")
-    p_nK = softmax(LOGITS_NK[kept, :2], 1)
-    model, _ = load({"path": np.array(PATHS)[kept], column: p_nK[:, scored]}, dataset="val/two.csv")
-    logits_nK = np.stack([model.look_up("val", key)[1] for key in np.array(KEYS)[kept]])
-    assert softmax(logits_nK, 1) == pytest.approx(p_nK, abs=1e-5)
+@pytest.mark.parametrize("name", ["table.csv", "table.parquet"])
+def test_the_paths_may_be_the_index_of_a_data_frame(name):
+    model, _ = load(pd.DataFrame(P_NK, index=PATHS, columns=NAMES), name)
+    assert look_up(model)[1] == pytest.approx(P_NK, abs=1e-5)
+
+
+def test_row_numbers_are_not_taken_for_images():
+    model, _ = load({"id": range(30), "img_file": PATHS[::-1], "pred": PREDICTION_N[::-1]})
+    assert look_up(model)[0] == PREDICTION_N.tolist()
+    with pytest.raises(UsageError, match="a header with the column path"):
+        load({"pred": PREDICTION_N})
+
+
+IS_BINARY_N = LABEL_N < 2
+P_nK = softmax(LOGITS_NK[IS_BINARY_N, :2], 1)
+
+
+def look_up_two_classes(columns):
+    """Return the predictions and the logits that a table gives for the ants and the bees."""
+    frame = pd.DataFrame({"path": PATHS, "label": [NAMES[x] for x in LABEL_N]})[IS_BINARY_N]
+    frame.to_csv("val/two.csv")
+    model, _ = load({"path": frame["path"]} | columns, dataset="val/two.csv")
+    return zip(*(model.look_up("val", key) for key in np.array(KEYS)[IS_BINARY_N]), strict=True)
+
+
+@pytest.mark.parametrize(
+    "columns",
+    [
+        {"p_ant": P_nK[:, 0]},
+        {"p_bee": P_nK[:, 1]},
+        {"probability": P_nK[:, 1], "label": LABEL_N[IS_BINARY_N]},
+        {"prob_ant": 100 * P_nK[:, 0]},
+        {"log_prob": np.log(P_nK[:, 1])},
+        {"target": P_nK[:, 1]},
+    ],
+)
+def test_a_single_score_belongs_to_the_class_that_it_names(columns):
+    _, logits = look_up_two_classes(columns)
+    assert softmax(np.stack(logits), 1) == pytest.approx(P_nK, abs=1e-5)
+
+
+@pytest.mark.parametrize(
+    "columns", [{"label": P_nK.argmax(1), "score": P_nK.max(1)}, {"pred": 2 * P_nK.argmax(1) - 1}]
+)
+def test_two_classes_are_read_beside_a_confidence_or_as_signs(columns):
+    predictions, logits = look_up_two_classes(columns)
+    assert list(predictions) == P_nK.argmax(1).tolist() and logits[0] is None
+
+
+def test_a_single_score_without_a_known_threshold_is_refused():
+    with pytest.raises(UsageError, match="their threshold is unknown"):
+        look_up_two_classes({"score": 7 * P_nK[:, 1]})
+
+
+@pytest.mark.parametrize("placeholder", [0, -1])
+def test_the_row_of_a_failed_image_changes_no_other_row(placeholder):
+    p_NK = np.vstack([np.full(3, placeholder), P_NK[1:]])
+    model, result = load({"path": PATHS} | name_columns("prob_{}", p_NK))
+    assert {key for _, key in result.images} == set(KEYS[1:]) and model.output == "softmax"
+    assert softmax(model.look_up("val", KEYS[1])[1].numpy()) == pytest.approx(P_NK[1], abs=1e-5)
+
+
+def test_the_training_rows_of_a_table_are_left_out():
+    training = pd.DataFrame({"path": PATHS, "pred": LABEL_N, "set": "train"})
+    held_out = training.assign(pred=PREDICTION_N, set="val")
+    model, result = load(pd.concat([training, held_out]))
+    assert look_up(model)[0] == PREDICTION_N.tolist() and result.warnings == []
+    _, result = load(pd.concat([training[:20], held_out[20:]]))
+    assert {key for _, key in result.images} == set(KEYS[20:])
+    assert "leave out 20 images of the table's training split" in result.warnings[0]
+    with pytest.raises(UsageError, match="marked as training images"):
+        load(training)
+
+
+def test_a_column_that_nearly_equals_the_labels_is_doubted():
+    columns = {"path": PATHS, "label": [1, *LABEL_N[1:]]}
+    assert "may hold true labels" in load(columns)[1].warnings[0]
+    assert load(columns, model={"prediction": "label"})[1].warnings == []
 
 
 def test_missing_doubled_and_unmatched_rows_are_counted_and_named(tmp_path):
@@ -152,6 +236,9 @@ def test_a_stated_class_that_contradicts_the_scores_is_reported():
     [
         ({"camera": LABEL_N}, "No column holds predictions"),
         ({"label": LABEL_N}, "equals the labels"),
+        ({"label": LABEL_N, "result": PREDICTION_N}, "label and result both hold classes"),
+        ({"pred_vit": LABEL_N, "pred_resnet": PREDICTION_N}, "hold different predictions"),
+        (name_columns("prob_{}", P_NK[:, 1:], "12"), "Save the score of every class"),
         ({"pred": (LABEL_N + 1) % 3}, "100% with the classes in another order"),
         ({"pred": ["cat"] * 30}, "has the classes cat, but those of the data are called ant"),
         ({"score": P_NK[:, 0]}, "only the score score, but the data has 3 classes"),

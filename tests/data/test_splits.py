@@ -12,10 +12,16 @@ from PIL import Image
 
 from pipeline.data import build_dataset
 from pipeline.data.shards import Shards
+from pipeline.data.split_columns import collect_column_values, find_split_column
 from pipeline.data.splits import Splits, find_splits, has_labels
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
-from pipeline.studies.verdict.audited_data import FOLD_WARNING, TRAINING_WARNING, divide_data
+from pipeline.studies.verdict.audited_data import (
+    FOLD_WARNING,
+    TRAINING_WARNING,
+    divide_data,
+    drop_training_rows,
+)
 
 
 def save_folders(root, *folders):
@@ -61,6 +67,48 @@ def test_training_and_validation_together_are_training_images(tmp_path, training
     data = save_folders(tmp_path, *folders)
     assert find_splits(data) == Splits(training, ["test"])
     assert list_keys(data, training) == [f"{training}/ant/1", f"{training}/bee/1"]
+
+
+@pytest.mark.parametrize("layout", ["{split}/{name}", "{name}/{split}"])
+@pytest.mark.parametrize("splits", [("Training Data", "Validation Set"), ("trainval", "holdout")])
+def test_a_level_of_folders_is_split_by_its_names_together(tmp_path, layout, splits):
+    folders = (layout.format(split=x, name=name) for x in splits for name in ("ant", "bee"))
+    data = save_folders(tmp_path, *folders)
+    assert find_splits(data) == Splits(splits[0], [splits[1]]) and data.names() == ["ant", "bee"]
+    assert len(list_keys(data, splits[1])) == 2
+
+
+@pytest.mark.parametrize(
+    ("columns", "expected"),
+    [
+        ({"is_valid": [True, False], "set": ["train", "test"]}, "set"),
+        ({"bus": [0, 1], "car": [1, 0], "train": [0, 1]}, None),
+        ({"dataset": ["isic_train", "ph2"]}, None),
+    ],
+)
+def test_a_flag_of_quality_a_class_and_a_source_are_no_splits(columns, expected):
+    records = pa.table(columns).to_pylist()
+    assert find_split_column(collect_column_values(records)) == expected
+
+
+@pytest.mark.parametrize(
+    ("columns", "split", "cause"),
+    [
+        ({"old": ["test", "test"], "new": ["train", "test"]}, "test", "“new” divides them"),
+        ({"set": ["", "test"]}, None, "“set” is empty for 1 of them"),
+    ],
+)
+def test_a_second_split_and_empty_cells_may_hide_training_images(columns, split, cause):
+    rows = pa.table({"attributes": list(map(json.dumps, pa.table(columns).to_pylist()))})
+    (warning,) = drop_training_rows(rows, split)[1]
+    assert warning.startswith(FOLD_WARNING) and cause in warning
+    assert drop_training_rows(rows, split, "none")[1] == []
+
+
+def test_a_test_split_is_not_mixed_with_a_split_of_unknown_role(tmp_path):
+    dataset = write_dataset(tmp_path, "list", "set", ["development", "test"])
+    held_out, _, parts = divide(tmp_path, dataset)
+    assert held_out == ["1"] and "dataset.split=development" in parts.choice
 
 
 def test_an_exact_name_wins_over_a_similar_one(tmp_path):
@@ -135,6 +183,9 @@ FORMS = ["list", "table", "tars"]
         ("subset", ["trn", "trainval", "hold-out"]),
         ("is_valid", [False, False, True]),
         ("is_training_image", [1, 1, 0]),
+        ("train", ["WAHR", "WAHR", "FALSCH"]),
+        ("in_holdout", ["N", "N", "Y"]),
+        ("set", ["train", "train", "external"]),
     ],
 )
 def test_every_form_of_data_is_split_by_the_values_of_a_column(tmp_path, form, column, values):

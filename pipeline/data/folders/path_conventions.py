@@ -192,7 +192,7 @@ def infer_directory_roles(image_counts: Mapping[Directory, int]) -> dict[Directo
     chains = {path: _list_class_directories(path, names) for path, names in parents.items()}
     if not any(splits.values()):
         # The layout may be <class>/<split>/, unless such a directory is itself one of the classes.
-        inner_splits = {path: next(filter(is_split_name, path), "") for path in chains}
+        inner_splits = _find_inner_splits(chains)
         if {chain[0] for chain in chains.values() if chain}.isdisjoint(inner_splits.values()):
             splits = inner_splits
     chains = {
@@ -213,6 +213,25 @@ def infer_directory_roles(image_counts: Mapping[Directory, int]) -> dict[Directo
         else:
             roles[path] = DirectoryRole(split, (), has_lost_class=bool(chain))
     return roles
+
+
+def _find_inner_splits(paths: Collection[Directory]) -> dict[Directory, str]:
+    """Return the name on each path that is a split, by itself or with the others of its level."""
+    names_by_level: dict[int, set[str]] = {}
+    for path in paths:
+        for level, name in enumerate(path):
+            names_by_level.setdefault(level, set()).add(name)
+    levels = {level for level, names in names_by_level.items() if _divide_into_splits(names)}
+    return {
+        path: next((x for level, x in enumerate(path) if level in levels or is_split_name(x)), "")
+        for path in paths
+    }
+
+
+def _divide_into_splits(names: Collection[str]) -> bool:
+    """Return whether some names are training splits, and all the others are held-out splits."""
+    others = [name for name in names if not is_training_split(name)]
+    return 0 < len(others) < len(names) and all(map(is_held_out_split, others))
 
 
 def is_small_share(n_exceptions: int, n_images: int) -> bool:
@@ -359,9 +378,10 @@ def are_split_directories(top_names: set[str], parents: Collection[list[str]]) -
     """Decide whether sibling directories are splits rather than classes.
 
     They are splits if two names differ only in a split word (`seg_train` and `seg_test`), if all
-    names are splits, or if the directories named after splits hold only subdirectories. A directory
-    `train` that holds images and lies beside `bus` is therefore a class. A flat `val_256` is a
-    split if the other directories, such as `data_256`, hold only subdirectories.
+    names are splits (`Training Data` and `holdout`), or if the directories named after splits hold
+    only subdirectories. A directory `train` that holds images and lies beside `bus` is therefore a
+    class. A flat `val_256` is a split if the other directories, such as `data_256`, hold only
+    subdirectories.
 
     Args:
         top_names: The names of the sibling directories.
@@ -375,7 +395,7 @@ def are_split_directories(top_names: set[str], parents: Collection[list[str]]) -
         remainder = tuple(word for word in words if word not in _SPLIT_SYNONYMS)
         if len(remainder) < len(words):
             remainders[remainder] += 1
-    if max(remainders.values(), default=0) > 1:
+    if max(remainders.values(), default=0) > 1 or _divide_into_splits(top_names):
         return True
     split_names = {name for name in top_names if is_split_name(name)}
     if not split_names:

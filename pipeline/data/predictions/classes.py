@@ -1,5 +1,6 @@
 """Turn the columns of a table into the outputs of a classifier for the classes of a dataset."""
 
+import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -15,12 +16,15 @@ from ..classes.class_matching import expand_class_spellings, match_class_names
 from ..description import join_examples
 from ..packers.column_names import MAX_NAMED_CLASSES
 from ..parsing.number_parsing import parse_integer
-from .columns import PredictionColumns, Scores, has_unit_sums
+from .columns import PredictionColumns
+from .scores import Scores, are_probabilities, has_unit_sums, rescale_scores
 
 NO_PREDICTION = -1
 MIN_PROBABILITY = 1e-12
 """A probability that was rounded to 0 or 1 moves this far inside, to give a finite logit."""
 TIE_BREAK = 1e-4
+_CLASS_PREFIX = re.compile(r"^(class|label)[_ ]?", re.IGNORECASE)
+"""Matches the start of a class such as `LABEL_0`, or of that in `prob_class_cat`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -89,11 +93,13 @@ def _separates_two_classes(scores: Scores, classes: Outputs) -> bool:
 
 def _read_classes(cells: pa.DictionaryArray, names: Sequence[str], n_labels: int) -> Outputs:
     """Read a column of class names or of class indices."""
-    values: list[str] = cells.dictionary.to_pylist()
+    values = _drop_class_prefix(cells.dictionary.to_pylist(), names)
     matches = match_class_names(values, expand_class_spellings(names)) if names else []
     numbers = None if matches and all(matches) else _parse_indices(values)
     warnings = []
     if numbers is not None:
+        if n_labels == 2 and set(numbers) == {-1, 1}:  # A support vector machine writes these.
+            numbers = [max(number, 0) for number in numbers]
         class_names, n_classes = [], max(2, n_labels, max(numbers, default=0) + 1)
         if names and n_classes > max(2, len(names)):
             warnings.append(
@@ -108,11 +114,7 @@ def _read_classes(cells: pa.DictionaryArray, names: Sequence[str], n_labels: int
         places = {name: place for place, name in enumerate(class_names)}
         numbers = [(match or (places[x],))[0] for x, match in zip(values, matches, strict=True)]
         n_classes = max(2, len(class_names))
-        if names and unknown:
-            warnings.append(
-                f"The table predicts {join_examples(unknown, 3)}, which the data does not have. "
-                "These predictions count as mistakes."
-            )
+        warnings += _warn_about_unknown_classes(unknown, names)
     output_V = np.array([*numbers, NO_PREDICTION])
     return Outputs(
         prediction_N=output_V[cells.indices.fill_null(len(values)).to_numpy()],
@@ -148,12 +150,16 @@ def _read_scores(
     scores: Scores, dataset_names: Sequence[str], n_labels: int, output: str | None
 ) -> Outputs:
     """Convert probabilities or logits to the logits of the dataset's classes."""
-    values_NK, names = scores.values_NK, list(scores.names)
-    if values_NK.shape[1] > 1 and has_unit_sums(values_NK / 100):
-        values_NK = values_NK / 100
-    is_bounded = not ((values_NK < 0) | (values_NK > 1 + 1e-6)).any()
+    values_NK, names = rescale_scores(scores), _drop_class_prefix(scores.names, dataset_names)
+    scores, is_bounded = scores._replace(names=names), are_probabilities(values_NK)
     is_softmax = has_unit_sums(values_NK) or not is_bounded
     is_single = values_NK.shape[1] == 1
+    if 1 < values_NK.shape[1] < n_labels and not is_softmax and output is None:
+        raise UsageError(
+            f"model: The data has {n_labels} classes, but the table has only the scores "
+            f"{join_examples(list(scores.columns), 5)}, which do not add up to 1. Save the score "
+            "of every class. If the labels are independent, add model.output=sigmoid."
+        )
     is_sigmoid = not is_single and (output == "sigmoid" or (output is None and not is_softmax))
     if not is_bounded:
         logits_NK = np.where(np.isneginf(values_NK), np.log(MIN_PROBABILITY), values_NK)
@@ -166,14 +172,33 @@ def _read_scores(
         names = _name_two_classes(scores, dataset_names, n_labels)
     order, names = _order_classes(scores._replace(names=names), dataset_names, n_labels)
     logits_NK = logits_NK[:, order or slice(None)].astype(np.float32)
-    is_complete_N = np.isfinite(logits_NK).all(1)
+    prediction_N = np.where(np.isfinite(logits_NK).all(1), logits_NK.argmax(1), NO_PREDICTION)
+    predicted = [names[k] for k in np.unique(prediction_N) if 0 <= k < len(names)]
     return Outputs(
-        prediction_N=np.where(is_complete_N, logits_NK.argmax(1), NO_PREDICTION),
+        prediction_N=prediction_N,
         logits_NK=logits_NK,
         n_classes=logits_NK.shape[1],
         class_names=names,
         output="sigmoid" if is_sigmoid else "softmax",
+        warnings=[] if is_sigmoid else _warn_about_unknown_classes(predicted, dataset_names),
     )
+
+
+def _drop_class_prefix(names: Sequence[str], dataset_names: Sequence[str]) -> list[str]:
+    """Drop a prefix that all names have, unless the data's own classes have it."""
+    is_known = any(match_class_names(names, expand_class_spellings(dataset_names)))
+    if is_known or not all(map(_CLASS_PREFIX.match, names)):
+        return list(names)
+    return [_CLASS_PREFIX.sub("", name) for name in names]
+
+
+def _warn_about_unknown_classes(predicted: Sequence[str], names: Sequence[str]) -> list[str]:
+    if not names or not (unknown := sorted(set(predicted) - set(names))):
+        return []
+    return [
+        f"The table predicts {join_examples(unknown, 3)}, which the data does not have. These "
+        "predictions count as mistakes."
+    ]
 
 
 def _name_two_classes(scores: Scores, dataset_names: Sequence[str], n_labels: int) -> list[str]:
@@ -225,7 +250,7 @@ def _reconcile(outputs: Outputs, stated_N: np.ndarray, column: str) -> Outputs:
     )
     logits_NK[row_M[is_tied_M], stated_M[is_tied_M]] += TIE_BREAK
     prediction_N[row_M[is_tied_M]] = stated_M[is_tied_M]
-    warnings = []
+    warnings = list(outputs.warnings)
     if n_different := int((~is_tied_M).sum()):
         warnings.append(
             f"In {format_count(n_different, 'rows')}, the column {column} is not the class with "

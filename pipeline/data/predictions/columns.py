@@ -1,10 +1,11 @@
-"""Find and parse the columns of a table that hold predicted classes or scores."""
+"""Decide which columns of a table hold the images, the predicted classes and the splits."""
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from itertools import islice
-from typing import NamedTuple
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
@@ -12,52 +13,27 @@ import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ..description import join_examples
+from ..file_types import IMAGE_EXTENSIONS
+from ..folders.path_conventions import is_training_split
 from ..packers.column_names import find_label_column
-from ..packers.table import SourceTable
-from ..parsing.number_parsing import MISSING_VALUES
+from ..packers.list_tables import find_list_header
+from ..packers.table import MissingHeaderError, SourceTable
 from ..parsing.strings import normalize_name
+from ..split_columns import MAX_SPLITS, find_split_column, name_split
+from .cells import get_first_cells, has_fractions, read_cells, unwrap
+from .scores import PREDICTION_NAME, Scores, find_scores, follows_from_outputs, parse_scores
 
-ROWS_PER_CHUNK = 20_000
-SUM_TOLERANCE = 0.03
-"""Rounded probabilities may miss a sum of 1 by this much."""
-
-_PREDICTION_NAME = re.compile(
-    r"(model|y|top1)?(pred|preds|predict|predicted|prediction|predictions)"
-    r"(class|label|category)?(name|id|idx|index)?|(class|label)pred(icted)?|yhat|top1|argmax"
+_INDEX_COLUMNS = ("__index_level_0__", "Unnamed: 0", "-")
+"""The names under which pandas saves an index. Since punctuation is ignored, `-` finds no name."""
+_LOOSE_PREDICTION_NAME = re.compile(
+    r"(.+ )?(pred|preds|predicted|predictions?|top ?1)( .+)?|(model )?(outputs?|guess)"
 )
-_SCORE_WORD = (
-    r"(?:(?:y|pred|predicted|class)[_ ]?)?"
-    r"(?:logits?|log_?probs?|probabilit(?:y|ies)|probas?|probs?|p|scores?|softmax|outputs?)"
+"""Matches the words of a name such as `predicted_species`."""
+_OTHER_OUTPUT_NAME = re.compile(
+    r".*\b(correct|wrong|ok|time|date|ms|prob\w*|conf\w*|scores?|(top ?)?([2-9]|\d\d))\b.*"
 )
-_SCORE_NAME = re.compile(_SCORE_WORD, re.IGNORECASE)
-_CLASS_SCORE_NAMES = (
-    re.compile(rf"(?P<word>{_SCORE_WORD}|pred|class)(?:[_ .:(-]+|(?=\d))(?P<name>.+?)\)?", re.I),
-    re.compile(rf"(?P<name>.+?)[_ .:-]+(?P<word>{_SCORE_WORD})", re.IGNORECASE),
-)
-"""They match names such as `prob_cat`, `logit3`, `P(cat)` and `cat_score`."""
-_DERIVED_NAME = re.compile(
-    r"(is)?(correct|wrong|error)|loss|entropy|margin|(max|top1?)?(conf|confidence|prob|score)"
-    r"|unnamed\d+|index|indexlevel\d+"
-)
-"""Matches the columns that follow from the predictions or number the rows."""
-_WRAPPER = r"^(?:tensor|array|np\.\w+)\((\[.*\]|[^,]*).*\)$"
-"""Matches what Python prints around a number, as in `tensor(0.9, device='cuda:0')`."""
-
-
-class Scores(NamedTuple):
-    """The scores of a table.
-
-    Attributes:
-        values_NK: The numbers as they were written, with NaN for an empty cell.
-        names: The class of each column. It is empty if the columns do not name classes.
-        columns: The names of the columns.
-        is_guessed: Whether nothing but their being numbers says that the columns are scores.
-    """
-
-    values_NK: np.ndarray
-    names: Sequence[str]
-    columns: Sequence[str]
-    is_guessed: bool = False
+"""Matches the words of a name such as `pred_correct`, and of a lower rank such as `pred_2`."""
+_IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,6 +46,7 @@ class PredictionColumns:
         prediction_column: The name of that column.
         scores: The scores, if there are any.
         output_columns: All columns that come from the model, and say nothing about the images.
+        is_training_N: Whether the table's own column of splits marks a row as training data.
     """
 
     images: list[str]
@@ -77,35 +54,64 @@ class PredictionColumns:
     prediction_column: str | None
     scores: Scores | None
     output_columns: Sequence[str]
+    is_training_N: np.ndarray
+
+
+def open_prediction_table(path: Path, path_column: str | None, encoding: str | None) -> SourceTable:
+    """Find the header of a table. Unless a column is named, file names win over mere numbers."""
+    find_header = partial(find_list_header, path, encoding=encoding, group="model")
+    try:
+        table = find_header(path_column=path_column)
+    except MissingHeaderError:
+        for column in () if path_column else _INDEX_COLUMNS:
+            with suppress(MissingHeaderError):
+                if not _has_numbered_images(table := find_header(path_column=column)):
+                    return table
+        raise
+    if _has_numbered_images(table) and path_column is None:
+        for place, cell in enumerate(_read_first_row(table)):
+            if cell.lower().endswith(_IMAGE_SUFFIXES):
+                return replace(table, known_columns={**table.known_columns, "path": place})
+    return table
+
+
+def _read_first_row(table: SourceTable) -> list[str]:
+    if (row := next(iter(table), None)) is None:
+        raise UsageError(f"model={table.path}: The table has no rows below its header.")
+    return row[1]
+
+
+def _has_numbered_images(table: SourceTable) -> bool:
+    return _read_first_row(table)[table.known_columns["path"]].isdecimal()
 
 
 def read_prediction_columns(
-    table: SourceTable, prediction: str | None, scores: Sequence[str] | None
+    table: SourceTable,
+    prediction: str | None,
+    scores: Sequence[str] | None,
+    class_names: Sequence[str],
+    n_labels: int,
 ) -> PredictionColumns:
     """Read the columns that the settings name, or else those that are recognised.
 
     A column such as `label` is the prediction only if the table has no other candidate.
+    `class_names` and `n_labels` describe the classes of the dataset.
 
     Raises:
-        UsageError: If there are no predictions, or if a score is no number.
+        UsageError: If there are no predictions or several rival ones, or if a score is no number.
     """
-    cells = _read_cells(table)
-    images = cells.pop(table.header[table.known_columns["path"]]).to_pylist()
-    if not images:
-        raise UsageError(f"model={table.path}: The table has no rows below its header.")
+    texts, place = read_cells(table), table.known_columns["path"]
+    images = texts[place].to_pylist()
+    cells = {name: texts[k] for k, name in enumerate(table.header) if name and k != place}
     column = prediction and _find_named_column(cells, prediction, "prediction")
     if scores is not None:
         columns = [_find_named_column(cells, name, "scores") for name in scores]
-        found = _parse_scores(cells, columns) if columns else None
-    else:
-        found = None if prediction else _find_scores(cells)
-    candidates = [x for x in cells if _PREDICTION_NAME.fullmatch(normalize_name(x))]
-    candidates = [x for x in candidates if not found or x not in found.columns]
-    column = column or next(iter(candidates), None)
-    if column and found and found.is_guessed:
+        found = parse_scores(cells, columns) if columns else None
+        column = column or _find_prediction_column(cells, found)
+    elif column:
         found = None
-    if not column and not found:
-        column = find_label_column(cells)
+    else:
+        column, found = _recognise_outputs(cells, class_names, n_labels)
     if not column and not found:
         raise UsageError(
             f"model={table.path}: No column holds predictions. Name the column with the predicted "
@@ -113,29 +119,21 @@ def read_prediction_columns(
             f"columns are: {join_examples(list(table.header), 12)}."
         )
     used = {column, *(found.columns if found else ())}
+    outputs = [
+        name
+        for name in cells
+        if name in used or follows_from_outputs(name, found) or _mentions_prediction(name)
+    ]
     return PredictionColumns(
         images=images,
-        predicted=_unwrap(cells[column]).dictionary_encode() if column else None,
+        predicted=unwrap(cells[column]).dictionary_encode() if column else None,
         prediction_column=column,
         scores=found,
-        output_columns=[
-            name for name in cells if name in used or _follows_from_outputs(name, found)
-        ],
+        output_columns=outputs,
+        is_training_N=_mark_training_rows(
+            {name: cells[name] for name in cells if name not in outputs}, len(images)
+        ),
     )
-
-
-def _read_cells(table: SourceTable) -> dict[str, pa.Array]:
-    """Return each named column. The rows pass through Python in chunks, which bounds the memory."""
-    chunks: list[list[pa.Array]] = [[] for _ in table.header]
-    rows = (fields for _, fields in table)
-    while chunk := list(islice(rows, ROWS_PER_CHUNK)):
-        for arrays, column in zip(chunks, zip(*chunk, strict=True), strict=True):
-            arrays.append(pa.array(column, pa.large_string()))
-    return {
-        name: pa.chunked_array(arrays, pa.large_string()).combine_chunks()
-        for name, arrays in zip(table.header, chunks, strict=True)
-        if name
-    }
 
 
 def _find_named_column(cells: Mapping[str, pa.Array], name: object, setting: str) -> str:
@@ -148,130 +146,86 @@ def _find_named_column(cells: Mapping[str, pa.Array], name: object, setting: str
     return column
 
 
-def _is_plain_output_name(column: str) -> bool:
-    """Return whether a name is one such as `prediction` or `logits`, which mentions no class."""
-    return bool(_SCORE_NAME.fullmatch(column) or _PREDICTION_NAME.fullmatch(normalize_name(column)))
+def _recognise_outputs(
+    cells: Mapping[str, pa.Array], class_names: Sequence[str], n_labels: int
+) -> tuple[str | None, Scores | None]:
+    """Return the column with the predicted class and the scores, either of which may be missing."""
+    scores = find_scores(cells, class_names)
+    if column := _find_prediction_column(cells, scores):
+        is_usable = scores and not (scores.is_guessed or _are_ranked(scores, cells[column]))
+        return column, scores if is_usable else None
+    label = find_label_column(cells)
+    if label is None or (scores and not _is_confidence(scores, n_labels)):
+        return None, scores
+    if has_fractions(cells[label]):  # A competition's `target` is a probability.
+        return None, parse_scores(cells, [label])._replace(names=[])
+    _check_no_rival_of_label(cells, label)
+    return label, None
 
 
-def _is_output_name(column: str) -> bool:
-    is_derived = _DERIVED_NAME.fullmatch(normalize_name(column))
-    return bool(is_derived or _is_plain_output_name(column) or _split_score_name(column))
-
-
-def _follows_from_outputs(column: str, scores: Scores | None) -> bool:
-    """Recognise further outputs by their names. `gleason_score` is none, unless it is a class."""
-    parts = _split_score_name(column)
-    if parts and not _is_plain_output_name(column):
-        return parts[1].isdecimal() or (parts[1] in scores.names if scores else "prob" in parts[0])
-    return _is_output_name(column)
-
-
-def _split_score_name(column: str) -> tuple[str, str] | None:
-    """Return the word for a score and the class in a name such as `prob_cat`."""
-    match = next(filter(None, (pattern.fullmatch(column) for pattern in _CLASS_SCORE_NAMES)), None)
-    return (match["word"].casefold(), match["name"]) if match else None
-
-
-def _find_scores(cells: Mapping[str, pa.Array]) -> Scores | None:
-    """Try a column of lists, a family of columns, columns that sum to 1, and a single column."""
-    for column, texts in cells.items():
-        if _is_plain_output_name(column) and _holds_lists(texts):
-            return _parse_scores(cells, [column])
-    families: dict[str, list[str]] = {}
-    for column in cells:
-        parts = None if _is_plain_output_name(column) else _split_score_name(column)
-        if parts and _has_numbers(cells[column]):
-            families.setdefault(parts[0], []).append(column)
-    word = max(families, key=lambda x: (len(families[x]), "logit" in x), default=None)
-    if word and len(families[word]) > 1:
-        return _parse_scores(cells, families[word])
-    plain = [name for name in cells if not _is_output_name(name) and _has_fractions(cells[name])]
-    shares = [name for name in plain if _are_probabilities(_parse_numbers(cells[name], name))]
-    if len(shares) > 1 and has_unit_sums((scores := _parse_scores(cells, shares)).values_NK):
-        return scores
-    single = [name for name in cells if _is_plain_output_name(name) and _has_fractions(cells[name])]
-    if single or (word and _has_fractions(cells[families[word][0]])):
-        return _parse_scores(cells, single[:1] or families[str(word)])
-    return _parse_scores(cells, plain)._replace(is_guessed=True) if len(plain) > 1 else None
-
-
-def _parse_scores(cells: Mapping[str, pa.Array], columns: Sequence[str]) -> Scores:
-    if len(columns) == 1 and _holds_lists(cells[columns[0]]):
-        return Scores(_parse_lists(cells[columns[0]], columns[0]), [], columns)
-    values_NK = np.column_stack([_parse_numbers(cells[name], name) for name in columns])
-    parts = [_split_score_name(name) for name in columns]
-    names = [part[1] for part in parts if part] if all(parts) else list(columns)
-    is_unnamed = len(columns) == 1 and _is_plain_output_name(columns[0])
-    return Scores(values_NK, [] if is_unnamed else names, columns)
-
-
-def has_unit_sums(values_NK: np.ndarray) -> bool:
-    """Return whether each complete row has probabilities whose sum is 1."""
-    is_off_N = np.abs(values_NK.sum(1) - 1) > SUM_TOLERANCE
-    return _are_probabilities(values_NK) and not is_off_N.any()
-
-
-def _are_probabilities(values: np.ndarray) -> bool:
-    return not ((values < 0) | (values > 1 + 1e-6)).any()
-
-
-def _unwrap(texts: pa.Array) -> pa.Array:
-    """Remove what Python prints around a value, and make the empty cells null."""
-    if pc.any(pc.ends_with(texts, ")")).as_py():
-        texts = pc.replace_substring_regex(texts, f"(?s){_WRAPPER}", r"\1")
-    missing = pa.array(sorted(MISSING_VALUES - {"-1", "-1.0", "-1,0"}), texts.type)
-    return pc.if_else(pc.is_in(pc.utf8_lower(texts), missing), None, texts)
-
-
-def _get_first_cells(texts: pa.Array) -> list[str]:
-    return _unwrap(texts[:ROWS_PER_CHUNK]).drop_null()[:200].to_pylist()
-
-
-def _holds_lists(texts: pa.Array) -> bool:
-    first = _get_first_cells(texts)
-    return bool(first) and all(cell.startswith("[") for cell in first)
-
-
-def _has_numbers(texts: pa.Array) -> bool:
-    """Judge by most of the first cells, so that a stray word is reported and not overlooked."""
-    first = _get_first_cells(texts)
-    number = r"[-+]?(\d*[.,]?\d+([eE][-+]?\d+)?|inf) ?%?"
-    return 2 * sum(bool(re.fullmatch(number, cell)) for cell in first) > len(first)
-
-
-def _has_fractions(texts: pa.Array) -> bool:
-    fraction = r"[.,]\d*[1-9]|[eE]-|%"
-    return _has_numbers(texts) and pc.any(pc.match_substring_regex(texts, fraction)).as_py()
-
-
-def _parse_numbers(texts: pa.Array, column: str) -> np.ndarray:
-    """Parse scores, which have no marks for thousands, so a comma is a decimal comma."""
-    texts = pc.replace_substring(_unwrap(texts), ",", ".")
-    is_percent_N = pc.ends_with(texts, "%").fill_null(False).to_numpy(zero_copy_only=False)
-    try:
-        values_N = pc.utf8_rtrim(texts, "% \u00a0").cast(pa.float64())
-    except pa.ArrowInvalid as error:
-        cell = re.search(r"'(.*)' as", str(error))
+def _find_prediction_column(cells: Mapping[str, pa.Array], scores: Scores | None) -> str | None:
+    """Prefer the usual names, and raise UsageError if equally good columns disagree."""
+    taken = scores.columns if scores else ()
+    free = [name for name in cells if name not in taken and not has_fractions(cells[name])]
+    candidates = [name for name in free if PREDICTION_NAME.fullmatch(normalize_name(name))]
+    if not candidates and (not scores or scores.is_guessed or _never_ascend(scores)):
+        loose = filter(_mentions_prediction, free)
+        candidates = [name for name in loose if not _OTHER_OUTPUT_NAME.fullmatch(_spell(name))]
+    # An index and a name of the same classes are encoded alike.
+    codes = [cells[name].dictionary_encode().indices for name in candidates]
+    if not scores and not all(code.equals(codes[0]) for code in codes):
         raise UsageError(
-            f"model: The column {column} of the table should hold scores, but has "
-            f"{cell[1] if cell else 'a text'!r}. Correct that cell, or name the right columns in "
-            "'model.scores=[a,b]'."
-        ) from None
-    return values_N.to_numpy(zero_copy_only=False) / np.where(is_percent_N, 100, 1)
-
-
-def _parse_lists(texts: pa.Array, column: str) -> np.ndarray:
-    """Parse cells such as `[0.1, 0.9]` or `[0.1 0.9]` into a matrix."""
-    bare = pc.replace_substring_regex(_unwrap(texts), r"np\.\w+\(|[)\[\]]", "")
-    lists = pc.split_pattern_regex(pc.utf8_trim_whitespace(bare), r"[,;\s]+")
-    lengths = pc.unique(pc.list_value_length(lists).drop_null()).to_pylist()
-    if len(lengths) != 1 or pc.any(pc.match_substring(texts, "...")).as_py():
-        raise UsageError(
-            f"model: The lists in the column {column} are abridged, or differ in their length. "
-            "Save the score of every class, best in a column for each."
+            f"model: The columns {join_examples(candidates, 4)} hold different predictions. Name "
+            f"the one to judge, as in model.prediction={candidates[0]}."
         )
-    values_NK = np.full((len(texts), lengths[0]), np.nan)
-    values_NK[np.asarray(lists.is_valid())] = _parse_numbers(lists.flatten(), column).reshape(
-        -1, lengths[0]
-    )
-    return values_NK
+    return next(iter(candidates), None)
+
+
+def _mentions_prediction(column: str) -> bool:
+    return bool(_LOOSE_PREDICTION_NAME.fullmatch(_spell(column)))
+
+
+def _spell(column: str) -> str:
+    """Return the words of a name in lower case, with spaces between them."""
+    return " ".join(re.findall(r"[^\W_]+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", column))).casefold()
+
+
+def _never_ascend(scores: Scores) -> bool:
+    """Return whether the scores descend in every row, which holds for a single score too."""
+    return not (np.diff(scores.values_NK, axis=1) > 0).any()
+
+
+def _are_ranked(scores: Scores, predicted: pa.Array) -> bool:
+    """Return whether the scores are sorted in each row, and so belong to no fixed classes."""
+    is_varied = len(pc.unique(unwrap(predicted).drop_null())) > 1
+    return scores.values_NK.shape[1] > 1 and _never_ascend(scores) and is_varied
+
+
+def _is_confidence(scores: Scores, n_labels: int) -> bool:
+    """Return whether a single score is that of each row's own class, not that of a fixed class."""
+    if scores.values_NK.shape[1] > 1 or scores.names:
+        return False
+    return n_labels > 2 or not ((scores.values_NK < 0.5) | (scores.values_NK > 1 + 1e-6)).any()
+
+
+def _check_no_rival_of_label(cells: Mapping[str, pa.Array], label: str) -> None:
+    """Raise UsageError if another column has the classes too, because `label` may be the truth."""
+    classes = set(get_first_cells(cells[label]))
+    for name, texts in cells.items():
+        values = set(get_first_cells(texts))
+        if len(values) > 1 and values <= classes and not texts.equals(cells[label]):
+            raise UsageError(
+                f"model: The columns {label} and {name} both hold classes. Name the one with the "
+                f"predictions, as in model.prediction={name}."
+            )
+
+
+def _mark_training_rows(cells: Mapping[str, pa.Array], n_rows: int) -> np.ndarray:
+    distinct = {
+        name: pc.unique(texts)[: 2 * MAX_SPLITS].to_pylist() for name, texts in cells.items()
+    }
+    splits = {name: {name_split(name, x) for x in distinct[name]} - {""} for name in distinct}
+    if (column := find_split_column(splits)) is None:
+        return np.zeros(n_rows, bool)
+    training = [x for x in distinct[column] if is_training_split(name_split(column, x))]
+    return np.asarray(pc.is_in(cells[column], pa.array(training, cells[column].type)))

@@ -8,19 +8,22 @@ from typing import NamedTuple
 
 import numpy as np
 
+from ..folders.path_conventions import is_training_split
 from ..folders.path_matching import PathMatcher
 from ..listings import SELECTION_SETTINGS
 from ..locations import to_local_path
 from ..shards import Shards
 from ..unpacked import Images
 from .classes import NO_PREDICTION, Outputs
+from .columns import PredictionColumns
 
 MAX_NAMESAKES = 100
 """A name that fits more images is ambiguous, even if only one of them is selected."""
 SCORE_TOLERANCE = 1e-3
 """Two rows of one image agree if their logits differ by less."""
-MISSING, UNMATCHED, AMBIGUOUS, REPEATED, CONFLICTING = (
+MISSING, TRAINING, UNMATCHED, AMBIGUOUS, REPEATED, CONFLICTING = (
     "missing",
+    "training",
     "unmatched",
     "ambiguous",
     "repeated",
@@ -44,24 +47,29 @@ class RowMatch(NamedTuple):
     problems: dict[str, list[str]]
 
 
-def match_rows(names: Sequence[str], outputs: Outputs, data: Shards) -> RowMatch:
+def match_rows(table: PredictionColumns, outputs: Outputs, data: Shards) -> RowMatch:
     """Match rows to images by the endings of their paths.
 
-    A row of an image that is not selected, such as a training image, is ignored.
+    A row of an image that is not selected, such as a training image, is ignored. So is a row that
+    the table marks as training data, unless the user has named the split's column or asked for it.
     """
-    selected = dict.fromkeys(_list_images(data))
+    names, selected = table.images, dict.fromkeys(_list_images(data))
+    skips_training = not (data.split_column or is_training_split(data.split))
     split = None if isinstance(data, Images) else data.split  # Further tars are not indexed.
     images = _list_images(replace(data, split=split, **dict.fromkeys(SELECTION_SETTINGS)))
     problems: dict[str, list[str]] = {
-        kind: [] for kind in (MISSING, CONFLICTING, AMBIGUOUS, UNMATCHED, REPEATED)
+        kind: [] for kind in (MISSING, TRAINING, CONFLICTING, AMBIGUOUS, UNMATCHED, REPEATED)
     }
     row_by_image: dict[ImageName, int] = {}
     conflicting: set[ImageName] = set()
+    trained: set[ImageName] = set()
     for row, numbers in enumerate(_find_candidates(names, images, _get_folder_name(data))):
         candidates = [
             images[number] for number in numbers[:MAX_NAMESAKES] if images[number] in selected
         ]
-        if not numbers or len(candidates) > 1 or len(numbers) > MAX_NAMESAKES:
+        if skips_training and table.is_training_N[row]:
+            trained.update(candidates)
+        elif not numbers or len(candidates) > 1 or len(numbers) > MAX_NAMESAKES:
             problems[AMBIGUOUS if numbers else UNMATCHED].append(names[row])
         elif candidates and outputs.prediction_N[row] != NO_PREDICTION:
             first = row_by_image.setdefault(candidates[0], row)
@@ -70,7 +78,9 @@ def match_rows(names: Sequence[str], outputs: Outputs, data: Shards) -> RowMatch
             elif first != row:
                 conflicting.add(candidates[0])
     problems[CONFLICTING] = sorted(key for _, key in conflicting)
-    problems[MISSING] = [key for shard, key in selected if (shard, key) not in row_by_image]
+    for image in selected:
+        if image not in row_by_image:
+            problems[TRAINING if image in trained else MISSING].append(image[1])
     usable = [image for image in selected if image in row_by_image and image not in conflicting]
     return RowMatch(usable, np.array([row_by_image[image] for image in usable], int), problems)
 

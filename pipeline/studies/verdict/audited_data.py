@@ -21,8 +21,11 @@ from ...data.listings import SELECTION_SETTINGS
 from ...data.shards import Shards
 from ...data.split_columns import (
     NO_SPLIT_COLUMN,
+    ColumnValues,
     collect_column_values,
     find_split_column,
+    is_flag_column,
+    mixes_splits,
     name_split,
 )
 from ...data.splits import Splits, find_splits, has_labels
@@ -71,7 +74,8 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
     dataset, data = settings["dataset"], build_dataset(settings)
     splits, split = find_splits(data), data.split
     is_open, choice, warnings = split is None and data.keys is None, "", []
-    if is_open and splits.training and splits.held_out:
+    has_unknown_role = len(set(map(is_held_out_split, splits.held_out))) > 1
+    if is_open and splits.held_out and (splits.training or has_unknown_role):
         split, choice = _choose_split(data, splits)
     elif is_open and splits.fold_column and train is None and not is_held_out_split(data.name):
         warnings.append(_warn_about_folds(splits))
@@ -104,7 +108,7 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
 
 def _choose_split(data: Shards, splits: Splits) -> tuple[str, str]:
     """Return the first split with labels, and the reason if several splits are held out."""
-    names = [*splits.held_out, str(splits.training)]
+    names = [*splits.held_out, *filter(None, [splits.training])]
     split = next((name for name in names if has_labels(data, name)), names[0])
     others = [name for name in splits.held_out if name != split]
     if not others:
@@ -112,6 +116,8 @@ def _choose_split(data: Shards, splits: Splits) -> tuple[str, str]:
     reason = "a test split has the least influence on a model"
     if unlabelled := names[: names.index(split)]:
         reason = f"{_quote(unlabelled)} {'has' if len(unlabelled) == 1 else 'have'} no labels"
+    elif not is_held_out_split(split):
+        reason = "it comes first in the alphabet, and no name tells a test split"
     elif "test" not in normalize_split_words(split) or "test" in normalize_split_words(others[0]):
         reason = "it has the most usual name of a held-out split"
     choices = " or ".join(shlex.quote(f"dataset.split={name}") for name in others)
@@ -144,20 +150,51 @@ def drop_training_rows(
     if "attributes" not in rows.column_names or named_column:
         return rows, []
     texts = rows["attributes"].fill_null("{}").to_pylist()
-    column = find_split_column(collect_column_values(map(json.loads, dict.fromkeys(texts))))
-    if column is None or (split and column != "split"):
+    columns = collect_column_values(map(json.loads, dict.fromkeys(texts)))
+    column = find_split_column(columns)
+    if column is None:
         return rows, []
+    if split and column != "split":
+        return rows, _warn_about_rival(columns, split)
     name_by_text = {x: name_split(column, json.loads(x).get(column)) for x in dict.fromkeys(texts)}
     splits = [name_by_text[text] for text in texts]
     training = set(filter(is_training_split, set(splits)))
-    if not training or training == set(splits):
-        return rows, [TRAINING_WARNING] if training else []
+    if not training and split:
+        return rows, _warn_about_rival(columns, split)
+    if not training:
+        return rows, _warn_about_gaps(column, splits)
+    if training == set(splits):
+        return rows, [TRAINING_WARNING]
     held_out = {split} if split and split in splits else set(splits) - training
     kept = rows.filter(pa.array([name in held_out for name in splits]))
     names = _quote(sorted(held_out))
     return kept, [
         f"The figures are those of the split {names}. The shortcuts, repairs and nightly checks "
         "of this run also use training images, so audit that split into a new out."
+    ]
+
+
+def _warn_about_rival(columns: ColumnValues, split: str) -> list[str]:
+    """Warn if a recognised column gave the split, and another one calls some images training."""
+    chosen = [x for x, values in columns.items() if x != "split" and set(values) == {split}]
+    rivals = [x for x, values in columns.items() if mixes_splits(values) and not is_flag_column(x)]
+    if not (chosen and rivals):
+        return []
+    return [
+        f"{FOLD_WARNING}, because the column “{rivals[0]}” divides them differently from the "
+        f"column “{chosen[0]}”. Name the one that the training used in dataset.split_column."
+    ]
+
+
+def _warn_about_gaps(column: str, splits: Sequence[str]) -> list[str]:
+    """Warn if a column marks some images as held out, and leaves the others empty."""
+    held_out = sorted(filter(is_held_out_split, set(splits)))
+    if not held_out or "" not in splits:
+        return []
+    return [
+        f"{FOLD_WARNING}, because the column “{column}” is empty for {splits.count('')} of them. "
+        f"Add {shlex.quote(f'dataset.split={held_out[0]}')}. If the model was trained on none of "
+        f"them, set dataset.split_column={NO_SPLIT_COLUMN}."
     ]
 
 

@@ -22,10 +22,14 @@ from ...data.description import join_examples
 from ...data.locations import to_local_path
 from ...data.packers.column_names import find_label_column
 from ...data.packers.list_labels import read_list_labels
-from ...data.packers.list_tables import find_list_header, read_list_table
+from ...data.packers.list_tables import read_list_table
 from ...data.predictions import images as row_problems
 from ...data.predictions.classes import Outputs, build_outputs
-from ...data.predictions.columns import PredictionColumns, read_prediction_columns
+from ...data.predictions.columns import (
+    PredictionColumns,
+    open_prediction_table,
+    read_prediction_columns,
+)
 from ...data.predictions.images import RowMatch, match_rows
 from ...data.shards import Shards
 from ...data.unpacked import Images
@@ -33,9 +37,12 @@ from ...errors import UsageError
 from ...models.prediction_table import PredictionTable
 from ..base.work.class_matching import match_classes, read_dataset_names
 
+SUSPICIOUS_AGREEMENT = 0.95
+"""A column such as `label` that agrees this often with the labels may be a version of them."""
 PROBLEMS_PATH = "predictions/problems.csv"
 PROBLEM_SENTENCES = {
     row_problems.MISSING: ("images", "The figures leave out {} without a prediction"),
+    row_problems.TRAINING: ("images", "The figures leave out {} of the table's training split"),
     row_problems.CONFLICTING: ("images", "The figures leave out {} with several different rows"),
     row_problems.AMBIGUOUS: ("rows", "The table has {} whose name fits several images"),
     row_problems.UNMATCHED: ("rows", "The table has {} whose name fits no image"),
@@ -68,23 +75,18 @@ def import_predictions(settings: Mapping[str, Any]) -> ImportedPredictions:
     data, path = build_dataset(settings), Path(loader.name).expanduser()
     if not path.is_file():
         raise UsageError(f"model={loader.name}: There is no such file. Check the path.")
-    table = read_prediction_columns(
-        find_list_header(
-            path, path_column=loader.path_column, encoding=loader.encoding, group="model"
-        ),
-        loader.prediction,
-        loader.scores,
-    )
-    _check_labels_are_no_predictions(data, path, table)
+    source = open_prediction_table(path, loader.path_column, loader.encoding)
     names, label_n = read_dataset_names(data), data.read_labels()
     n_labels = len(names) or int(label_n.max(initial=-1)) + 1
+    table = read_prediction_columns(source, loader.prediction, loader.scores, names, n_labels)
+    _check_labels_are_no_predictions(data, path, table)
     outputs = build_outputs(table, names, n_labels, loader.output)
     if settings.get("threshold") is not None and outputs.logits_NK is None:
         raise UsageError(
             f"threshold={settings['threshold']}: A threshold needs scores, but {path} has only "
             "predicted classes. Add the scores to the table, or remove threshold."
         )
-    match = match_rows(table.images, outputs, data)
+    match = match_rows(table, outputs, data)
     if not match.images:
         raise _build_mismatch_error(loader.name, table, match, data)
 
@@ -132,6 +134,11 @@ def _build_mismatch_error(
         cause = f"Names such as {ambiguous[0]} fit several images. Save each with its folder."
     elif conflicting := match.problems[row_problems.CONFLICTING]:
         cause = f"Images such as {conflicting[0]} have several different rows. Keep one for each."
+    elif match.problems[row_problems.TRAINING]:
+        cause = (
+            "Its rows are marked as training images. If the model was not trained on them, add "
+            "dataset.split_column=none."
+        )
     elif data.split and not match.problems[row_problems.UNMATCHED]:
         cause = f"Its rows are not those of the split “{data.split}”. Set dataset.split to theirs."
     else:
@@ -193,11 +200,16 @@ def _check_against_labels(
     if to_outputs is not None:
         label_M = np.array([(to_outputs.get(label) or (-1,))[0] for label in label_M.tolist()])
     label_m, prediction_m = label_M[label_M >= 0], outputs.prediction_N[match.row_M][label_M >= 0]
-    if label_like_column and len(label_m) and (label_m == prediction_m).all():
-        raise UsageError(
-            f"model: The column {label_like_column} equals the labels, so the table seems to hold "
-            f"no predictions. If it does, add model.prediction={label_like_column}."
+    if label_like_column and len(label_m):
+        agreement = (label_m == prediction_m).mean()
+        fix = (
+            "Name the column with the predictions in model.prediction, even if it is "
+            f"{label_like_column}, or the scores in 'model.scores=[a,b]'."
         )
+        if agreement == 1:
+            raise UsageError(f"model: The column {label_like_column} equals the labels. {fix}")
+        if agreement >= SUSPICIOUS_AGREEMENT:
+            return [f"The column {label_like_column} is judged, but may hold true labels. {fix}"]
     if not (doubt := describe_better_order(label_m, prediction_m)):
         return []
     advice = (
