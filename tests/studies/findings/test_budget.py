@@ -4,6 +4,7 @@ import json
 import shlex
 from pathlib import Path
 
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import yaml
@@ -12,6 +13,8 @@ from pipeline.core.storage import RunDir
 from pipeline.runtime.config import history
 from pipeline.studies.audit.rows import AUDIT as AUDIT_ROWS
 from pipeline.studies.findings.base.budget import rank_by_class, resolve_budget
+from pipeline.studies.findings.cues.screening import rank_candidates
+from pipeline.studies.findings.row_views import TrialRow
 from pipeline.studies.verdict import steps
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
@@ -94,3 +97,14 @@ def test_the_evidence_of_a_few_images_begins_with_the_mistakes(project):
     assert json.loads(Path("run/report/verdict.json").read_text())["images"] == 48
     assert pq.read_table("run/audit.parquet")["accuracy"].is_null(nan_is_null=True)[0].as_py()
     assert yaml.safe_load(Path("run/config.yaml").read_text())["dataset"]["keys"] is None
+
+
+def test_the_classes_take_turns_in_the_trials_of_promising_cues():
+    screened = [("a", 0, 0.4), ("b", 1, 0.7), ("c", 1, 0.8), ("d", 1, 0.6), ("e", 0, 0.05)]
+    groups = [{"name": name, "predicted": target} for name, target, _ in screened]
+    rows = [
+        TrialRow(group_name=name, target=target, subject="mark", effect=effect, distinctness=9.0)
+        for name, target, effect in screened
+    ]
+    table = pa.Table.from_pylist([row.to_columns() for row in rows])
+    assert [group["name"] for group in rank_candidates(groups, table)] == ["c", "a", "b", "d"]

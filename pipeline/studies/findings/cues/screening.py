@@ -91,7 +91,10 @@ def run_trials(budget: Budget, groups: Sequence[Group], pool: Sequence[ImageReco
 
 
 def rank_candidates(groups: Sequence[Group], screenings: pa.Table) -> list[Group]:
-    """Return the image groups whose shortcut did well in a quick test, the most promising first."""
+    """Return the image groups whose shortcut did well in a quick test, the most promising first.
+
+    The classes take turns, so that the many groups of one class's object cannot use up a budget.
+    """
     trials = list(map(TrialRow.read, screenings.to_pylist()))
     strongest = find_strongest_trials(trials)
     promises: dict[str, float] = {}
@@ -108,7 +111,7 @@ def rank_candidates(groups: Sequence[Group], screenings: pa.Table) -> list[Group
             promise -= max(0.0, float(np.median(rivals)))
         promises[trial.group_name] = max(promise, promises.get(trial.group_name, 0.0))
     candidates = [group for group in groups if promises.get(group["name"], 0.0) >= MIN_PROMISE]
-    return sorted(candidates, key=lambda group: -round(promises[group["name"]], 2))
+    return rank_by_class(sorted(candidates, key=lambda group: -round(promises[group["name"]], 2)))
 
 
 def _bound_passes_by_group(
