@@ -17,7 +17,7 @@ _WRAPPER = r"^(?:tensor|array|np\.\w+)\((\[.*\]|[^,]*).*\)$"
 
 
 def read_cells(table: SourceTable) -> list[pa.Array]:
-    """Return each column. The rows pass through Python in chunks, which bounds the memory."""
+    """Read each column of a table as an Arrow array of text, in chunks to bound the memory."""
     chunks: list[list[pa.Array]] = [[] for _ in table.header]
     rows = (fields for _, fields in table)
     while chunk := list(islice(rows, ROWS_PER_CHUNK)):
@@ -40,13 +40,13 @@ def get_first_cells(texts: pa.Array) -> list[str]:
 
 
 def holds_lists(texts: pa.Array) -> bool:
-    """Return whether the first cells begin with a bracket."""
+    """Return whether a column holds lists such as `[0.1, 0.9]`, judged by its first cells."""
     first = get_first_cells(texts)
     return bool(first) and all(cell.startswith("[") for cell in first)
 
 
 def has_numbers(texts: pa.Array) -> bool:
-    """Judge by most of the first cells, so that a stray word is reported and not overlooked."""
+    """Return whether most of a column's first cells are numbers, despite any stray word."""
     first = get_first_cells(texts)
     number = r"[-+]?(\d*[.,]?\d+([eE][-+]?\d+)?|inf) ?%?"
     return 2 * sum(bool(re.fullmatch(number, cell)) for cell in first) > len(first)
@@ -59,7 +59,7 @@ def has_fractions(texts: pa.Array) -> bool:
 
 
 def parse_numbers(texts: pa.Array, column: str) -> np.ndarray:
-    """Parse scores, which have no marks for thousands, so a comma is a decimal comma."""
+    """Convert a column of text to floats. Decimal commas and percent signs are accepted."""
     texts = pc.replace_substring(unwrap(texts), ",", ".")
     is_percent_N = pc.ends_with(texts, "%").fill_null(False).to_numpy(zero_copy_only=False)
     try:

@@ -58,7 +58,7 @@ class PredictionColumns:
 
 
 def open_prediction_table(path: Path, path_column: str | None, encoding: str | None) -> SourceTable:
-    """Find the header of a table. Unless a column is named, file names win over mere numbers."""
+    """Open a table and find its image column, preferring file names to numeric IDs by default."""
     find_header = partial(find_list_header, path, encoding=encoding, group="model")
     try:
         table = find_header(path_column=path_column)
@@ -209,7 +209,7 @@ def _is_confidence(scores: Scores, n_labels: int) -> bool:
 
 
 def _check_no_rival_of_label(cells: Mapping[str, pa.Array], label: str) -> None:
-    """Raise UsageError if another column has the classes too, because `label` may be the truth."""
+    """Raise UsageError if a second column holds classes, since either may be the prediction."""
     classes = set(get_first_cells(cells[label]))
     for name, texts in cells.items():
         values = set(get_first_cells(texts))

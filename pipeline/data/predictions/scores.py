@@ -116,7 +116,7 @@ def _is_one_hot(cells: Mapping[str, pa.Array], columns: Sequence[str]) -> bool:
 
 
 def _drop_stray_scores(scores: Scores, class_names: Sequence[str]) -> Scores:
-    """Drop a column such as `quality_score`, if only the data's own classes add up to 1."""
+    """Drop columns such as `quality_score` if the classes' probabilities sum to 1 without them."""
     matches = match_class_names(scores.names, expand_class_spellings(class_names))
     own = [k for k, name in enumerate(scores.names) if matches[k] or name.isdecimal()]
     values_Nk = scores.values_NK[:, own]
@@ -137,7 +137,7 @@ def parse_scores(cells: Mapping[str, pa.Array], columns: Sequence[str]) -> Score
 
 
 def _blank_failures(values_NK: np.ndarray) -> np.ndarray:
-    """Give NaN to the rows that stand for a failure among probabilities."""
+    """Replace placeholder rows among probabilities (all -1 or all 0) by NaN."""
     is_failed_N = (values_NK == FAILED_SCORE).all(1)
     is_empty_N = is_failed_N | ~values_NK.any(1)
     if values_NK.shape[1] > 1 and has_unit_sums(values_NK[~is_empty_N]):

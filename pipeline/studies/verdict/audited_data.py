@@ -175,7 +175,7 @@ def drop_training_rows(
 
 
 def _warn_about_rival(columns: ColumnValues, split: str) -> list[str]:
-    """Warn if a recognised column gave the split, and another one calls some images training."""
+    """Return a warning if a second split column marks some audited images as training data."""
     chosen = [x for x, values in columns.items() if x != "split" and set(values) == {split}]
     rivals = [x for x, values in columns.items() if mixes_splits(values) and not is_flag_column(x)]
     if not (chosen and rivals):
