@@ -14,7 +14,7 @@ import torch
 from jobs import demo
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
-from tests.support.forked_workers import use_forked_workers
+from tests.support.forked_workers import add_import_path, use_forked_workers
 from tests.support.games import LinearClassifier
 from tests.support.hub import skip_without_hub
 from tests.support.processes import ROOT, serve_ray_cluster
@@ -102,6 +102,14 @@ def forked_worker_env():
     """Yield the environment for a Ray whose workers are forked and can import the test plugins."""
     with use_forked_workers(str(ROOT / "tests" / "fixtures")) as env:
         yield env
+
+
+@pytest.fixture
+def forked_processes(forked_worker_env, monkeypatch):
+    """Fork all workers that the test starts, and all commands that it runs through the API."""
+    for name, value in add_import_path(forked_worker_env, ROOT).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.syspath_prepend(ROOT / "tests/fixtures/forked")  # The API passes `sys.path` on.
 
 
 @pytest.fixture(scope="session")

@@ -33,6 +33,7 @@ IMAGE_EXTENSIONS = tuple(
     extension for extensions in EXTENSIONS_BY_FORMAT.values() for extension in extensions
 )
 """All image extensions in order of preference, in lower case and without the dot."""
+IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 VOLUME_SUFFIXES = (".nii", ".nii.gz", ".nrrd", ".mha", ".mhd")
 DICOM_PREFIX_BYTES = 132
 _DICOM_START = re.compile(

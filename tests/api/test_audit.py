@@ -129,6 +129,7 @@ def test_copying_a_module_leaves_the_methods_of_its_class_alone():
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
 def test_a_local_module_gets_the_rows_of_the_command_and_resumes(folder, tmp_path, capsys):
     class Wrapper(torch.nn.Module):
         def __init__(self):
@@ -162,6 +163,7 @@ def test_a_local_module_gets_the_rows_of_the_command_and_resumes(folder, tmp_pat
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
 def test_a_mistake_in_the_settings_is_raised_with_the_message_of_the_command(folder, tmp_path):
     with pytest.raises(UsageError, match=r"^evidence\.shore"):
         pixel_quorum.audit("resnet18", folder, out=tmp_path, settings=["evidence.shore=1"])

@@ -14,17 +14,13 @@ import torch
 import pixel_quorum
 from docs.notebooks import execute_notebook
 from tests.docs.test_docs import DOCS
-from tests.support.forked_workers import add_import_path
 from tests.support.inline_workers import run_job_inline, use_inline_workers
-from tests.support.processes import ROOT
 
 
 @pytest.fixture
-def execute(tmp_path, monkeypatch, forked_worker_env):
+def execute(tmp_path, monkeypatch, forked_processes):
     """A function that runs a notebook in an empty folder, and returns outputs."""
     monkeypatch.chdir(tmp_path)
-    for name, value in add_import_path(forked_worker_env, ROOT).items():
-        monkeypatch.setenv(name, value)
     monkeypatch.delenv("MPLBACKEND", raising=False)
 
     def collect_outputs(name: str) -> list:

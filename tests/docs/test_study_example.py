@@ -12,7 +12,7 @@ from pipeline.errors import UsageError
 from pipeline.studies.base import build_work, load_row_kind, load_row_kinds
 from tests.docs.test_docs import DOCS, read_code_blocks
 from tests.support.colour_network import GREEN, GREY, RED, SETTINGS, save_image
-from tests.support.processes import RAY_ENVIRONMENT, ROOT
+from tests.support.processes import RAY_ENVIRONMENT
 
 STUDY, READER = (
     code for code in read_code_blocks(DOCS / "extending.md", "python") if "ROWS" in code
@@ -36,7 +36,7 @@ def project(tmp_path, monkeypatch):
 
 
 def run_file(name: str, status: int = 0) -> str:
-    environment = os.environ | RAY_ENVIRONMENT | {"PYTHONPATH": str(ROOT)}
+    environment = os.environ | RAY_ENVIRONMENT
     command = [sys.executable, name, *ARGUMENTS]
     result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert result.returncode == status, result.stdout + result.stderr
@@ -51,6 +51,7 @@ def read_results() -> list[tuple[int, int, float]]:
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
 def test_study_runs_on_ray_and_then_computes_only_new_images(project):
     # A coloured patch adds 2 to the logit of its colour, and the logit of grey is 3.
     expected = [(RED, RED, 5.0), (GREEN, GREEN, 2.0), (GREY, GREY, 3.0)]
@@ -64,6 +65,7 @@ def test_study_runs_on_ray_and_then_computes_only_new_images(project):
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
 def test_copy_with_the_old_name_does_not_run_the_original(project):
     (project / "other.py").write_text(STUDY)
     assert "`import margins` does not load other.py" in run_file("other.py", status=2)

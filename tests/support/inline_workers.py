@@ -2,6 +2,7 @@
 
 import importlib
 from concurrent.futures import Future
+from itertools import chain
 
 import pytest
 
@@ -13,6 +14,8 @@ from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.session import RunSession
 from pipeline.runtime.run.worker_cache import WorkerCache
 from pipeline.studies.base.work import build_provenance
+
+IMAGES_IN_FLIGHT = 16
 
 
 def run_job_inline(name: str, *arguments: str) -> int:
@@ -35,22 +38,25 @@ def use_inline_workers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _compute_missing_rows(session, run, worklist, early_stopping) -> Outcome:
-    """Compute and store the rows of a worklist, one image after another."""
+    """Compute the rows of a worklist in shared batches, as a worker does, and store them."""
     while not worklist.is_scanned:
         worklist.wait_for_missing_rows()
     work = worklist.work
-    engine = Engine(work.model)
     provenance = build_provenance(run.settings, work)
     writer = Writer(run.directory, register_writer(run.directory), provenance)
     leases = list(worklist.build_leases(worklist.take_spans()))
-    for lease in leases:
-        known = read_stored_orders(work, lease)
-        try:
-            image = work.prepare_image(lease.ref, lease.missing_rows, known)
-        except ValueError as error:
-            rows = work.build_failed_rows(lease.ref.shard, lease.ref.key, lease.missing_rows, error)
-        else:
-            (rows,) = engine.run([work.compute_rows(image, lease.missing_rows, known)], in_flight=1)
+    tasks = (_compute_rows(work, lease) for lease in leases)
+    results = Engine(work.model).run(tasks, in_flight=IMAGES_IN_FLIGHT)
+    if rows := list(chain.from_iterable(results)):
         writer.stage(rows)
     writer.close()
     return Outcome(computed_images=len(leases))
+
+
+def _compute_rows(work, lease):
+    known = read_stored_orders(work, lease)
+    try:
+        image = work.prepare_image(lease.ref, lease.missing_rows, known)
+    except ValueError as error:
+        return work.build_failed_rows(lease.ref.shard, lease.ref.key, lease.missing_rows, error)
+    return (yield from work.compute_rows(image, lease.missing_rows, known))

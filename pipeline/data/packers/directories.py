@@ -10,14 +10,13 @@ from ..decoding.images import read_image_size
 from ..description import LeftOutFile
 from ..file_types import (
     EXTENSIONS_BY_FORMAT,
-    IMAGE_EXTENSIONS,
+    IMAGE_SUFFIXES,
     RUN_MARKERS,
     is_bare_dicom_file,
     is_junk,
 )
 from ..folders.directory_walk import CHECK_PERMISSIONS, walk_files
 
-_IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 _ARRAY_SUFFIXES = tuple(f".{extension}" for extension in EXTENSIONS_BY_FORMAT["NPY"])
 
 
@@ -77,7 +76,7 @@ def find_images_below(root: Path, left_out: list[str] | None = None) -> Iterator
     arrays: list[str] = []
     has_ordinary_images = False
     for name in walk_files(root, directories):
-        if not (name.lower().endswith(_IMAGE_SUFFIXES) or is_bare_dicom_file(root / name)):
+        if not (name.lower().endswith(IMAGE_SUFFIXES) or is_bare_dicom_file(root / name)):
             others.append(name)
         elif left_out is not None and (reason := _explain_unreadable(root / name)):
             others.append(f"{name}: {reason}")
@@ -100,7 +99,7 @@ def find_readable_files(root: Path, left_out: list[LeftOutFile]) -> Iterator[str
     unreadable HEIC files.
     """
     for name in walk_files(root, left_out):
-        if name.lower().endswith(_IMAGE_SUFFIXES) and (reason := _explain_unreadable(root / name)):
+        if name.lower().endswith(IMAGE_SUFFIXES) and (reason := _explain_unreadable(root / name)):
             left_out.append(LeftOutFile(name, reason))
         else:
             yield name

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ..description import join_examples
-from ..file_types import IMAGE_EXTENSIONS
+from ..file_types import IMAGE_SUFFIXES
 from ..folders.path_conventions import is_training_split
 from ..packers.column_names import find_label_column
 from ..packers.list_tables import find_list_header
@@ -33,7 +33,6 @@ _OTHER_OUTPUT_NAME = re.compile(
     r".*\b(correct|wrong|ok|time|date|ms|prob\w*|conf\w*|scores?|(top ?)?([2-9]|\d\d))\b.*"
 )
 """Matches the words of a name such as `pred_correct`, and of a lower rank such as `pred_2`."""
-_IMAGE_SUFFIXES = tuple(f".{extension}" for extension in IMAGE_EXTENSIONS)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,7 +69,7 @@ def open_prediction_table(path: Path, path_column: str | None, encoding: str | N
         raise
     if _has_numbered_images(table) and path_column is None:
         for place, cell in enumerate(_read_first_row(table)):
-            if cell.lower().endswith(_IMAGE_SUFFIXES):
+            if cell.lower().endswith(IMAGE_SUFFIXES):
                 return replace(table, known_columns={**table.known_columns, "path": place})
     return table
 

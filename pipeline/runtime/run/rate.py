@@ -1,7 +1,8 @@
 """Estimate a run's speed and its remaining time.
 
 Progress is measured in forward passes, which include the work on unfinished images. The remaining
-time is a range, whose width reflects how much the recent speed has varied.
+time is a range, whose width reflects how much the recent speed has varied, and how uncertain the
+cost of the unfinished images is.
 """
 
 import statistics
@@ -18,6 +19,8 @@ MIN_MEASURED_S = 10.0
 """The time that must be measured before a remaining time is estimated."""
 MIN_RELATIVE_ERROR = 0.05
 MAX_RELATIVE_ERROR = 0.5
+MAX_WORK_RATIO = 4.0
+"""No time is estimated while the two estimates of the remaining work differ by a larger factor."""
 
 
 @dataclass
@@ -27,8 +30,8 @@ class RateEstimator:
     Attributes:
         rate: The forward passes per second over the last five minutes.
         percent: The finished percentage. It reaches 100 only when every image is done.
-        remaining_s: The lowest and the highest estimate of the remaining time, or None if it is too
-            early. They come from the rate plus and minus two standard errors, but at least 5%.
+        remaining_s: The lowest and the highest estimate of the remaining time, or None if it is not
+            known. They come from the rate plus and minus two standard errors, but at least 5%.
     """
 
     rate: float = 0.0
@@ -51,13 +54,11 @@ class RateEstimator:
         measured_s = now - first_time
         self.rate = max(0, forwards - first_forwards) / measured_s if measured_s > 0 else 0.0
         self.remaining_s = None
-        # The cost of an image is a guess until one is finished, and work that has outlasted its
-        # estimate has no known end.
-        is_known = status.done > 0 and forwards < status.forwards
-        if self.rate and measured_s >= MIN_MEASURED_S and is_known:
-            seconds = (status.forwards - forwards) / self.rate
-            relative_error = self._estimate_relative_error()
-            self.remaining_s = (seconds / (1 + relative_error), seconds / (1 - relative_error))
+        remaining_forwards = _estimate_remaining_forwards(status)
+        if self.rate and measured_s >= MIN_MEASURED_S and remaining_forwards:
+            fewest, most = remaining_forwards
+            error = self._estimate_relative_error()
+            self.remaining_s = (fewest / self.rate / (1 + error), most / self.rate / (1 - error))
 
     def _add_sample(self, now: float, forwards: int) -> None:
         """Store a sample, dropping the wait before work starts and the first interval of work."""
@@ -78,3 +79,20 @@ class RateEstimator:
             return MAX_RELATIVE_ERROR
         standard_error = statistics.stdev(rates) / len(rates) ** 0.5
         return min(MAX_RELATIVE_ERROR, max(MIN_RELATIVE_ERROR, 2 * standard_error / self.rate))
+
+
+def _estimate_remaining_forwards(status: Status) -> tuple[float, float] | None:
+    """Return the fewest and the most forward passes that remain, or None if that is not known.
+
+    Cheap images finish first, so the run's own estimate can be far too low. The upper estimate
+    therefore assumes that each further image needs as many passes as have so far been spent for
+    each finished one, including those on the images in flight.
+    """
+    spent = status.counters.forwards
+    # The cost of an image is a guess until one is finished, and work that has outlasted its
+    # estimate has no known end.
+    if not status.done or spent >= status.forwards:
+        return None
+    fewest = status.forwards - spent
+    most = max(fewest, spent * (status.images - status.done) / status.done)
+    return (fewest, most) if most <= MAX_WORK_RATIO * fewest else None

@@ -115,7 +115,7 @@ def test_remaining_time_range_widens_with_rate_variation():
         for estimator, done in ((steady, 100 * step), (unsteady, 100 * step + 80 * (step % 2))):
             estimator.update(
                 5.0 * step,
-                Status(images=8, done=1, forwards=2400, counters=Counters(forwards=done)),
+                Status(images=8, done=4, forwards=2400, counters=Counters(forwards=done)),
             )
         assert (steady.remaining_s is None) == (step < 3)
     assert steady.rate == 20 and steady.remaining_s == pytest.approx((60 / 1.05, 60 / 0.95))
@@ -131,6 +131,21 @@ def test_remaining_time_range_widens_with_rate_variation():
         format_duration_range(3600 * 5, 3600 * 5.2) == "5 h"
         and format_duration_range(0.1, 0.2) == "0 to 1 s"
     )
+
+
+@pytest.mark.parametrize(("estimated_total", "is_estimated"), [(4500, True), (3400, False)])
+def test_no_estimate_promises_an_early_end_because_cheap_images_finish_first(
+    estimated_total, is_estimated
+):
+    """Half of the images are done after 30 s, so about 30 s remain."""
+    estimator = RateEstimator()
+    for step in range(7):
+        status = make_status(done=10 * step, forwards=500 * step, images=120, in_flight=32)
+        estimator.update(5.0 * step, Status(**status | {"forwards": estimated_total}))
+    if is_estimated:
+        assert estimator.remaining_s == pytest.approx((15 / 1.05, 30 / 0.95))
+    else:
+        assert estimator.remaining_s is None
 
 
 def test_preview_status_scales_to_all_images():

@@ -1,0 +1,105 @@
+"""Import large libraries once, and run Ray's workers and our commands as forks of this process.
+
+    python fork_server.py <socket> <module>...
+
+A process asks for its fork in tests/fixtures/forked/sitecustomize.py. This script imports nothing
+of the project by itself, so that .ci/wheel can run it beside the installed package.
+"""
+
+import atexit
+import ctypes
+import gc
+import json
+import os
+import runpy
+import signal
+import socket
+import sys
+import threading
+import traceback
+from contextlib import suppress
+from importlib import import_module
+
+
+def serve(listener: socket.socket, modules: list[str]) -> None:
+    """Answer requests until the parent of this process ends."""
+    parent = os.getppid()
+    gc.set_threshold(100_000, 5, 10)  # gc_thresholds.py gives the reason.
+    for name in modules:
+        with suppress(ImportError):  # A fork that needs the module reports the error.
+            import_module(name)
+    assert "ray" not in sys.modules, "Ray must be imported with the environment of the fork."
+    gc.freeze()  # Otherwise garbage collection in a fork would copy the shared memory.
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # Finished forks must not become zombies.
+    listener.settimeout(1)
+    while os.getppid() == parent:
+        try:
+            caller, _ = listener.accept()
+        except TimeoutError:
+            continue
+        with caller:
+            if not os.fork():
+                signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+                if program := os.fork():
+                    _report_exit_status(caller, program)
+                _run_and_exit(caller)
+
+
+def _report_exit_status(caller: socket.socket, pid: int) -> None:
+    """Wait for a process, send its exit status as a shell would give it, and end."""
+    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    with suppress(OSError):
+        caller.send(bytes([status if status >= 0 else 128 - status]))
+    os._exit(0)
+
+
+def _run_and_exit(caller: socket.socket) -> None:
+    """Run the caller's program, and skip the slow disposal of the inherited modules."""
+    atexit._clear()  # The inherited handlers belong to the server.
+    status = 0
+    try:
+        _replace_caller(caller)
+    except SystemExit as end:
+        status = end.code or 0
+    except BaseException:
+        traceback.print_exc()
+        status = 1
+    if not isinstance(status, int):
+        print(status, file=sys.stderr)
+        status = 1
+    atexit._run_exitfuncs()
+    sys.stdout.flush()
+    sys.stderr.flush()
+    os._exit(status)
+
+
+def _replace_caller(caller: socket.socket) -> None:
+    """Run the caller's program with its streams, namespaces, environment and import path."""
+    os.setsid()  # Ray kills a worker's whole process group.
+    for number, stream in enumerate(socket.recv_fds(caller, 1, 3)[1]):
+        os.dup2(stream, number)
+        os.close(stream)
+    pid, words, environment, import_paths = json.loads(caller.makefile().readline())
+    folder = os.readlink(f"/proc/{pid}/cwd")
+    for kind in ("net", "mnt"):
+        namespace = f"/proc/{pid}/ns/{kind}"
+        if os.readlink(namespace) != os.readlink(f"/proc/self/ns/{kind}"):
+            assert ctypes.CDLL(None).setns(os.open(namespace, os.O_RDONLY), 0) == 0
+    os.chdir(folder)
+    os.environ.update(environment)
+    threading.Thread(target=lambda: (caller.recv(1), os._exit(1)), daemon=True).start()
+    if words[0] == "-m":
+        sys.argv, sys.path[:] = words[1:], [folder, *import_paths]
+        runpy.run_module(words[1], run_name="__main__", alter_sys=True)
+    else:
+        sys.argv, sys.path[:] = words, [os.path.dirname(words[0]), *import_paths]
+        runpy.run_path(words[0], run_name="__main__")
+
+
+if __name__ == "__main__":
+    sys.path[0] = os.getcwd()
+    server = socket.socket(socket.AF_UNIX)
+    server.bind(f"{sys.argv[1]}.new")
+    server.listen()
+    os.rename(f"{sys.argv[1]}.new", sys.argv[1])  # Once the socket exists, callers can wait at it.
+    serve(server, sys.argv[2:])
