@@ -3,7 +3,6 @@
 import re
 import sys
 import tempfile
-from hashlib import sha1
 from types import SimpleNamespace
 from unittest.mock import Mock
 
@@ -20,9 +19,9 @@ from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
 from pipeline.errors import UsageError
 from pipeline.inference.players import compute_assigned_values, compute_two_sided_values
-from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from tests.support.processes import ROOT
+from tests.support.shared_passes import share_forward_passes
 
 SNIPPETS = [
     code
@@ -69,28 +68,13 @@ def test_show_uses_the_display_of_the_environment(
     assert len(files) == (environment == "headless") and "".join(files) in capsys.readouterr().out
 
 
-def cache_encodings(encode):
-    """Wrap `Model.encode` so that it computes each image only once for the same weights."""
-    cache: dict[tuple, torch.Tensor] = {}
-
-    def encode_once(model: Model, x_BCHW: torch.Tensor) -> torch.Tensor:
-        if torch.is_grad_enabled():
-            return encode(model, x_BCHW)
-        keys = [(model.weights_hash, sha1(x.numpy().tobytes()).digest()) for x in x_BCHW]
-        if not all(key in cache for key in keys):
-            cache.update(zip(keys, encode(model, x_BCHW), strict=True))
-        return torch.stack([cache[key] for key in keys])
-
-    return encode_once
-
-
 @pytest.mark.thorough
 def test_documentation_snippets_run_unchanged(images, tmp_path, monkeypatch):
     assert len(SNIPPETS) == 2 and all(len(code.strip().splitlines()) <= 5 for code in SNIPPETS)
     images[0].convert("RGB").save(tmp_path / "photo.jpg")
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Image.Image, "show", lambda self: None)
-    monkeypatch.setattr(Model, "encode", cache_encodings(Model.encode))  # Both pages share inputs.
+    share_forward_passes(monkeypatch)  # Both pages share inputs.
     namespace: dict = {"images": Image.open(tmp_path / "photo.jpg")}
     exec(SNIPPETS[0], namespace)
     result = namespace["found"]

@@ -1,38 +1,58 @@
-"""Follow the tutorial on the quickstart's example, from the shell and from Python."""
+"""Run the quickstart, and follow the tutorial in its directory, from the shell and from Python."""
 
+import io
 import json
-import shutil
+from contextlib import redirect_stdout
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import pixel_quorum
-from jobs.training.stamped_digits import build_example
+from jobs.quickstart import main
+from pipeline.core.system.csv_text import parse_csv
 from tests.docs.test_docs import DOCS, read_code_blocks, read_commands
 from tests.support.inline_commands import use_inline_commands
 from tests.support.inline_workers import run_job_inline
+from tests.support.shared_passes import share_forward_passes
 
 pytestmark = pytest.mark.thorough
 TUTORIAL = DOCS / "tutorial.md"
 
 
 @pytest.fixture(scope="module")
-def trained_example(tmp_path_factory, resnet18):
-    build_example(folder := tmp_path_factory.mktemp("example") / "digits")
-    return folder
-
-
-@pytest.fixture(autouse=True)
-def enter_example(tmp_path, monkeypatch, trained_example):
-    shutil.copytree(trained_example, tmp_path / "digits")
-    monkeypatch.chdir(tmp_path)
-    use_inline_commands(monkeypatch)
+def quickstart(tmp_path_factory, resnet18):
+    """Run the quickstart without its comparison of methods, and yield its directory and output."""
+    out = tmp_path_factory.mktemp("quickstart")
+    with pytest.MonkeyPatch.context() as patch:
+        share_forward_passes(patch)  # The tutorial audits the same model twice more.
+        use_inline_commands(patch)
+        patch.chdir(out)
+        # tests/jobs/test_quickstart.py tests the comparison.
+        patch.setattr("jobs.quickstart.run", Mock())
+        with redirect_stdout(io.StringIO()) as output:
+            main.job(main.settings([f"out={out}"]))
+        yield out, output.getvalue()
 
 
 def read_json(path):
     return json.loads(Path(path).read_text())
 
 
+def test_the_quickstart_ends_with_its_stamp_as_the_cause_of_mistakes(quickstart):
+    out, output = quickstart
+    verdict = read_json(out / "report/verdict.json")
+    finding = verdict["findings"][0]
+    assert (finding["class"], finding["impact"]) == ("eight", "cause")
+    assert "upper left" in finding["what"]
+    assert finding["id"] in output[output.rindex("Verdict on") :]
+    assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
+    maps = parse_csv((out / "tables/evidence_maps.csv").read_text())
+    (eight,) = (row for row in maps if row["class"] == "0")
+    assert eight["peak"] == "0"  # The stamp fills most of the upper left patch.
+
+
+@pytest.mark.usefixtures("quickstart")
 def test_the_commands_find_the_stamp_repair_it_and_catch_its_return():
     _, audit, repair, check, later_check = read_commands(TUTORIAL)
     assert run_job_inline(*audit) == 0
@@ -48,6 +68,7 @@ def test_the_commands_find_the_stamp_repair_it_and_catch_its_return():
     assert run_job_inline(*later_check) == 3
 
 
+@pytest.mark.usefixtures("quickstart")
 def test_the_python_example_repairs_the_network_and_checks_the_new_weights():
     (code,) = read_code_blocks(TUTORIAL, "python")
     exec(code, variables := {})

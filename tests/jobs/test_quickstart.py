@@ -1,6 +1,5 @@
-"""Runs the quickstart on a single photograph and on its digits."""
+"""Run the quickstart on a single photograph. tests/docs/test_tutorial.py runs it on its digits."""
 
-import json
 import time
 from contextlib import suppress
 
@@ -10,11 +9,10 @@ import torch
 from PIL import Image
 
 from pipeline.core.storage import RunDir
-from pipeline.core.system.csv_text import parse_csv
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from pipeline.studies.audit.rows import AUDIT
 from pipeline.studies.evaluate.rows import CURVES
-from tests.support.processes import JobProcess, run_job
+from tests.support.processes import JobProcess
 
 
 def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
@@ -42,23 +40,6 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     assert len(children) >= 4 and not [
         p for p in children if p.is_running() and p.status() != "zombie"
     ]
-
-
-@pytest.mark.thorough
-def test_the_default_example_ends_with_its_stamp_as_the_cause_of_mistakes(
-    tmp_path, resnet18, forked_worker_env
-):
-    output = run_job("quickstart", f"out={tmp_path}", env=forked_worker_env).stdout
-    verdict = json.loads((tmp_path / "report" / "verdict.json").read_text())
-    finding = verdict["findings"][0]
-    assert (finding["class"], finding["impact"]) == ("eight", "cause")
-    assert (
-        "upper left" in finding["what"] and finding["id"] in output[output.rindex("Verdict on") :]
-    )
-    assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
-    maps = parse_csv((tmp_path / "tables" / "evidence_maps.csv").read_text())
-    (eight,) = (row for row in maps if row["class"] == "0")
-    assert eight["peak"] == "0"  # The stamp fills most of the upper left patch.
 
 
 @pytest.mark.thorough
