@@ -42,9 +42,25 @@ def save_pets_on_grass(**options) -> None:
     pets.save_pets(Path("pets"), cats + dogs, **options)
 
 
+@pytest.fixture(scope="module")
+def audited_folder(tmp_path_factory) -> Path:
+    """Audit a model that follows the grass, without evidence, for all tests that start from there."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.chdir(folder := tmp_path_factory.mktemp("audited"))
+        use_inline_workers(patch)
+        save_pets_on_grass()
+        audit("model.kwargs.grass=20", *QUICK)
+    return folder
+
+
+@pytest.fixture
+def audited_project(project, audited_folder) -> None:
+    shutil.copytree(audited_folder, ".", dirs_exist_ok=True)
+
+
+@pytest.mark.usefixtures("audited_project")
 def test_a_context_that_causes_mistakes_is_tied_to_them_and_gives_their_group():
-    save_pets_on_grass()
-    verdict = audit("model.kwargs.grass=20", *QUICK)
+    verdict = read_verdict()
     assert (verdict["accuracy"], verdict["accuracy_n"]) == (0.92, 100)
     assert {entry["class"]: entry["accuracy_count"] for entry in verdict["classes"]} == {
         "cat": 40,
@@ -144,8 +160,8 @@ def test_the_verdict_is_stored_before_the_first_image_gets_its_evidence(monkeypa
     ]
 
 
+@pytest.mark.usefixtures("audited_project")
 def test_the_misclassified_images_are_handed_to_the_workers_first(monkeypatch):
-    save_pets_on_grass()
     compute_rows, keys = RunSession._compute_missing_rows, []
 
     def record_order(session, run, worklist, early_stopping):
@@ -170,8 +186,8 @@ def test_without_the_search_the_verdict_still_gives_the_accuracy():
     assert verdict["checks"]["failure_groups"]["status"] == "not_tested"
 
 
+@pytest.mark.usefixtures("audited_project")
 def test_the_verdict_opens_without_the_images_and_warns_once(caplog):
-    save_pets_on_grass()
     before = audit("model.kwargs.grass=20", *QUICK, "plugins=[tests]", with_evidence=True)
     shutil.rmtree("pets")
     assert run_job_inline("aggregate", "out=run", "plugins=[tests]") == 0
