@@ -103,3 +103,4 @@ if __name__ == "__main__":
     server.listen()
     os.rename(f"{sys.argv[1]}.new", sys.argv[1])  # Once the socket exists, callers can wait at it.
     serve(server, sys.argv[2:])
+    os._exit(0)  # An ordinary end would print a long leak report of Triton.

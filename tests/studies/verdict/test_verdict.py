@@ -44,7 +44,7 @@ def save_pets_on_grass(**options) -> None:
 
 @pytest.fixture(scope="module")
 def audited_folder(tmp_path_factory) -> Path:
-    """Audit a model that follows the grass, without evidence, for all tests that start from there."""
+    """Audit a model that follows the grass, without evidence, for several tests."""
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder := tmp_path_factory.mktemp("audited"))
         use_inline_workers(patch)
