@@ -27,6 +27,7 @@ def quickstart(tmp_path_factory, resnet18):
     with pytest.MonkeyPatch.context() as patch:
         share_forward_passes(patch)  # The tutorial audits the same model twice more.
         use_inline_commands(patch)
+        patch.setattr("tests.support.inline_workers.IMAGES_IN_FLIGHT", 16)
         patch.chdir(out)
         # tests/jobs/test_quickstart.py tests the comparison.
         patch.setattr("jobs.quickstart.run", Mock())

@@ -15,7 +15,8 @@ from pipeline.runtime.run.session import RunSession
 from pipeline.runtime.run.worker_cache import WorkerCache
 from pipeline.studies.base.work import build_provenance
 
-IMAGES_IN_FLIGHT = 16
+IMAGES_IN_FLIGHT = 1
+"""The last digits of a row then do not depend on the other images, so tests can compare exactly."""
 
 
 def run_job_inline(name: str, *arguments: str) -> int:
@@ -38,7 +39,7 @@ def use_inline_workers(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def _compute_missing_rows(session, run, worklist, early_stopping) -> Outcome:
-    """Compute the rows of a worklist in shared batches, as a worker does, and store them."""
+    """Compute the rows of a worklist, and store them at once."""
     while not worklist.is_scanned:
         worklist.wait_for_missing_rows()
     work = worklist.work
