@@ -3,8 +3,7 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 OUT ?= runs/quickstart
-# The quick tests keep one core busy each. The thorough tests often wait for other processes.
-TESTERS ?= $(if $(filter test,$@),2,3)
+TESTERS ?= 3
 PLAIN := not gpu and not slow and not browser
 # Containers set this variable, and each test process would then compile the project anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -47,7 +46,7 @@ answers: setup ## explain a box, a region and a word of small networks that are 
 	$(BIN)/pixel-quorum answers
 	$(BIN)/pixel-quorum aggregate out=runs/answers
 
-test: setup ## the quick tests, in TESTERS=2 processes, with a run from images to its report
+test: setup ## the quick tests, in TESTERS=3 processes, with a run from photographs to its report
 	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m 'not thorough and $(PLAIN)'
 
 # Together with `test`, this target leaves out the quick tests.

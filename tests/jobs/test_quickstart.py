@@ -15,7 +15,6 @@ from pipeline.studies.evaluate.rows import CURVES
 from tests.support.processes import JobProcess
 
 
-@pytest.mark.thorough
 def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     out = tmp_path / "run"
     process = JobProcess("quickstart", f"out={out}", "photographs=1")

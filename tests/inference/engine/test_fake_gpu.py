@@ -59,9 +59,7 @@ def iter_device_settings(part) -> Iterator[str]:
 @pytest.fixture(scope="module", params=NETWORKS)
 def gpu_model(request):
     """A small network on the fake GPU."""
-    # All blocks of a transformer use the same operations.
-    kwargs = {"num_classes": 10} | ({"depth": 2} if request.param == "test_vit" else {})
-    model = TimmModel(name=request.param, weights="random", kwargs=kwargs).load()
+    model = TimmModel(name=request.param, weights="random", kwargs={"num_classes": 10}).load()
     with use_fake_gpu(model):
         yield model
 
