@@ -4,7 +4,6 @@ import io
 import json
 from contextlib import redirect_stdout
 from pathlib import Path
-from unittest.mock import Mock
 
 import pytest
 
@@ -22,15 +21,13 @@ TUTORIAL = DOCS / "tutorial.md"
 
 @pytest.fixture(scope="module")
 def quickstart(tmp_path_factory, resnet18):
-    """Run the quickstart without its comparison of methods, and yield its directory and output."""
+    """Run the quickstart, and yield its directory and output."""
     out = tmp_path_factory.mktemp("quickstart")
     with pytest.MonkeyPatch.context() as patch:
         share_forward_passes(patch)  # The tutorial audits the same model twice more.
         use_inline_commands(patch)
         patch.setattr("tests.support.inline_workers.IMAGES_IN_FLIGHT", 16)
         patch.chdir(out)
-        # tests/jobs/test_quickstart.py tests the comparison.
-        patch.setattr("jobs.quickstart.run", Mock())
         with redirect_stdout(io.StringIO()) as output:
             main.job(main.settings([f"out={out}"]))
         yield out, output.getvalue()
