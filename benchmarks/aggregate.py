@@ -24,7 +24,7 @@ import pyarrow.parquet as pq
 
 from pipeline.core.storage import METADATA_KEY
 from pipeline.core.storage.parts import ROWS_PER_GROUP
-from pipeline.studies.evaluate.rows import SCHEMA
+from pipeline.curves.rows import SCHEMA
 
 OBJECTIVES = ("insertion", "deletion")
 IMAGES_PER_PART = 200

@@ -29,8 +29,8 @@ from torch import Tensor
 from benchmarks.commands import Results, measure_command
 from benchmarks.turns import describe_machine
 from pipeline.analysis.report.image_reader import RunImageReader
+from pipeline.audits.evidence.rows import AUDIT
 from pipeline.core.storage import open_rows
-from pipeline.studies.audit.rows import AUDIT
 
 STEPS = ("audit", "release", "check", "greedy")
 ROOT = Path(__file__).resolve().parents[1]

@@ -23,7 +23,7 @@ import timm
 import torch
 import webdataset
 from PIL import Image
-from pixel_quorum.studies.findings.options import FindingsOptions
+from pixel_quorum.audits.findings.options import FindingsOptions
 from sklearn.linear_model import LogisticRegression
 from torchvision.transforms.functional import normalize, to_tensor
 

@@ -24,20 +24,20 @@ from pipeline.analysis.statistics.intervals import (
     estimate_mean,
 )
 from pipeline.analysis.statistics.paired import compare_paired
-from pipeline.results.reevaluation.verdicts import (
+from pipeline.curves.analysis.best_method import find_best_methods
+from pipeline.curves.analysis.comparison_groups import (
+    GROUP_LABELS,
+    ComparedMethod,
+    ComparisonGroup,
+)
+from pipeline.curves.analysis.comparisons import compare_within_group
+from pipeline.reevaluation.verdicts import (
     MIN_IMAGES,
     DecisionRule,
     Quantity,
     decide_quantities,
 )
 from pipeline.studies.base import AggregationOptions
-from pipeline.studies.evaluate.analysis.best_method import find_best_methods
-from pipeline.studies.evaluate.analysis.comparison_groups import (
-    GROUP_LABELS,
-    ComparedMethod,
-    ComparisonGroup,
-)
-from pipeline.studies.evaluate.analysis.comparisons import compare_within_group
 
 Distribution = Callable[[np.random.Generator, tuple[int, ...]], np.ndarray]
 """A function that draws an array of the given shape."""

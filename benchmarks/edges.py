@@ -18,8 +18,8 @@ import numpy as np
 import torch
 import webdataset
 from PIL import Image
-from pixel_quorum.studies.findings.options import FindingsOptions
-from pixel_quorum.studies.findings.results import StoredFindings
+from pixel_quorum.audits.findings.options import FindingsOptions
+from pixel_quorum.audits.findings.results import StoredFindings
 
 from benchmarks.backgrounds import train_last_layer
 from benchmarks.birds_data import BACKGROUNDS, WATER_SPECIES, paste_bird

@@ -20,8 +20,8 @@ import numpy as np
 import torch
 
 from pipeline.core.storage import RunDir, parts
+from pipeline.curves.rows import CURVES, SCHEMA
 from pipeline.inference.players import encode_heatmap
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
 
 GRID = 14
 N_PLAYERS = GRID * GRID

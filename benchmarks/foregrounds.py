@@ -21,9 +21,9 @@ from pathlib import Path
 import numpy as np
 import webdataset
 from PIL import Image
-from pixel_quorum.studies.findings.manifest import get_located
-from pixel_quorum.studies.findings.options import FindingsOptions
-from pixel_quorum.studies.findings.sampling import MAX_OBJECT_SHARE
+from pixel_quorum.audits.findings.manifest import get_located
+from pixel_quorum.audits.findings.options import FindingsOptions
+from pixel_quorum.audits.findings.sampling import MAX_OBJECT_SHARE
 
 from benchmarks.findings import measure_search
 

@@ -26,6 +26,7 @@ from pipeline.attribution.methods.subset import Subset
 from pipeline.attribution.metrics.regions import Regions
 from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
+from pipeline.curves.work import CurvesWork, PreparedImage
 from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.inference.engine import Engine, Task
@@ -35,7 +36,6 @@ from pipeline.inference.masking.token_drop import count_row_tokens
 from pipeline.inference.players import View
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.models import Model
-from pipeline.studies.evaluate.work import CurvesWork, PreparedImage
 
 PATCH_PIXELS = 16
 RANDOM_LOGITS_BK = torch.randn(1 << 16, 2, generator=torch.Generator().manual_seed(0))

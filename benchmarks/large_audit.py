@@ -23,8 +23,8 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 from PIL import Image
+from pixel_quorum.audits.findings.rows import CELLS_PER_SIDE, EVIDENCE, METHOD
 from pixel_quorum.core.storage import RunDir, parts
-from pixel_quorum.studies.findings.rows import CELLS_PER_SIDE, EVIDENCE, METHOD
 
 from benchmarks.commands import measure_command
 
@@ -127,12 +127,12 @@ class IdleSession:
 
 def drive(folder: Path) -> None:
     """Run the driver's steps with its first answer, and write the verdict and the report."""
+    from pixel_quorum.audits.findings.options import FindingsOptions
+    from pixel_quorum.audits.findings.results import StoredFindings
+    from pixel_quorum.audits.findings.search import steps
+    from pixel_quorum.audits.verdict.results import build_verdict
+    from pixel_quorum.audits.verdict.terminal import format_screen
     from pixel_quorum.studies.base import AggregationOptions
-    from pixel_quorum.studies.findings.options import FindingsOptions
-    from pixel_quorum.studies.findings.results import StoredFindings
-    from pixel_quorum.studies.findings.search import steps
-    from pixel_quorum.studies.verdict.results import build_verdict
-    from pixel_quorum.studies.verdict.terminal import format_screen
 
     from jobs import audit
 

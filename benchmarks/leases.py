@@ -23,6 +23,7 @@ import ray
 
 from pipeline.core.counters import Counters
 from pipeline.core.storage import CommittedIndex
+from pipeline.curves.rows import CURVES
 from pipeline.data.shard_index import ShardIndex
 from pipeline.runtime.run import actors, schedule
 from pipeline.runtime.run.cluster import connect_to_ray
@@ -32,7 +33,6 @@ from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.settings import ClusterSettings
 from pipeline.runtime.run.stopping import StopSignal
 from pipeline.runtime.run.worklist import Worklist
-from pipeline.studies.evaluate.rows import CURVES
 
 IMAGES_PER_SHARD = 1000
 

@@ -13,10 +13,10 @@ from itertools import product
 import numpy as np
 import pyarrow as pa
 from pixel_quorum.analysis.statistics.classifications import convert_to_log_odds
-from pixel_quorum.results.reevaluation.accuracy import PredictionTests
-from pixel_quorum.results.reevaluation.image_groups import ImageGroups
-from pixel_quorum.results.reevaluation.predictions import pair_predictions
-from pixel_quorum.results.reevaluation.verdicts import (
+from pixel_quorum.reevaluation.accuracy import PredictionTests
+from pixel_quorum.reevaluation.image_groups import ImageGroups
+from pixel_quorum.reevaluation.predictions import pair_predictions
+from pixel_quorum.reevaluation.verdicts import (
     DecisionRule,
     combine_verdicts,
     decide_quantities,

@@ -20,8 +20,8 @@ import pyarrow.csv
 import pyarrow.parquet as pq
 from scipy.special import softmax
 
+from pipeline.audits.verdict.prediction_import import import_predictions
 from pipeline.data.shards import Shards
-from pipeline.studies.verdict.prediction_import import import_predictions
 
 N_CLASSES = 10
 

@@ -24,13 +24,13 @@ import torch
 from PIL import Image, ImageOps
 from pixel_quorum.analysis.statistics.intervals import estimate_proportion
 from pixel_quorum.analysis.statistics.paired_proportions import estimate_rate_difference
+from pixel_quorum.audits.findings.base.work import StepWork
+from pixel_quorum.audits.findings.build import build
+from pixel_quorum.audits.findings.results import AnyFinding
+from pixel_quorum.audits.repair.source import FindingsSource
 from pixel_quorum.data.decoding.images import read_sample_image
 from pixel_quorum.models import Model
 from pixel_quorum.studies.base.work import load_configured_model
-from pixel_quorum.studies.findings.base.work import StepWork
-from pixel_quorum.studies.findings.build import build
-from pixel_quorum.studies.findings.results import AnyFinding
-from pixel_quorum.studies.repair.source import FindingsSource
 
 from pixel_quorum import load_repair
 from pixel_quorum.jobs import evaluate, repair

@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 
 from pipeline.core.storage import METADATA_KEY, CommittedIndex, RunDir, parts
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
+from pipeline.curves.rows import CURVES, SCHEMA
 
 IMAGES_PER_SHARD = 1_000
 IMAGES_PER_PART = 6_250

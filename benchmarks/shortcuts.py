@@ -22,8 +22,8 @@ import numpy as np
 import torch
 import webdataset
 from pixel_quorum.attribution.methods.gradcam import GradCam
+from pixel_quorum.audits.findings.options import FindingsOptions
 from pixel_quorum.models import Model
-from pixel_quorum.studies.findings.options import FindingsOptions
 from sklearn.cluster import SpectralClustering
 from sklearn.metrics import silhouette_samples
 from torch import nn

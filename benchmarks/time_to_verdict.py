@@ -18,8 +18,8 @@ from typing import Any
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import torch
+from pixel_quorum.audits.findings.rows import EVIDENCE
 from pixel_quorum.core.storage import RunDir
-from pixel_quorum.studies.findings.rows import EVIDENCE
 
 from benchmarks.commands import Results, measure_command
 from benchmarks.turns import describe_machine

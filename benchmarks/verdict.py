@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from pixel_quorum.audits.findings.options import FindingsOptions
+from pixel_quorum.audits.findings.results import StoredFindings
+from pixel_quorum.audits.verdict.results import build_verdict
 from pixel_quorum.studies.base import AggregationOptions
-from pixel_quorum.studies.findings.options import FindingsOptions
-from pixel_quorum.studies.findings.results import StoredFindings
-from pixel_quorum.studies.verdict.results import build_verdict
 from scipy.special import expit
 from sklearn.decomposition import PCA
 from sklearn.mixture import GaussianMixture

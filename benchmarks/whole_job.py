@@ -96,7 +96,7 @@ def run_peer(data: Path, n_images: int, result: Path) -> None:
 def compare_aucs(run: Path, peer_result: Path) -> list[str]:
     """Return a line on the agreement for each method and objective."""
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.rows import CURVES
 
     peer = json.loads(peer_result.read_bytes())
     pairs: dict[str, list[tuple[float, float]]] = {}

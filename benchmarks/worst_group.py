@@ -21,9 +21,9 @@ from typing import Any
 
 import numpy as np
 import timm
-from pixel_quorum.studies.findings.options import FindingsOptions
-from pixel_quorum.studies.findings.rows import MANIFEST_PATH
-from pixel_quorum.studies.repair.result import RepairResult
+from pixel_quorum.audits.findings.options import FindingsOptions
+from pixel_quorum.audits.findings.rows import MANIFEST_PATH
+from pixel_quorum.audits.repair.result import RepairResult
 from safetensors.numpy import load_file
 
 from pixel_quorum import load_findings, load_repair

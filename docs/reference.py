@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 import yaml
 
+from pipeline.curves.rows import CURVES
 from pipeline.runtime.config.yaml_files import fill_in_defaults, read_text
-from pipeline.studies.evaluate.rows import CURVES
 
 ROOT = Path(__file__).resolve().parent.parent
 CONF = ROOT / "conf"

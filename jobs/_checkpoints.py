@@ -7,6 +7,10 @@ from collections.abc import Callable
 from typing import Any
 
 from pixel_quorum.analysis.report.page import write_report
+from pixel_quorum.audits.findings.rows import EVIDENCE
+from pixel_quorum.audits.verdict.checkpoint_choice import Candidate, choose_checkpoint
+from pixel_quorum.audits.verdict.decision import EXIT_STATUSES
+from pixel_quorum.audits.verdict.results import Verdict
 from pixel_quorum.core.components import compute_fingerprint
 from pixel_quorum.core.storage import RunDir
 from pixel_quorum.core.system.credentials import redact_secrets
@@ -15,10 +19,6 @@ from pixel_quorum.runtime import tracking
 from pixel_quorum.runtime.sweep import Combination, Sweep
 from pixel_quorum.runtime.sweep.grid import iterate_combinations
 from pixel_quorum.runtime.tracking.metadata import get_directory_name
-from pixel_quorum.studies.findings.rows import EVIDENCE
-from pixel_quorum.studies.verdict.checkpoint_choice import Candidate, choose_checkpoint
-from pixel_quorum.studies.verdict.decision import EXIT_STATUSES
-from pixel_quorum.studies.verdict.results import Verdict
 
 from . import aggregate
 

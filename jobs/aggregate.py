@@ -143,7 +143,7 @@ def _put_verdict_first(
     """Write the files of the run's verdict, if it has one, and put it before the studies."""
     if all(summary.results is None for summary in summaries):
         return list(summaries)
-    from pixel_quorum.studies.verdict import presentation, records
+    from pixel_quorum.audits.verdict import presentation, records
 
     verdict = presentation.load_verdict(summaries, options)
     if verdict is None:

@@ -50,8 +50,8 @@ def main(settings: dict[str, Any]) -> None:
     """
     import numpy as np
     from pixel_quorum.core.storage import RunDir, Storage
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.packing import pack_shards, plan_packing
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     from .reproductions.digits import hit_rates
     from .reproductions.digits.images import DigitImageSource, DigitPainter

@@ -39,6 +39,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
+from pixel_quorum.audits.findings.options import AUTO_BUDGET, BUDGET, FindingsOptions
 from pixel_quorum.core.components.limits import at_least, between, inside, one_of, setting, up_to
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.core.system.counts import format_count, format_subject
@@ -56,11 +57,14 @@ from pixel_quorum.runtime.config.schema import (
 )
 from pixel_quorum.runtime.sweep import Sweep
 from pixel_quorum.runtime.sweep.grid import run_in_turn
-from pixel_quorum.studies.findings.options import AUTO_BUDGET, BUDGET, FindingsOptions
 
 from . import aggregate, evaluate, run
 
 if TYPE_CHECKING:
+    from pixel_quorum.audits.findings.manifest import Located
+    from pixel_quorum.audits.verdict.audited_data import AuditedData
+    from pixel_quorum.audits.verdict.results import Verdict
+    from pixel_quorum.audits.verdict.steps import AuditSteps
     from pixel_quorum.core.storage import RowScope
     from pixel_quorum.data.shards import Shards
     from pixel_quorum.models import Model
@@ -69,10 +73,6 @@ if TYPE_CHECKING:
     from pixel_quorum.runtime.run.worklist import Worklist
     from pixel_quorum.studies.base import StudySummary
     from pixel_quorum.studies.base.work import Work
-    from pixel_quorum.studies.findings.manifest import Located
-    from pixel_quorum.studies.verdict.audited_data import AuditedData
-    from pixel_quorum.studies.verdict.results import Verdict
-    from pixel_quorum.studies.verdict.steps import AuditSteps
 
 MAX_COUNTED_IMAGES = 1000
 """No further shard is indexed before the start, once this many images have been counted."""
@@ -149,7 +149,7 @@ def main(settings: dict[str, Any]) -> None:
 
 def _get_exit_status(settings: Mapping[str, Any], verdict: "Verdict | None") -> int:
     """Return the status that the requirements give. Without a verdict, they are undecided."""
-    from pixel_quorum.studies.verdict.decision import EXIT_STATUSES
+    from pixel_quorum.audits.verdict.decision import EXIT_STATUSES
 
     if verdict is None:
         return EXIT_STATUSES["undecided" if settings["require"] else None]
@@ -164,13 +164,13 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
 
     If too many rows fail, the successful rows are reported before the `RunError` is raised.
     """
+    from pixel_quorum.audits.evidence.rows import AUDIT
     from pixel_quorum.core.storage import RunDir
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.listings import share_listings
     from pixel_quorum.runtime import tracking
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
-    from pixel_quorum.studies.audit.rows import AUDIT
 
     is_table = settings["model"]["_target_"].endswith(".PredictionTable")
     if is_table:  # The evidence needs the network, and the first pass is all that is left.
@@ -187,7 +187,7 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
             "threshold needs the scores that findings.enabled=false leaves out. Remove one of them."
         )
     if config.require or config.checks:
-        from pixel_quorum.studies.verdict.steps import check_gate_settings
+        from pixel_quorum.audits.verdict.steps import check_gate_settings
 
         check_gate_settings(settings)
     run.check_run_directory(settings)
@@ -230,8 +230,8 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
         ):
             requested_fills = {role: settings[role] for role in ("masking", "second_masking")}
             settings, work, warnings = _check_and_record_settings(session, settings, announcer)
-            from pixel_quorum.studies.verdict.shared_work import reuse_earlier_audit
-            from pixel_quorum.studies.verdict.steps import AuditSteps, describe_setup
+            from pixel_quorum.audits.verdict.shared_work import reuse_earlier_audit
+            from pixel_quorum.audits.verdict.steps import AuditSteps, describe_setup
 
             located = reuse_earlier_audit(earlier, settings, work)
             setup, identities = describe_setup(settings, parts, work.model, warnings)
@@ -257,7 +257,7 @@ def audit_model(settings: dict[str, Any], earlier: str | None = None) -> "Verdic
                     raise
                 search_error = error  # The images that can be read still get their evidence.
             steps.record_leaks()
-            from pixel_quorum.studies.fill_trial.choice import choose_fill
+            from pixel_quorum.audits.fill_trial.choice import choose_fill
 
             log = partial(print, flush=True)
             settings = choose_fill(session, settings | requested_fills, work, n_images, log)
@@ -317,8 +317,8 @@ def _aggregate(
 
 def _divide_data(settings: Mapping[str, Any]) -> "AuditedData":
     """Choose the held-out images, and the training images."""
+    from pixel_quorum.audits.verdict.audited_data import NO_TRAINING, divide_data
     from pixel_quorum.runtime.config.composition import compose_dataset
-    from pixel_quorum.studies.verdict.audited_data import NO_TRAINING, divide_data
 
     path = settings["train"]
     return divide_data(settings, None if path in (None, NO_TRAINING) else compose_dataset(path))
@@ -328,8 +328,8 @@ def _import_table(
     settings: dict[str, Any], parts: "AuditedData"
 ) -> "tuple[dict[str, Any], AuditedData]":
     """Match a table of predictions to the images, and leave out the images that it lacks."""
-    from pixel_quorum.studies.similarity.build import select_images
-    from pixel_quorum.studies.verdict.prediction_import import import_predictions
+    from pixel_quorum.audits.similarity.build import select_images
+    from pixel_quorum.audits.verdict.prediction_import import import_predictions
 
     table = import_predictions(settings)
     for warning in table.warnings:
@@ -389,13 +389,13 @@ def _check_and_record_settings(
     """Complete the settings for the model and check them, and return the doubts about them too."""
     with collect_warnings(*SETUP_LOGGERS) as warnings:
         model = session.load_model(settings)
-        from pixel_quorum.models.prediction_table import TableModel
-        from pixel_quorum.studies.audit.build import build, choose_masking, keep_stored_definition
-        from pixel_quorum.studies.verdict.steps import (
+        from pixel_quorum.audits.evidence.build import build, choose_masking, keep_stored_definition
+        from pixel_quorum.audits.verdict.steps import (
             build_table_work,
             check_class_count,
             check_threshold,
         )
+        from pixel_quorum.models.prediction_table import TableModel
 
         if isinstance(model, TableModel):
             work = build_table_work(settings, model)
@@ -416,7 +416,7 @@ def _compute_findings(
     session: "RunSession", steps: "AuditSteps", located: "Located | None"
 ) -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
-    from pixel_quorum.studies.findings.search.steps import compute_findings
+    from pixel_quorum.audits.findings.search.steps import compute_findings
 
     settings = steps.settings
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
@@ -433,9 +433,9 @@ def _compute_findings(
 def _announce_first_answer(verdict: "Verdict") -> None:
     """Print an unfinished verdict, and write it as the report. verdict.json waits for the rest."""
     from pixel_quorum.analysis.report.page import write_report
+    from pixel_quorum.audits.verdict.presentation import build_section
+    from pixel_quorum.audits.verdict.terminal import format_screen
     from pixel_quorum.core.storage import Storage
-    from pixel_quorum.studies.verdict.presentation import build_section
-    from pixel_quorum.studies.verdict.terminal import format_screen
 
     section = build_section(verdict, has_gallery=False, gallery_size=1)
     report_path = write_report(Storage(verdict.out), [section], confidence=verdict.confidence)
@@ -458,9 +458,9 @@ def _limit_evidence(
     session: "RunSession", settings: dict[str, Any], verdict: "StudySummary | None"
 ) -> dict[str, Any]:
     """Select `evidence.images` images. The run directory still records the whole dataset."""
+    from pixel_quorum.audits.similarity.build import select_images
+    from pixel_quorum.audits.verdict.evidence_images import choose_evidence_images
     from pixel_quorum.data import build_dataset
-    from pixel_quorum.studies.similarity.build import select_images
-    from pixel_quorum.studies.verdict.evidence_images import choose_evidence_images
 
     confusions = verdict.results.confusions if verdict else ()
     limit = settings["evidence"]["images"]

@@ -71,12 +71,12 @@ def main(settings: dict[str, Any]) -> None:
     """
     from pixel_quorum.analysis.report.page import write_report
     from pixel_quorum.core.storage import open_rows
-    from pixel_quorum.results.comparison import agreement
-    from pixel_quorum.results.comparison.drift import compute_drift
-    from pixel_quorum.results.comparison.matching import match_rows
-    from pixel_quorum.results.comparison.page import build_comparison_section
-    from pixel_quorum.studies.evaluate.report.image_figure import build_panels
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.comparison import agreement
+    from pixel_quorum.curves.comparison.drift import compute_drift
+    from pixel_quorum.curves.comparison.matching import match_rows
+    from pixel_quorum.curves.comparison.page import build_comparison_section
+    from pixel_quorum.curves.report.image_figure import build_panels
+    from pixel_quorum.curves.rows import CURVES
 
     config = read_options(CompareConfig, settings)
     run = open_rows(config.out, CURVES, config.rows)

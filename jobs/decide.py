@@ -58,7 +58,7 @@ def main(settings: dict[str, Any]) -> None:
     )
     from pixel_quorum.analysis.statistics.directions import read_metric_directions
     from pixel_quorum.core.storage import open_rows
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.rows import CURVES
 
     config = read_options(DecideConfig, settings)
     question = read_options(DecisionQuestion, settings)

@@ -109,7 +109,7 @@ def compute_missing_rows(
     from pixel_quorum.runtime.run.session import run_study
 
     if settings.get("orders"):  # Without orders, this import of PyTorch may be avoidable.
-        from pixel_quorum.studies.evaluate.stored_orders import resolve_stored_orders
+        from pixel_quorum.curves.stored_orders import resolve_stored_orders
 
         settings = resolve_stored_orders(settings)
     with tracking.track_evaluation(settings) as log_outcome:
@@ -184,8 +184,8 @@ def run_curves_sweep(sweep: Sweep) -> int:
 
     A cell is one run of a sweep, with one value for each swept setting.
     """
-    from pixel_quorum.studies.evaluate.rows import CURVES
-    from pixel_quorum.studies.evaluate.stored_orders import resolve_stored_orders
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.curves.stored_orders import resolve_stored_orders
 
     return complete_sweep("evaluate", CURVES, sweep, resolve_stored_orders)
 

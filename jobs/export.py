@@ -50,7 +50,7 @@ class ExportConfig:
 @entry_point("export", ExportConfig)
 def main(settings: dict[str, Any]) -> None:
     """Export the maps, and print their number, size and destination."""
-    from pixel_quorum.results.export import export
+    from pixel_quorum.curves.export import export
 
     config = read_options(ExportConfig, settings)
     result = export(

@@ -27,9 +27,9 @@ def main(settings: dict[str, Any]) -> None:
     Failed rows are reported, but do not change the exit status.
     """
     from pixel_quorum.core.storage import Storage
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.packing import pack_shards, plan_packing
     from pixel_quorum.runtime.run.session import run_study
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     from .reproductions.composites import Composites
 

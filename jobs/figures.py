@@ -92,9 +92,9 @@ def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple
     from pixel_quorum.analysis.statistics.attributes import select_subset
     from pixel_quorum.analysis.statistics.stored_rows import StoredRows
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.curves.report.order_grid import build_cells, draw_order_grids
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base.titles import build_group_names
-    from pixel_quorum.studies.evaluate.report.order_grid import build_cells, draw_order_grids
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     run = open_rows(config.out, CURVES, "current")
     images = [(None, key) for key in config.keys]

@@ -18,12 +18,12 @@ from functools import partial
 from typing import Any
 
 from omegaconf import MISSING
+from pixel_quorum.audits.findings.options import FindingsOptions
 from pixel_quorum.core.components.limits import one_of, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
-from pixel_quorum.studies.findings.options import FindingsOptions
 
 
 @dataclass
@@ -40,23 +40,23 @@ class FindingsConfig(FindingsOptions):
 @entry_point("findings", FindingsConfig)
 def main(settings: dict[str, Any]) -> None:
     """Search a run for shortcuts of the model, print the findings and optionally export them."""
-    from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.runtime.run.session import RunSession
-    from pixel_quorum.runtime.run.stopping import listen_for_stop
-    from pixel_quorum.studies.base import AggregationOptions
-    from pixel_quorum.studies.findings.rows import EVIDENCE
-    from pixel_quorum.studies.findings.search.steps import (
+    from pixel_quorum.audits.findings.rows import EVIDENCE
+    from pixel_quorum.audits.findings.search.steps import (
         FIRST_STEPS,
         LAST_STEPS,
         TEST_STEPS,
         Step,
         compute_findings,
     )
-    from pixel_quorum.studies.findings.study import summarise_findings
-    from pixel_quorum.studies.verdict.presentation import load_verdict
-    from pixel_quorum.studies.verdict.records import save_json
-    from pixel_quorum.studies.verdict.sentences import format_verdict
-    from pixel_quorum.studies.verdict.steps import record_looks, record_subjects
+    from pixel_quorum.audits.findings.study import summarise_findings
+    from pixel_quorum.audits.verdict.presentation import load_verdict
+    from pixel_quorum.audits.verdict.records import save_json
+    from pixel_quorum.audits.verdict.sentences import format_verdict
+    from pixel_quorum.audits.verdict.steps import record_looks, record_subjects
+    from pixel_quorum.core.storage import RunDir
+    from pixel_quorum.runtime.run.session import RunSession
+    from pixel_quorum.runtime.run.stopping import listen_for_stop
+    from pixel_quorum.studies.base import AggregationOptions
 
     config = read_options(FindingsConfig, settings)
     run_settings = _read_run_settings(config.out, config.method)
@@ -78,18 +78,18 @@ def main(settings: dict[str, Any]) -> None:
         print(f"\n{format_verdict(verdict)}")
     print(f"\n{summary.terminal_text}")
     if config.to:
-        from pixel_quorum.results.export.findings import export_findings
+        from pixel_quorum.audits.export import export_findings
 
         print(export_findings(run, settings))
 
 
 def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     """Return the settings of the last evaluation or audit, or of the last one with a method."""
+    from pixel_quorum.audits.findings.rows import EVIDENCE
     from pixel_quorum.core.storage import RunDir
     from pixel_quorum.models.prediction_table import NEEDS_NETWORK, is_prediction_table
-    from pixel_quorum.results.verification import read_last_accepted_settings
+    from pixel_quorum.runtime.verification import read_last_accepted_settings
     from pixel_quorum.studies.base import load_row_kinds
-    from pixel_quorum.studies.findings.rows import EVIDENCE
 
     runs = [RunDir(out, kind) for kind in load_row_kinds() if kind is not EVIDENCE]
     runs = [run for run in runs if run.kind.study != "undesirable"]

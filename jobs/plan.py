@@ -22,7 +22,7 @@ from pixel_quorum.runtime.config import entry_point
 from .evaluate import EvaluateConfig
 
 if TYPE_CHECKING:
-    from pixel_quorum.preflight.plan import MethodCost
+    from pixel_quorum.curves.plan import MethodCost
 
 TIMING_BUDGET_S = 30
 """The time for all measurements. With start-up and model loading, the command takes a minute."""
@@ -39,10 +39,10 @@ class PlanConfig(EvaluateConfig):
 def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine, and print the estimated cost of each method."""
     from pixel_quorum.core.system.devices import choose_device
+    from pixel_quorum.curves.build import build_curves_work
+    from pixel_quorum.curves.plan import estimate_costs
+    from pixel_quorum.curves.stored_orders import resolve_stored_orders
     from pixel_quorum.data.summary import summarize_dataset
-    from pixel_quorum.preflight.plan import estimate_costs
-    from pixel_quorum.studies.evaluate.build import build_curves_work
-    from pixel_quorum.studies.evaluate.stored_orders import resolve_stored_orders
 
     config = read_options(PlanConfig, settings)
     device = choose_device()

@@ -27,7 +27,7 @@ from pixel_quorum.runtime.config import entry_point, record_command
 from .evaluate import EvaluateConfig
 
 if TYPE_CHECKING:
-    from pixel_quorum.results.recommendation import Recommendation
+    from pixel_quorum.curves.recommendation import Recommendation
     from pixel_quorum.runtime.run.outcome import Outcome
     from pixel_quorum.runtime.run.session import RunSession
 
@@ -60,7 +60,7 @@ def main(settings: dict[str, Any]) -> None:
 
     If too many rows fail, the remaining methods are compared before the `RunError` is raised.
     """
-    from pixel_quorum.results.recommendation import save_recommendation
+    from pixel_quorum.curves.recommendation import save_recommendation
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
 
@@ -107,9 +107,9 @@ def choose_curve_masking(settings: Mapping[str, Any]) -> dict[str, Any]:
     """
     from pixel_quorum.core.compat.old_settings import upgrade_settings
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.results.verification import read_last_accepted_settings
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.runtime.config.composition import load_preset
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.runtime.verification import read_last_accepted_settings
 
     masking = settings["masking"]
     for stored in map(
@@ -163,8 +163,7 @@ def find_recommendation(
             method with too many failed rows is left out.
     """
     from pixel_quorum.core.storage import RowScope
-    from pixel_quorum.data import build_dataset
-    from pixel_quorum.results.recommendation import (
+    from pixel_quorum.curves.recommendation import (
         RESULT_COLUMNS,
         Candidates,
         Race,
@@ -172,7 +171,8 @@ def find_recommendation(
         collect_measurements,
         list_undecided_methods,
     )
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.data import build_dataset
 
     objectives = ("insertion", "deletion") if objective == "both" else (objective,)
     candidates = Candidates.from_settings(settings, objectives)
@@ -233,7 +233,7 @@ def _evaluate_round(
 def _find_failing_methods(out: str, outcome: "Outcome") -> dict[str, str]:
     """Return the errors of each method whose failed rows make a round fail, by its name."""
     from pixel_quorum.core.system.failures import format_failure_summary
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.rows import CURVES
 
     if outcome.failure is None:
         return {}

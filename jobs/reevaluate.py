@@ -38,10 +38,10 @@ from pixel_quorum.runtime.config.schema import (
 from .evaluate import EvaluateConfig, complete_study
 
 if TYPE_CHECKING:
-    from pixel_quorum.results.reevaluation.baselines import Baseline
-    from pixel_quorum.results.reevaluation.nightly import NightlyOptions
-    from pixel_quorum.results.reevaluation.result import NightlyResult
-    from pixel_quorum.studies.repair.retests import Checkpoint, Reference
+    from pixel_quorum.audits.repair.retests import Checkpoint, Reference
+    from pixel_quorum.reevaluation.baselines import Baseline
+    from pixel_quorum.reevaluation.nightly import NightlyOptions
+    from pixel_quorum.reevaluation.result import NightlyResult
 
 EXIT_STATUS_BY_VERDICT = {"pass": 0, "regression": 3, "inconclusive": 0}
 STRICT_INCONCLUSIVE_EXIT_STATUS = 4
@@ -122,11 +122,11 @@ def main(settings: dict[str, Any]) -> None:
     if config.promote:
         promote_baseline(settings)
         return
-    from pixel_quorum.results.reevaluation.baselines import load_baseline
-    from pixel_quorum.results.reevaluation.nightly import withdraw_previous_verdict
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.reevaluation.baselines import load_baseline
+    from pixel_quorum.reevaluation.nightly import withdraw_previous_verdict
     from pixel_quorum.runtime import tracking
     from pixel_quorum.runtime.run.errors import translate_write_errors
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     with ExitStack() as stack:
         with translate_write_errors(config.out):
@@ -149,14 +149,14 @@ def main(settings: dict[str, Any]) -> None:
 
 def _compare_curves(settings: dict[str, Any], baseline: "Baseline") -> "tuple[NightlyResult, bool]":
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
+    from pixel_quorum.audits.repair.retests import Reference
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.results.reevaluation.checkpoint_model import match_baseline
-    from pixel_quorum.results.reevaluation.nightly import NightInputs, compare_with_baseline
-    from pixel_quorum.results.reevaluation.predictions import Predictions
-    from pixel_quorum.studies.evaluate.report.image_figure import build_panels
-    from pixel_quorum.studies.evaluate.rows import CURVES
-    from pixel_quorum.studies.evaluate.stored_orders import resolve_stored_orders
-    from pixel_quorum.studies.repair.retests import Reference
+    from pixel_quorum.curves.report.image_figure import build_panels
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.curves.stored_orders import resolve_stored_orders
+    from pixel_quorum.reevaluation.checkpoint_model import match_baseline
+    from pixel_quorum.reevaluation.nightly import NightInputs, compare_with_baseline
+    from pixel_quorum.reevaluation.predictions import Predictions
 
     config = read_options(ReevaluateConfig, settings)
     evaluation = build_evaluation_settings(settings, baseline)
@@ -195,16 +195,16 @@ def _compare_findings(
     settings: dict[str, Any], baseline: "Baseline"
 ) -> "tuple[NightlyResult, bool]":
     """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
+    from pixel_quorum.audits.repair.retests import Reference
+    from pixel_quorum.audits.verdict.prediction_import import import_predictions
     from pixel_quorum.data.moving import relocate_dataset
     from pixel_quorum.models.prediction_table import is_prediction_table
-    from pixel_quorum.results.reevaluation.checkpoint_model import match_baseline, override_model
-    from pixel_quorum.results.reevaluation.nightly import (
+    from pixel_quorum.reevaluation.checkpoint_model import match_baseline, override_model
+    from pixel_quorum.reevaluation.nightly import (
         NightInputs,
         compare_with_findings_baseline,
     )
-    from pixel_quorum.results.reevaluation.predictions import Predictions
-    from pixel_quorum.studies.repair.retests import Reference
-    from pixel_quorum.studies.verdict.prediction_import import import_predictions
+    from pixel_quorum.reevaluation.predictions import Predictions
 
     config = read_options(ReevaluateConfig, settings)
     reference = Reference.load(baseline.run, baseline.weights, config.plugins)
@@ -247,9 +247,9 @@ def _retest(
     with_predictions: bool,
 ) -> "Checkpoint | None":
     """Let the workers repeat the tests of the baseline's findings on the checkpoint."""
+    from pixel_quorum.audits.repair.retests import retest_checkpoint
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
-    from pixel_quorum.studies.repair.retests import retest_checkpoint
 
     with (
         listen_for_stop(settings) as stop,
@@ -267,8 +267,8 @@ def promote_baseline(settings: dict[str, Any]) -> None:
     that was re-evaluated last in `out` is promoted, or else the whole run.
     """
     from pixel_quorum.core.storage import open_rows
-    from pixel_quorum.results.reevaluation import baselines, nightly
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.reevaluation import baselines, nightly
 
     config = read_options(ReevaluateConfig, settings)
     run = open_rows(config.out, CURVES)
@@ -297,10 +297,10 @@ def build_evaluation_settings(settings: dict[str, Any], baseline: "Baseline") ->
     This also writes the list of the baseline's images to `<out>/pinned.txt`.
     """
     from pixel_quorum.core.storage import Storage
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.moving import relocate_dataset
-    from pixel_quorum.results.reevaluation import baselines
-    from pixel_quorum.results.reevaluation.checkpoint_model import override_model
-    from pixel_quorum.studies.evaluate.rows import CURVES
+    from pixel_quorum.reevaluation import baselines
+    from pixel_quorum.reevaluation.checkpoint_model import override_model
 
     config = read_options(ReevaluateConfig, settings)
     # The defaults fill in the settings that the baseline's release did not have yet.
@@ -328,8 +328,8 @@ def _get_default(schema_field: Any) -> Any:
 
 def _build_nightly_options(config: ReevaluateConfig) -> "NightlyOptions":
     """Select the settings that the comparison with the baseline needs."""
-    from pixel_quorum.results.reevaluation.nightly import NightlyOptions
-    from pixel_quorum.results.reevaluation.verdicts import DecisionRule
+    from pixel_quorum.reevaluation.nightly import NightlyOptions
+    from pixel_quorum.reevaluation.verdicts import DecisionRule
 
     rule = DecisionRule(
         confidence=config.confidence,

@@ -22,6 +22,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from omegaconf import MISSING
+from pixel_quorum.audits.repair.options import RepairOptions
 from pixel_quorum.core.components.limits import between, one_of, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
@@ -31,7 +32,6 @@ from pixel_quorum.runtime.config.schema import (
     LockConfig,
     TrackingConfig,
 )
-from pixel_quorum.studies.repair.options import RepairOptions
 
 REFUSED_EXIT_STATUS = 3
 
@@ -56,11 +56,11 @@ def main(settings: dict[str, Any]) -> None:
 
     The exit status is 3 if the repair is refused.
     """
+    from pixel_quorum.audits.repair.steps import repair_model
     from pixel_quorum.runtime import tracking
     from pixel_quorum.runtime.config.composition import compose_dataset
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
-    from pixel_quorum.studies.repair.steps import repair_model
 
     tracking.check_tracker_available(settings)
     options, field_dataset = read_options(RepairOptions, settings), None

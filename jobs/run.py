@@ -85,9 +85,9 @@ def compute_and_report(settings: dict[str, Any]) -> None:
     If too many rows fail, the successful rows are reported before the `RunError` is raised.
     """
     from pixel_quorum.core.storage import RunDir
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data import build_dataset
     from pixel_quorum.runtime.run.session import Preview
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     report_settings = settings
     settings = {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
@@ -191,7 +191,7 @@ def check_run_directory(settings: dict[str, Any]) -> None:
     if any(word.startswith("out=") for word in history.CURRENT_COMMAND):
         return
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.results.verification import read_last_accepted_settings
+    from pixel_quorum.runtime.verification import read_last_accepted_settings
     from pixel_quorum.studies.base import load_row_kinds
 
     out = settings["out"]

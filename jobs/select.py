@@ -39,8 +39,8 @@ def main(settings: dict[str, Any]) -> None:
     """Choose images by the predictions in a run, and write them as a list for `dataset.keys`."""
     import fsspec
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.key_lists import format_key_list
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     config = read_options(SelectConfig, settings)
     columns = ["shard", "key", "label", "prediction", "status"]

@@ -61,8 +61,8 @@ class SetSumConfig(EvaluateConfig):
 def main(settings: dict[str, Any]) -> None:
     """Train, pack and evaluate whatever is missing, then print the table and draw the figure."""
     from pixel_quorum.core.storage import RunDir
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.runtime.run.session import run_study
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     config = read_options(SetSumConfig, settings)
     run = RunDir(config.out, CURVES)

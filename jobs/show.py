@@ -42,9 +42,9 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import Storage, open_rows
+    from pixel_quorum.curves.report import image_figure
+    from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base.titles import build_group_names
-    from pixel_quorum.studies.evaluate.report import image_figure
-    from pixel_quorum.studies.evaluate.rows import CURVES
 
     config = read_options(ShowConfig, settings)
     extension = PurePosixPath(config.file or "").suffix.lower().lstrip(".") or "png"

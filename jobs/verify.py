@@ -26,7 +26,7 @@ from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point
 
 if TYPE_CHECKING:
-    from pixel_quorum.results.verification import RowCheck
+    from pixel_quorum.runtime.verification import RowCheck
 
 
 @dataclass
@@ -44,7 +44,7 @@ def main(settings: dict[str, Any]) -> None:
     The exit status is 1 if there is any problem.
     """
     from pixel_quorum.core.storage import RunDir
-    from pixel_quorum.results.verification import verify_run
+    from pixel_quorum.runtime.verification import verify_run
     from pixel_quorum.studies.base import load_row_kinds
 
     config = read_options(VerifyConfig, settings)

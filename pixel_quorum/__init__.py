@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 __path__.append(str(Path(__file__).resolve().parent.parent / "pipeline"))
 
-from pixel_quorum.core.compat.imports import MOVED_MODULES, install_finder
+from pixel_quorum.core.compat.imports import OLD_MODULES, install_finder
 from pixel_quorum.errors import RunError, UsageError
 
 if TYPE_CHECKING:
@@ -52,7 +52,8 @@ def __getattr__(name: str) -> Any:
     """Import the Python API on first use, because importing PyTorch takes seconds."""
     if name == "__version__":
         return version("pixel-quorum")
-    if name in MOVED_MODULES:  # The package `repair` can be called like the function of that name.
+    # The package `repair` can be called like the function of that name.
+    if name in (*OLD_MODULES, "reevaluation"):
         return import_module(f"{__name__}.{name}")
     if name in __all__:
         return getattr(import_module(f"{__name__}.api"), name)

@@ -20,10 +20,10 @@ import torch
 
 from benchmarks.commands import Results, measure_command
 from jobs import audit
+from pipeline.audits.evidence.fill_results import CHOICES_FILE
 from pipeline.data import SampleRef
 from pipeline.data.key_lists import format_key_list
 from pipeline.inference.engine import Engine
-from pipeline.studies.audit.fill_results import CHOICES_FILE
 from pipeline.studies.base.registry import build_work
 
 from .audits import ROOT, build_parser, prepare_model

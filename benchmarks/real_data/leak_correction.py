@@ -14,9 +14,9 @@ import numpy as np
 import pyarrow as pa
 
 from pipeline.analysis.statistics.units import Units, group_images, number_values
-from pipeline.studies.similarity.leaks import LeakSearch
-from pipeline.studies.verdict.accuracy import LabelledImages
-from pipeline.studies.verdict.leaks import assess_leaks, correct_accuracy
+from pipeline.audits.similarity.leaks import LeakSearch
+from pipeline.audits.verdict.accuracy import LabelledImages
+from pipeline.audits.verdict.leaks import assess_leaks, correct_accuracy
 
 from .audits import build_parser
 from .last_layers import FeatureStore, fit_last_layer, flatten, locate, read_lesions, read_track

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import numpy as np
 from pixel_quorum.analysis.statistics.units import Units, number_values
-from pixel_quorum.studies.verdict.accuracy import LabelledImages
-from pixel_quorum.studies.verdict.failure_groups import find_failure_groups
-from pixel_quorum.studies.verdict.giveaways import find_giveaways
-from pixel_quorum.studies.verdict.group_kinds import split_by_column
+from pixel_quorum.audits.verdict.accuracy import LabelledImages
+from pixel_quorum.audits.verdict.failure_groups import find_failure_groups
+from pixel_quorum.audits.verdict.giveaways import find_giveaways
+from pixel_quorum.audits.verdict.group_kinds import split_by_column
 
 from pixel_quorum import load_findings
 

@@ -19,9 +19,9 @@ from jobs import evaluate
 from jobs.training.prototypes import compute_prototypes
 from pipeline.core.components import build_component
 from pipeline.core.system.files import write_atomically
+from pipeline.curves.build import build_curves_work
+from pipeline.curves.work import CurvesWork
 from pipeline.errors import UsageError
-from pipeline.studies.evaluate.build import build_curves_work
-from pipeline.studies.evaluate.work import CurvesWork
 
 IMAGENETTE_CLASSES = (0, 217, 482, 491, 497, 566, 569, 571, 574, 701)
 N_IMAGENET_CLASSES = 1000

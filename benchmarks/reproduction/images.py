@@ -9,9 +9,9 @@ import torch
 
 from benchmarks.reproduction.definitions import ImageList, Prediction
 from jobs import evaluate
+from pipeline.curves.build import build_curves_work
+from pipeline.curves.work import CurvesWork
 from pipeline.data import SampleRef
-from pipeline.studies.evaluate.build import build_curves_work
-from pipeline.studies.evaluate.work import CurvesWork
 
 logger = logging.getLogger(__name__)
 

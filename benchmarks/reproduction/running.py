@@ -16,9 +16,9 @@ from pathlib import Path
 from benchmarks.reproduction.definitions import ImageList, Line, Row, Run, Source
 from benchmarks.reproduction.images import ImageId, choose_images
 from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.data.key_lists import format_key_list
 from pipeline.errors import UsageError
-from pipeline.studies.evaluate.rows import CURVES
 from pipeline.studies.undesirable.rows import MASKS
 
 MAX_ROUNDS = 4

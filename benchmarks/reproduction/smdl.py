@@ -26,7 +26,7 @@ from benchmarks.reproduction.definitions import (
     is_correct,
     is_mistake,
 )
-from pipeline.studies.evaluate.analysis.curve_readout import (
+from pipeline.curves.analysis.curve_readout import (
     AREA_BUDGETS_PERCENT,
     compute_highest_confidence,
 )

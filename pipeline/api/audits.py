@@ -18,6 +18,11 @@ import torch
 from torch import nn
 
 from ..analysis.report.bundle import VERDICT_STYLE_SHEET
+from ..audits.evidence.rows import AUDIT
+from ..audits.verdict.decision import EXIT_STATUSES
+from ..audits.verdict.presentation import load_verdict, render_verdict_html
+from ..audits.verdict.results import Verdict
+from ..audits.verdict.sentences import format_verdict
 from ..core.storage import RowScope, RunDir, Storage
 from ..core.storage.scope import load_last_scope
 from ..core.system.torch_state import seed_host_generator
@@ -31,13 +36,8 @@ from ..models.pickled_network import copy_module, save_module
 from ..models.preprocessing import build_resize_config
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..models.timm import create_network, read_preprocessing
-from ..results.verification import read_last_accepted_settings
-from ..studies.audit.rows import AUDIT
+from ..runtime.verification import read_last_accepted_settings
 from ..studies.base import AggregationOptions, summarize_run
-from ..studies.verdict.decision import EXIT_STATUSES
-from ..studies.verdict.presentation import load_verdict, render_verdict_html
-from ..studies.verdict.results import Verdict
-from ..studies.verdict.sentences import format_verdict
 from .borrowing import use_pytorch_defaults
 from .commands import check_settings, read_setting, run_command
 from .data_configs import DataConfig, infer_data_config

@@ -3,11 +3,11 @@
 import os
 from collections.abc import Sequence
 
+from ..audits.findings import results
+from ..audits.findings.rows import EVIDENCE
 from ..core.storage import open_rows
 from ..errors import UsageError
 from ..studies.base import AggregationOptions
-from ..studies.findings import results
-from ..studies.findings.rows import EVIDENCE
 from .borrowing import use_pytorch_defaults
 
 

@@ -7,18 +7,18 @@ from typing import Any, NamedTuple
 import numpy as np
 from torch import nn
 
+from ..audits.evidence.rows import AUDIT
+from ..audits.repair.field import check_raw_images_will_do
+from ..audits.repair.result import REPAIRS_DIRECTORY, RepairResult
+from ..audits.repair.source import FindingsSource
+from ..audits.verdict.results import Verdict
 from ..core.storage import RunDir, Storage
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from ..models.loading import set_training_mode
 from ..models.pickled_network import CLASS_NAMES_ATTRIBUTE
-from ..results.verification import read_last_accepted_settings
-from ..studies.audit.rows import AUDIT
+from ..runtime.verification import read_last_accepted_settings
 from ..studies.base.work.loading import build_model_loader
-from ..studies.repair.field import check_raw_images_will_do
-from ..studies.repair.result import REPAIRS_DIRECTORY, RepairResult
-from ..studies.repair.source import FindingsSource
-from ..studies.verdict.results import Verdict
 from .audits import AuditResult, get_inputs_directory, list_paths, load_audit_result
 from .borrowing import use_pytorch_defaults
 from .commands import as_list, check_settings, format_list, run_command

@@ -10,6 +10,7 @@ from torch import Tensor
 from ..attribution.methods import Attribution
 from ..attribution.methods.interaction import StepGains, split_step_gains
 from ..core.system.progress_bars import open_progress_bar
+from ..curves.explainer import Explainer, segment_by_heatmap
 from ..errors import UsageError
 from ..inference.answers import Answer, attach_question, request_question
 from ..inference.engine import Engine
@@ -22,7 +23,6 @@ from ..inference.players import Players, View
 from ..inference.players.patch_grid import choose_patch_grid
 from ..models import Model
 from ..models.questions import YES_CLASS
-from ..studies.evaluate.work import Explainer, segment_by_heatmap
 from .caller_warnings import warn_caller
 from .curve import Curve
 from .presets import resolve_component

@@ -3,9 +3,9 @@
 import os
 from collections.abc import Sequence
 
+from ..audits.repair.source import FindingsSource
+from ..audits.verdict.results import Verdict
 from ..errors import UsageError
-from ..studies.repair.source import FindingsSource
-from ..studies.verdict.results import Verdict
 from .borrowing import use_pytorch_defaults
 from .commands import as_list, read_setting
 

@@ -1,8 +1,7 @@
-"""Check the settings of a run and estimate its cost before the run starts.
+"""Check the settings of a run before it starts.
 
 `label_check` tests the model against its labels at the start of every command.
 `check_model_and_data` looks for further mistakes on a few images (`pixel-quorum check`).
-`plan.estimate_costs` estimates the time, memory and storage of a run (`pixel-quorum plan`).
 """
 
 from .checks import check_model_and_data

@@ -14,13 +14,13 @@ from torchvision.datasets import ImageFolder
 import pixel_quorum
 from pipeline.api.data_configs import infer_data_config
 from pipeline.api.dataset_objects import store_dataset
+from pipeline.audits.evidence.rows import AUDIT
 from pipeline.core.storage import RunDir
 from pipeline.data.decoding.images import read_sample_image
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
 from pipeline.models import ImagePreprocessor
 from pipeline.models.pickled_network import PickledNetwork, copy_module, save_module
-from pipeline.studies.audit.rows import AUDIT
 from tests.support import pets
 from tests.support.processes import run_job
 

@@ -21,16 +21,16 @@ from PIL import Image, ImageFile
 from torch import nn
 
 import pixel_quorum
+from pipeline.audits.findings.search import steps
 from pipeline.core.system.torch_state import set_default_dtype, set_float32_precision
 from pipeline.inference.engine import memory
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
-from pipeline.studies.findings.search import steps
 from pixel_quorum import UsageError, explain
 from tests.api.test_audit import TRANSFORM
 from tests.api.test_repairs import SETTINGS, OneProbability
-from tests.studies.findings.test_concepts import write_dataset
+from tests.audits.findings.test_concepts import write_dataset
 from tests.support.computing_gpu import use_computing_gpus
 from tests.support.inline_commands import use_inline_commands
 

@@ -14,14 +14,14 @@ from torchvision.datasets import ImageFolder
 
 import pixel_quorum
 from pipeline.api import repairs
+from pipeline.audits.evidence.rows import AUDIT
+from pipeline.audits.findings.search import steps
 from pipeline.core.storage import RunDir
 from pipeline.errors import UsageError
 from pipeline.models.loading import hash_weights
-from pipeline.studies.audit.rows import AUDIT
-from pipeline.studies.findings.search import steps
 from tests.api.test_audit import TRANSFORM
-from tests.studies.findings.test_concepts import write_dataset
-from tests.studies.repair.support import colour_network
+from tests.audits.findings.test_concepts import write_dataset
+from tests.audits.repair.support import colour_network
 from tests.support import pets
 from tests.support.inline_commands import use_inline_commands
 

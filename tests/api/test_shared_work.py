@@ -10,13 +10,13 @@ from pipeline.api import judge
 from pipeline.api.runner import open_image_game
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.attribution.metrics.regions import Regions
+from pipeline.curves.explainer import Explainer
 from pipeline.inference.engine import Engine
 from pipeline.inference.game import OBJECTIVES
 from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.models import Model, build_resize_config
 from pipeline.models.cpu_passes.shared_passes import SharingNetwork
-from pipeline.studies.evaluate.work import Explainer
 from tests.support import pets
 
 

@@ -10,18 +10,18 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
+from pipeline.audits.verdict.audited_data import (
+    FOLD_WARNING,
+    TRAINING_WARNING,
+    divide_data,
+    drop_training_rows,
+)
 from pipeline.data import build_dataset
 from pipeline.data.shards import Shards
 from pipeline.data.split_columns import collect_column_values, find_split_column
 from pipeline.data.splits import Splits, find_splits, has_labels
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
-from pipeline.studies.verdict.audited_data import (
-    FOLD_WARNING,
-    TRAINING_WARNING,
-    divide_data,
-    drop_training_rows,
-)
 
 
 def save_folders(root, *folders):

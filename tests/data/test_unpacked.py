@@ -14,12 +14,12 @@ from PIL import Image
 from jobs.evaluate import main as evaluate
 from pipeline.core.storage import RunDir
 from pipeline.core.storage.files import Storage
+from pipeline.curves.rows import CURVES
 from pipeline.data.packers.image_folder import ImageFolder
 from pipeline.data.packing import pack_shards, plan_packing
 from pipeline.data.shards import Shards
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.files import encode, write_tar
 from tests.support.processes import run_job
 

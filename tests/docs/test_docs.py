@@ -22,10 +22,10 @@ import yaml
 from docs import reference
 from jobs._groups import remove_group
 from jobs.submit import _get_first_cell_overrides
+from pipeline.curves.analysis import paper_tables
 from pipeline.runtime.run.progress import build_progress_record
 from pipeline.runtime.run.rate import RateEstimator
 from pipeline.runtime.run.status import Status
-from pipeline.studies.evaluate.analysis import paper_tables
 from tests.support.processes import ROOT
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 

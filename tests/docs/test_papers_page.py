@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pipeline.core.storage import RunDir
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.docs.test_docs import DOCS, compose_settings, read_commands
 from tests.support import layouts
 from tests.support.inline_workers import use_inline_workers

@@ -12,9 +12,9 @@ from PIL import Image
 
 from jobs import aggregate, evaluate, run
 from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.runtime.config import history
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.processes import ROOT, JobProcess, run_job
 
 

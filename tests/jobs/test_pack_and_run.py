@@ -7,7 +7,7 @@ import pytest
 from jobs.evaluate import main as evaluate
 from jobs.pack import main as pack
 from pipeline.core.storage import RunDir
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.support import layouts
 from tests.support.processes import run_job
 

@@ -8,10 +8,10 @@ import pytest
 import torch
 from PIL import Image
 
+from pipeline.audits.evidence.rows import AUDIT
 from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
-from pipeline.studies.audit.rows import AUDIT
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.processes import JobProcess
 
 

@@ -89,7 +89,7 @@ def test_submission_status_needs_no_pytorch(tmp_path):
 def test_workers_do_not_import_what_only_reports_need():
     code = """
 import sys
-import pipeline.runtime.run.image_pipeline, pipeline.studies.evaluate.build
+import pipeline.runtime.run.image_pipeline, pipeline.curves.build
 print(*sys.modules)
 """
     result = subprocess.run(

@@ -15,6 +15,10 @@ from pipeline.attribution.scores.submodular import Submodular
 from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
 from pipeline.core.storage import RunDir, parts
+from pipeline.curves.build import build_curves_work
+from pipeline.curves.rows import CURVES, SCHEMA
+from pipeline.curves.study import summarize_curves
+from pipeline.curves.work import CurvesWork
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
@@ -24,10 +28,6 @@ from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.studies.base.options import AggregationOptions
-from pipeline.studies.evaluate.build import build_curves_work
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
-from pipeline.studies.evaluate.study import summarize_curves
-from pipeline.studies.evaluate.work import CurvesWork
 from tests.support.files import encode, write_tar
 from tests.support.games import build_moxi
 

@@ -26,10 +26,10 @@ from pipeline.models.recorded_options import RecordedOptions, log_once
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
-from pipeline.results.reevaluation.checkpoint_model import match_baseline
+from pipeline.reevaluation.checkpoint_model import match_baseline
 from pipeline.runtime.config.shorthands import resolve_shorthand
 from pipeline.studies.base.work import get_architecture_name, open_dataset_for_model
-from tests.studies.repair.test_weights import run_loading_code, save_random_layer
+from tests.audits.repair.test_weights import run_loading_code, save_random_layer
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 NAMES = ["fox", "cat", "dog"]

@@ -17,8 +17,8 @@ from pipeline.api import explain
 from pipeline.errors import UsageError
 from pipeline.models.own_network import OwnNetwork
 from pipeline.models.transformers import TransformersModel
+from tests.audits.repair.test_weights import save_changed
 from tests.models.test_recorded_options import DATA, NAMES, OPTIONS, build_loader
-from tests.studies.repair.test_weights import save_changed
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 PIXELS = np.random.default_rng(0).integers(0, 256, (6, 4, 5, 3), np.uint8)

@@ -11,7 +11,7 @@ import transformers
 from PIL import Image
 
 from pipeline.core.storage import RunDir
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.support.files import encode
 from tests.support.processes import ROOT, run_job
 from tests.support.small_clip import save_small_models

@@ -11,7 +11,9 @@ import torch
 from PIL import Image
 from torch import nn
 
+from pipeline.audits.evidence.rows import AUDIT
 from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.data.archives.cache import ArchiveCache
 from pipeline.data.shards import Shards
 from pipeline.data.unpacked import Images
@@ -19,10 +21,8 @@ from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.preprocessing import build_resize_config
 from pipeline.preflight import label_check, sampling
-from pipeline.results.reevaluation import nightly
-from pipeline.studies.audit.rows import AUDIT
+from pipeline.reevaluation import nightly
 from pipeline.studies.base.work import match_classes
-from pipeline.studies.evaluate.rows import CURVES
 from tests.preflight.trained_models import SETTINGS, count_outcomes, read_fix
 from tests.support import pets
 from tests.support.files import encode, write_tar

@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 
 from pipeline.core.storage import RunDir
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.support.files import encode, write_tar
 from tests.support.processes import ROOT
 

@@ -18,9 +18,9 @@ from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 TESTS = Path(__file__).parents[1]
 WORKER_MODULES = """
     pipeline.runtime.run.image_pipeline pipeline.models.timm pipeline.models.tokens
-    pipeline.studies.evaluate.build pipeline.studies.undesirable.build
-    pipeline.studies.audit.build pipeline.studies.fill_trial.build pipeline.studies.findings.build
-    pipeline.studies.repair.build pipeline.studies.similarity.build
+    pipeline.curves.build pipeline.studies.undesirable.build
+    pipeline.audits.evidence.build pipeline.audits.fill_trial.build pipeline.audits.findings.build
+    pipeline.audits.repair.build pipeline.audits.similarity.build
     sklearn.decomposition sklearn.linear_model torch.fx.experimental.symbolic_shapes
     grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
 """.split()

@@ -7,11 +7,11 @@ from PIL import Image
 
 from pipeline.attribution.methods.random import Random
 from pipeline.attribution.metrics.regions import Regions
+from pipeline.curves.work import CurvesWork
 from pipeline.data import Sample
 from pipeline.inference.engine import Engine
 from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.studies.evaluate.work import CurvesWork
 from tests.support.files import encode
 from tests.support.games import build_moxi
 

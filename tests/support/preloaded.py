@@ -14,12 +14,12 @@ JOB_MODULES = """
     pytest tests.support.processes jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
     pipeline.runtime.run.session pipeline.runtime.run.driver pipeline.runtime.tracking.progress
     pipeline.runtime.sweep.running pipeline.runtime.sweep.comparison
-    pipeline.results.reevaluation.nightly
-    pipeline.studies.evaluate.report.section pipeline.studies.undesirable.section
+    pipeline.reevaluation.nightly
+    pipeline.curves.report.section pipeline.studies.undesirable.section
     pipeline.analysis.report.page pipeline.analysis.statistics.decision
-    jobs.audit jobs.findings jobs.run jobs.verify jinja2 pipeline.results.verification
-    pipeline.studies.findings.search.steps pipeline.studies.findings.study
-    pipeline.studies.verdict.presentation pipeline.studies.verdict.steps
+    jobs.audit jobs.findings jobs.run jobs.verify jinja2 pipeline.runtime.verification
+    pipeline.audits.findings.search.steps pipeline.audits.findings.study
+    pipeline.audits.verdict.presentation pipeline.audits.verdict.steps
 """.split()
 """The modules that jobs import, either at startup or lazily."""
 

@@ -4,7 +4,7 @@ import numpy as np
 
 from pipeline.core.storage import RowKind, RunDir, Writer
 from pipeline.core.storage.writer import register_writer
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 
 PREPROCESSING = {
     "input_size": [3, 8, 8],

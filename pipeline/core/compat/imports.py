@@ -25,7 +25,7 @@ PACKAGE = "pixel_quorum"
 PACKAGE_ALIASES = {"pipeline": PACKAGE, "jobs": f"{PACKAGE}.jobs"}
 
 _TABLE = tomllib.loads(Path(__file__).with_name("old_names.toml").read_text(encoding="utf-8"))
-MOVED_MODULES: Mapping[str, str] = _TABLE["moved"]
+_UNMOVED_PATHS = {f"pipeline.{new}": f"pipeline.{old}" for old, new in _TABLE["moved"].items()}
 OLD_MODULES: Mapping[str, str] = _TABLE["moved"] | _TABLE["modules"]
 OLD_ATTRIBUTES: Mapping[str, Mapping[str, str]] = _TABLE["attributes"]
 OLD_MEMBERS: Mapping[str, Mapping[str, str]] = _TABLE["members"]
@@ -46,7 +46,9 @@ def resolve_module_name(name: str) -> str:
     _, *parts = restore_unmoved_path(".".join(["pipeline", *parts])).split(".")
     for length in range(len(parts), 0, -1):
         if new_name := OLD_MODULES.get(".".join(parts[:length])):
-            return ".".join([PACKAGE, new_name, *parts[length:]])
+            resolved = ".".join([PACKAGE, new_name, *parts[length:]])
+            # A module may have moved again since its package got the new name.
+            return name if resolved == name else resolve_module_name(resolved)
     return ".".join([PACKAGE, *parts])
 
 
@@ -66,9 +68,10 @@ def resolve_class_path(path: str) -> str:
 
 def restore_unmoved_path(path: str) -> str:
     """Spell a path below `pipeline` as it was before its package or module moved."""
-    for old_name, new_name in MOVED_MODULES.items():
-        if path.startswith(prefix := f"pipeline.{new_name}."):
-            return f"pipeline.{old_name}.{path.removeprefix(prefix)}"
+    prefix = path
+    while prefix := prefix.rpartition(".")[0]:
+        if prefix in _UNMOVED_PATHS:
+            return _UNMOVED_PATHS[prefix] + path.removeprefix(prefix)
     return path
 
 
@@ -150,6 +153,8 @@ def _get_old_attribute(module_name: str, name: str) -> Any:
     """Return the object that was called `name` in an earlier release of the module."""
     relative_name = module_name.removeprefix(f"{PACKAGE}.")
     if name not in OLD_ATTRIBUTES[relative_name]:
+        if f"{relative_name}.{name}" in OLD_MODULES:
+            return import_module(f"{module_name}.{name}")
         raise AttributeError(f"module {module_name!r} has no attribute {name!r}")
     current_module, _, current_name = _resolve_attribute(relative_name, name).rpartition(".")
     return getattr(import_module(f"{PACKAGE}.{current_module}"), current_name)

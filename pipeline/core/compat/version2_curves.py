@@ -2,9 +2,9 @@
 
 from functools import lru_cache
 
+from ...curves.build import compute_order_fingerprints, compute_row_fingerprints
 from ...errors import UsageError
 from ...studies.base.work import build_methods
-from ...studies.evaluate.build import compute_order_fingerprints, compute_row_fingerprints
 from ..components import build_from_settings, get_component_name
 from . import version2
 from .old_rows import RowMigration

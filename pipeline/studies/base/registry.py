@@ -28,6 +28,15 @@ if TYPE_CHECKING:
     from ...models import Model
     from .work import Work
 
+STUDY_PACKAGES = {
+    "evaluate": "curves",
+    "audit": "audits.evidence",
+    "findings": "audits.findings",
+    "fill_trial": "audits.fill_trial",
+    "repair": "audits.repair",
+    "similarity": "audits.similarity",
+    "undesirable": "studies.undesirable",
+}
 STUDY_NAMES = ["evaluate", "audit", "findings", "undesirable"]
 """The studies whose rows a run directory holds. The rows of `fill_trial`, `repair` and
 `similarity` are intermediate results, so those packages have no module `study`."""
@@ -152,11 +161,10 @@ def summarize_run(
 def find_study_package(study: str) -> str | None:
     """Return the package of one of our studies, given its name or its stored name, or else None."""
     names = {stored: name for name, stored in STORED_STUDY_NAMES.items()}
-    name = names.get(study, study)
-    return name if name in (*STUDY_NAMES, "fill_trial", "repair", "similarity") else None
+    return STUDY_PACKAGES.get(names.get(study, study))
 
 
 def _import_study_module(study: str, module_name: str) -> ModuleType:
     """Import the module `rows`, `build` or `study` of a study, or a plugin's only module."""
     package = find_study_package(study)
-    return import_module(f"..{package}.{module_name}" if package else study, __package__)
+    return import_module(f"...{package}.{module_name}" if package else study, __package__)

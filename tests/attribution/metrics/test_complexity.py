@@ -13,11 +13,11 @@ from pipeline.attribution.methods.random import Random
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.attribution.metrics.complexity import Complexity, compute_entropy, compute_gini_index
 from pipeline.attribution.metrics.direction import get_direction_sign, get_measure_name
+from pipeline.curves.dry_run import run_dry_run
 from pipeline.errors import UsageError
 from pipeline.inference.game import build_toy_game, drive_coroutine
 from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.studies.evaluate.dry_run import run_dry_run
 
 
 def measure_complexity(scores: list[float], measure: str) -> float:

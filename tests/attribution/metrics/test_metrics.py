@@ -31,6 +31,7 @@ from pipeline.attribution.metrics.pixel_steps import PixelSteps, assign_pixel_st
 from pipeline.attribution.metrics.regions import Regions
 from pipeline.attribution.metrics.sanity import Sanity, shuffle_model_weights
 from pipeline.attribution.metrics.srg import Srg
+from pipeline.curves.dry_run import run_dry_run
 from pipeline.data import Sample
 from pipeline.errors import UsageError
 from pipeline.inference.game import Objective, build_toy_game, drive_coroutine
@@ -46,7 +47,6 @@ from pipeline.inference.players import (
 )
 from pipeline.inference.players.bounding_boxes import rasterise_boxes
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.studies.evaluate.dry_run import run_dry_run
 from tests.support.files import encode
 
 WEIGHTS = torch.tensor([0.5, -1.0, 2.0, 0.25])

@@ -87,6 +87,10 @@ def test_pickles_find_their_classes():
         ("pipeline.judges.regions.Regions", "pipeline.attribution.metrics.regions.Regions"),
         ("pixel_quorum.masking.blur.Blur", "pipeline.inference.masking.blur.Blur"),
         ("pipeline.methods.moxi.MoxiMinus", "pipeline.attribution.methods.moxi_minus.MoxiMinus"),
+        (
+            "pipeline.studies.findings.verdicts.Finding",
+            "pipeline.audits.findings.cues.result.Finding",
+        ),
         ("mypkg.judges.Own", "mypkg.judges.Own"),
     ],
 )

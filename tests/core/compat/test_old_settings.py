@@ -17,9 +17,9 @@ from pipeline.attribution.methods.subset import Subset
 from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
 from pipeline.core.components import build_component
+from pipeline.curves.build import build_curves_work
 from pipeline.errors import UsageError
 from pipeline.runtime.config import CONF_DIR
-from pipeline.studies.evaluate.build import build_curves_work
 
 DELETION = Target(visible="others", sign=-1)
 UNDESIRABLE = Target(visible="others", sign=1)

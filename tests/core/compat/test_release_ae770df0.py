@@ -13,8 +13,8 @@ import pytest
 import torch
 
 from pipeline.api import load_findings, load_repair
+from pipeline.audits.findings.rows import EVIDENCE, MANIFEST_PATH
 from pipeline.core.storage import RunDir
-from pipeline.studies.findings.rows import EVIDENCE, MANIFEST_PATH
 from tests.support import pets
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.processes import ROOT

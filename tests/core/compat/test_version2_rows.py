@@ -11,11 +11,11 @@ from pipeline.core.compat.version2_curves import build_migration
 from pipeline.core.storage import CommittedIndex, RunDir, Writer
 from pipeline.core.storage.compaction import PartSizeLimit, compact_parts
 from pipeline.core.storage.writer import recover_staging, register_writer
+from pipeline.curves.comparison.matching import match_rows
+from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.inference.engine import Engine
-from pipeline.results.comparison.matching import match_rows
 from pipeline.studies.base import registry
-from pipeline.studies.evaluate.rows import CURVES
 from pipeline.studies.undesirable.rows import MASKS
 from tests.support.processes import ROOT
 

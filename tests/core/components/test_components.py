@@ -11,11 +11,11 @@ from jobs.evaluate import main as evaluate
 from pipeline.api.presets import load_preset_settings
 from pipeline.core.components import build_component, check_plugins
 from pipeline.core.storage import RunDir, parts
+from pipeline.curves.rows import CURVES, SCHEMA
 from pipeline.errors import UsageError
 from pipeline.inference.masking.blur import Blur
 from pipeline.runtime.config import CONF_DIR
 from pipeline.studies.base import work
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
 
 PRESET_FILES = [
     path for path in sorted(CONF_DIR.glob("*/*.yaml")) if path.parent.name != "experiment"

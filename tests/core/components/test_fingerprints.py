@@ -13,6 +13,7 @@ from pipeline.attribution.metrics.regions import Regions
 from pipeline.attribution.scores.target import Target
 from pipeline.attribution.searches.greedy import Greedy
 from pipeline.core.components import compute_fingerprint, describe_component, get_component_name
+from pipeline.curves.build import build_curves_work
 from pipeline.inference.masking.adversarial import Adversarial
 from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.corruption import Corruption
@@ -21,7 +22,6 @@ from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.models.timm import TimmModel
 from pipeline.runtime.config import CONF_DIR
-from pipeline.studies.evaluate.build import build_curves_work
 from tests.support.preset_fingerprints import FINGERPRINTS_PATH, GROUPS, fingerprint_preset
 
 BASE_OVERRIDES = (

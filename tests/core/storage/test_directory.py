@@ -13,8 +13,8 @@ from pipeline.core.components import compute_fingerprint
 from pipeline.core.storage import METADATA_KEY, CommittedIndex, RowKind, RunDir, Writer, parts
 from pipeline.core.storage.writer import recover_staging, register_writer
 from pipeline.core.system import retry
+from pipeline.curves.rows import CURVES, SCHEMA
 from pipeline.errors import UsageError
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
 from tests.support.synthetic import write_parts
 
 

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from pipeline.core.storage import METADATA_KEY, CommittedIndex, RunDir, parts, replacement, rewrite
 from pipeline.core.storage.compaction import PartSizeLimit, compact_parts
+from pipeline.curves.rows import CURVES, SCHEMA
 from pipeline.errors import UsageError
-from pipeline.results.verification import verify_run
-from pipeline.studies.evaluate.rows import CURVES, SCHEMA
+from pipeline.runtime.verification import verify_run
 from tests.support.fuzzing import fuzz_settings
 from tests.support.synthetic import make_curve_row, make_provenance
 

@@ -11,8 +11,8 @@ from jobs import compact as job
 from pipeline.core.storage import CommittedIndex, RunDir, Writer, directory, replacement, rewrite
 from pipeline.core.storage.compaction import PartSizeLimit, compact_parts, find_duplicate_rows
 from pipeline.core.storage.writer import recover_staging, register_writer
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 WANTED = [("f", "insertion"), ("f", "deletion"), ("g", "insertion")]

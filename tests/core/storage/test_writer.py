@@ -16,7 +16,7 @@ from pipeline.core.storage.writer import (
     take_over_writer,
 )
 from pipeline.core.system import retry
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.support.synthetic import make_curve_row, make_provenance
 
 

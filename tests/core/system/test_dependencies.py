@@ -33,7 +33,7 @@ CHECKED_ELSEWHERE = {
     "pipeline/data/archives/streams.py": {"aiohttp"},
     "pipeline/api/display.py": {"IPython"},  # It runs only inside a notebook.
     "pipeline/data/decoding/images.py": {"pillow_heif"},
-    "pipeline/results/export/sinks.py": {"zarr"},
+    "pipeline/curves/export/sinks.py": {"zarr"},
     "pipeline/models/weight_files/adapters.py": {"transformers"},
     "pipeline/models/tasks/language.py": {"transformers"},
     "jobs/reproductions/digits/detector.py": {"transformers"},

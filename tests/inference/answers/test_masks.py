@@ -16,10 +16,10 @@ from torchvision.models.segmentation.fcn import FCNHead
 
 from jobs import evaluate
 from pipeline.api import explain
+from pipeline.curves.build import build_curves_work
 from pipeline.inference.engine import Engine
 from pipeline.models import Model
 from pipeline.models.tasks.segmenters import Segmenter, extract_logit_maps
-from pipeline.studies.evaluate.build import build_curves_work
 from tests.support.files import encode, write_tar
 from tests.support.small_detectors import CHANNELS, Backbone, randomise_weights
 

@@ -11,6 +11,7 @@ from jobs import audit
 from pipeline.api import explain, value_function
 from pipeline.api.presets import build_preset
 from pipeline.attribution.methods.integrated_gradients import IntegratedGradients
+from pipeline.audits.findings.networks.features import FeatureMapProgram
 from pipeline.core.system import devices
 from pipeline.core.system.torch_state import seed_host_generator, set_float32_precision
 from pipeline.inference.engine import Engine, ObjectRows, PerRowProgram, Request
@@ -18,7 +19,6 @@ from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from pipeline.studies.base import registry
 from pipeline.studies.base.work import load_configured_model
-from pipeline.studies.findings.networks.features import FeatureMapProgram
 from tests.support.colour_network import RED, SETTINGS, save_image
 from tests.support.computing_gpu import use_computing_gpus
 

@@ -10,6 +10,7 @@ import torch
 
 from pipeline.attribution.methods.gradcam import GradCam
 from pipeline.attribution.methods.random import Random
+from pipeline.curves.dry_run import RandomOutputs
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine, Reply
 from pipeline.inference.fast_copies import attach_fast_copy
@@ -24,7 +25,6 @@ from pipeline.inference.players import View, build_blank_view
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.inference.players.png import decode_regions, encode_regions
 from pipeline.models.timm import TimmModel
-from pipeline.studies.evaluate.dry_run import RandomOutputs
 from tests.support.one_image import (
     CONTROL,
     build_curves_work,

@@ -16,6 +16,8 @@ from pipeline.api import explain
 from pipeline.attribution.methods.gradcam import GradCam
 from pipeline.core.components import get_component_name
 from pipeline.core.storage import RunDir
+from pipeline.curves.build import build_curves_work
+from pipeline.curves.rows import CURVES
 from pipeline.data import Sample
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
@@ -32,8 +34,6 @@ from pipeline.inference.players.segment_anything import SegmentAnything
 from pipeline.inference.players.slico import Slico
 from pipeline.models import ImagePreprocessor
 from pipeline.studies.base.work import build_provenance
-from pipeline.studies.evaluate.build import build_curves_work
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.files import encode, write_tar
 from tests.support.processes import run_job
 from tests.support.report_data import read_inline_images, read_json_element

@@ -13,6 +13,7 @@ from ray.exceptions import OutOfMemoryError, RayActorError, RayTaskError
 from pipeline.core.components.options import read_options
 from pipeline.core.storage import CommittedIndex, RunDir
 from pipeline.core.system import retry
+from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Counters
@@ -24,7 +25,6 @@ from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.session import RunSession, _Run, _RunOptions
 from pipeline.runtime.run.stopping import StopSignal
 from pipeline.runtime.run.worklist import Worklist
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.actor_pools import FakeActorPool
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row

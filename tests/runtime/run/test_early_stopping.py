@@ -12,11 +12,11 @@ from jobs import decide
 from pipeline.attribution.metrics.monotonicity import Monotonicity
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer
+from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from pipeline.runtime.run.early_stopping import EarlyStopping
 from pipeline.runtime.run.schedule import Span
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.files import write_tar
 from tests.support.processes import run_job
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts

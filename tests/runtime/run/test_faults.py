@@ -20,7 +20,7 @@ import pytest
 
 from pipeline.core.storage import RunDir
 from pipeline.core.storage.writer import iter_staged_paths
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
 from tests.support import fault_runs
 from tests.support.fault_runs import N_IMAGES, FaultRun, assert_same_orders
 from tests.support.files import write_tar

@@ -9,11 +9,11 @@ import pytest
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer, take_over_writer
 from pipeline.core.system import retry
+from pipeline.curves.rows import CURVES
 from pipeline.data import SampleRef
 from pipeline.runtime.run import image_pipeline as module
 from pipeline.runtime.run.image_pipeline import ImagePipeline
 from pipeline.runtime.run.schedule import Lease
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.synthetic import make_curve_row, make_provenance
 
 WANTED = [("moxi", "insertion")]

@@ -9,11 +9,11 @@ from jobs import evaluate, run
 from pipeline.attribution.methods.fast import Fast
 from pipeline.core.compat.old_settings import omit_later_defaults
 from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.inference.fast_copies import Choice
 from pipeline.models import Model
 from pipeline.runtime.run import ranking
 from pipeline.studies.base import registry
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.processes import run_job
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 

@@ -12,12 +12,12 @@ from PIL import Image
 
 from pipeline.core.storage import RunDir, Writer, rewrite
 from pipeline.core.storage.writer import register_writer
+from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.runtime.run.crash_history import CrashHistory
 from pipeline.runtime.run.schedule import CrashBisection, Span
 from pipeline.runtime.run.stamps import ShardStamps
 from pipeline.runtime.run.worklist import Worklist, prepare_worklist
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance
 

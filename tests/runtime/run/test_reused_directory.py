@@ -15,14 +15,14 @@ from PIL import Image
 
 from jobs import aggregate, decide, evaluate, export, findings, recommend, run
 from pipeline.attribution.methods.gradcam import GradCam
+from pipeline.audits.findings.rows import EVIDENCE
 from pipeline.core.storage import RunDir, Storage, open_rows
 from pipeline.core.system.csv_text import parse_csv
+from pipeline.curves.rows import CURVES
 from pipeline.errors import RunError, UsageError
-from pipeline.results.verification import verify_run
 from pipeline.runtime.tracking.metadata import compute_evaluation_id
 from pipeline.runtime.tracking.records import RunRecord, write_record
-from pipeline.studies.evaluate.rows import CURVES
-from pipeline.studies.findings.rows import EVIDENCE
+from pipeline.runtime.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.inline_workers import use_inline_workers
 

@@ -13,8 +13,8 @@ from PIL import Image
 from jobs import aggregate
 from pipeline.core.storage import RunDir
 from pipeline.core.storage.writer import iter_staged_paths
-from pipeline.results.verification import verify_run
-from pipeline.studies.evaluate.rows import CURVES
+from pipeline.curves.rows import CURVES
+from pipeline.runtime.verification import verify_run
 from tests.support.files import encode, write_tar
 from tests.support.processes import JobProcess, kill_and_wait, run_job
 

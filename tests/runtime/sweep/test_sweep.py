@@ -16,6 +16,7 @@ from jobs import aggregate, evaluate
 from pipeline.core.storage import CommittedIndex, RunDir, Storage, Writer, parts
 from pipeline.core.storage.writer import recover_staging, register_writer
 from pipeline.core.system.failures import format_failure_summary
+from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Engine
@@ -40,7 +41,6 @@ from pipeline.runtime.sweep.grid import iterate_combinations
 from pipeline.runtime.sweep.results import CellResult, SweepResult
 from pipeline.studies.base import CellScore, build_work, load_study
 from pipeline.studies.base.work import build_provenance, load_configured_model
-from pipeline.studies.evaluate.rows import CURVES
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 

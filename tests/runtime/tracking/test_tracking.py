@@ -19,6 +19,7 @@ from wandb.sdk.lib import wbauth
 
 from pipeline.analysis import statistics
 from pipeline.analysis.statistics import Band
+from pipeline.audits.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Counters
 from pipeline.runtime import tracking
@@ -28,7 +29,6 @@ from pipeline.runtime.tracking import charts, evaluation_run, metadata, records,
 from pipeline.runtime.tracking.progress import ProgressWatcher
 from pipeline.runtime.tracking.wandb_run import WandbRun
 from pipeline.studies.base import Chart, registry
-from pipeline.studies.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 from tests.support.wandb_files import read_image_table, read_wandb_run
@@ -201,7 +201,7 @@ def test_logged_tables_contain_numbers_images_and_orders(run, aggregation):
 
 @pytest.mark.thorough
 def test_run_without_findings_logs_no_findings_table(tmp_path):
-    """A run with findings is tested in tests/studies/findings."""
+    """A run with findings is tested in tests/audits/findings."""
     row = {"dataset": "toy", "shard": "s.tar", "key": "a", "objective": "insertion"}
     rows = [row | {"prediction": 1, "fingerprint": "f", "status": "ok"}]
     run = write_parts(tmp_path, (rows, make_provenance("f")), kind=EVIDENCE)

@@ -1,4 +1,4 @@
-// The charts of a verdict. studies/verdict/charts.py computes their numbers.
+// The charts of a verdict. audits/verdict/charts.py computes their numbers.
 import { createElement, createSelect } from "./dom.js";
 import { buildMatrix } from "./matrix.js";
 import { drawCurve, drawInterval } from "./svg.js";

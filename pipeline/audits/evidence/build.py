@@ -1,0 +1,133 @@
+"""Build the work of `pixel-quorum audit` from its settings."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from ...attribution.methods.gradcam import GradCam
+from ...core.components import (
+    build_from_settings,
+    compute_fingerprint,
+    describe_component,
+    get_component_name,
+)
+from ...core.components.options import read_options
+from ...core.storage import RunDir
+from ...errors import UsageError
+from ...inference.masking.black import Black
+from ...inference.masking.mean import Mean
+from ...inference.masking.token_drop import TokenDrop, can_drop_tokens
+from ...inference.masking.zero import Zero
+from ...inference.players import Players
+from ...models import Model
+from ...studies.base.work import load_configured_model, open_dataset_for_model
+from ...studies.base.work.donor_pool import build_donor_pool, describe_donors
+from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME
+from .work import AuditWork, EvidenceOptions
+
+
+def build(
+    settings: Mapping[str, Any],
+    device: str = "cpu",
+    model: Model | None = None,
+    work_class: type[AuditWork] = AuditWork,
+) -> AuditWork:
+    """Load the model, open the dataset and build the components that the settings name.
+
+    Args:
+        settings: The resolved settings of the job `audit`.
+        device: The device onto which the model is loaded.
+        model: The model, if it has been loaded already.
+        work_class: The class of the work.
+
+    Returns:
+        The work that computes the evidence of each image.
+
+    Raises:
+        UsageError: If the settings are invalid or do not fit each other.
+    """
+    model = model or load_configured_model(settings, device)
+    settings = choose_masking(settings, model)
+    data, classes, identity = open_dataset_for_model({**settings, "target": "prediction"}, model)
+    components = {
+        "players": _build_players(settings),
+        "masking": build_from_settings(settings, "masking"),
+        "second_masking": build_from_settings(settings, "second_masking"),
+        "options": _read_evidence_options(settings),
+    }
+    maskings = (components["masking"], components["second_masking"])
+    donor_pool = build_donor_pool(maskings, model, data, classes)
+    identity |= describe_component(components) | describe_donors(donor_pool, *maskings)
+    if components["options"].heatmap:
+        identity["heatmap"] = describe_component(GradCam(), model=model)
+    names = {role: get_component_name(components[role]) for role in ("players", "masking")}
+    names |= {"model": model.name, "weights": model.weights_hash[:8]}
+    return work_class(
+        donor_pool=donor_pool,
+        data=data,
+        model=model,
+        classes=classes,
+        fingerprints={ROW_NAME: compute_fingerprint(identity)},
+        names=names | {"ranking_precision": model.ranking},
+        **components,
+    )
+
+
+def choose_masking(settings: Mapping[str, Any], model: Model) -> dict[str, Any]:
+    """Fill in the settings `masking` and `second_masking` if the user has left them open.
+
+    A Vision Transformer drops the hidden tokens, because a small set then costs a fraction of a
+    forward pass. That needs players that consist of whole tokens. Otherwise the masking is zero.
+    The evidence is tested again under the mean colour, or under black with `evidence.share`.
+    Evidence from donors is tested on other donors.
+
+    Args:
+        settings: The resolved settings of the job `audit`.
+        model: The loaded model of these settings.
+
+    Returns:
+        A copy of the settings with both maskings.
+
+    Raises:
+        UsageError: If the settings of the players are invalid.
+    """
+    chosen = dict(settings)
+    if not settings.get("masking"):
+        masking = TokenDrop if can_drop_tokens(model, _build_players(settings)) else Zero
+        chosen["masking"] = {"_target_": masking.component_id}
+    if not settings.get("second_masking") and chosen["masking"]["_target_"].endswith(".Donors"):
+        chosen["second_masking"] = chosen["masking"]
+    if not chosen.get("second_masking"):
+        test_fill = Mean if settings["evidence"]["share"] is None else Black
+        chosen["second_masking"] = {"_target_": test_fill.component_id}
+    return chosen
+
+
+def _read_evidence_options(settings: Mapping[str, Any]) -> EvidenceOptions:
+    """Return the definition of evidence. If `evidence.share` is given, it is the whole of it."""
+    options = read_options(EvidenceOptions, settings["evidence"])
+    return options if options.share is None else replace(options, log_odds_share=None)
+
+
+def keep_stored_definition(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Let a run directory that is older than `evidence.log_odds_share` keep its default."""
+    stored = iter(RunDir(settings["out"], AUDIT).list_settings())
+    is_older = any("log_odds_share" not in config["evidence"] for config in stored)
+    if not is_older or settings["evidence"]["share"] is not None:
+        return dict(settings)
+    print(
+        f"{settings['out']} was started with evidence.share={DEFAULT_PROBABILITY_SHARE}, and keeps "
+        "that definition of evidence. Use a new directory for today's stricter definition."
+    )
+    return {**settings, "evidence": settings["evidence"] | {"share": DEFAULT_PROBABILITY_SHARE}}
+
+
+def _build_players(settings: Mapping[str, Any]) -> Players:
+    """Build the players, and raise UsageError if they depend on the class that is explained."""
+    players = build_from_settings(settings, "players")
+    if getattr(players, "prior", None) is not None:
+        raise UsageError(
+            "players: These players are derived from a heatmap of one class, so the control with a "
+            "wrong class would be unfair. Use players=patch7, patch14 or slico."
+        )
+    return players

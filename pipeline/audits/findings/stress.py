@@ -1,0 +1,131 @@
+"""The stress step: let each finding point to a wrong class, and undo it in real mistakes."""
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import ClassVar
+
+from ...inference.game.session import EngineCoroutine
+from ...inference.players import View
+from ...studies.base.work import Row
+from .base.editor import Editor
+from .base.work import GroupWork
+from .editing.class_probe import ClassProbe
+from .editing.tiles import encode_tile
+from .editing.trios import TrioPlanner, index_trios
+from .effects.stress import DIRECTIONS
+from .row_views import StressRow
+from .rows import METHOD, Group, ImageRecord
+from .shortcut import Shortcut
+
+MIN_STRESSED_IMAGES, MAX_STRESSED_IMAGES = 24, 48
+"""The images in each direction of a stress test. The smaller number is for a tight budget."""
+MAX_EXAMINED_MISTAKES = 32
+"""The number of a class's false positives that are edited, and also that of its misses."""
+
+
+def plan_stress(
+    findings: Sequence[Shortcut],
+    shuffled: Sequence[ImageRecord],
+    mistakes: Sequence[ImageRecord],
+    n_images: int = MAX_STRESSED_IMAGES,
+) -> tuple[list[Group], list[ImageRecord]]:
+    """Choose the labelled images in which each shortcut is added or removed to measure its harm.
+
+    A shortcut is removed from images of its class and from false positives. It is added to images
+    of other classes and to false negatives. The result is a plan for each shortcut, and the list of
+    all images that the plans index.
+    """
+    labelled = [image for image in shuffled if image.label is not None and image.label >= 0]
+    planners = {
+        needs: [TrioPlanner(images, needs_objects=needs) for images in (labelled, mistakes)]
+        for needs in {finding.needs_objects for finding in findings}
+    }
+    groups: list[Group] = []
+    pool: dict[ImageRecord, int] = {}
+    for finding, anchor in zip(findings if labelled else (), shuffled, strict=False):
+        (planner, wrong), target = planners[finding.needs_objects], finding.target
+        members = planner.by_class[target]
+        false_positives = [image for image in wrong.images if image.prediction == target]
+        plans = {
+            "removed": (members[:n_images], members),
+            "added": (planner.list_others(target, n_images), finding.carriers),
+            "present": (false_positives[:MAX_EXAMINED_MISTAKES], members),
+            # A miss gets the shortcut only as often as the images of its class have it.
+            "absent": (wrong.by_class[target][:MAX_EXAMINED_MISTAKES], members),
+        }
+        groups.append(
+            {
+                "name": finding.id,
+                "predicted": target,
+                "tried": [anchor],  # Each row needs an image of its own to be stored under.
+                "source": {
+                    key: finding.row[key] for key in ("fingerprint", "finding", "objective")
+                },
+                "trios": {
+                    test: index_trios(planner.draw(target, *plans[test]), pool)
+                    for test in finding.stress_tests
+                },
+            }
+        )
+    return groups, list(pool)
+
+
+def count_stress_passes(groups: Sequence[Group]) -> int:
+    """Count the forward passes for classifying all planned edited images and their controls."""
+    return sum(2 * len(trios) for group in groups for trios in group["trios"].values())
+
+
+@dataclass(frozen=True, kw_only=True)
+class StressWork(GroupWork):
+    """The work that computes the column `stress` of each finding.
+
+    Attributes:
+        open_editor: Takes the `source` of a group, and returns the editor of its finding.
+    """
+
+    forwards_per_row: ClassVar[int] = 4 * MAX_STRESSED_IMAGES
+    has_heavy_host_steps: ClassVar[bool] = False  # Opening an editor runs the model.
+    open_editor: Callable[[Row], Editor]
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, str]]:
+        """The (method, name) key of the single result row that each shortcut gets."""
+        return [(METHOD, "stress")]
+
+    def compute_columns(self, image: View, facets: Sequence[str]) -> EngineCoroutine[list[Row]]:
+        """Add or remove one shortcut in labelled images, and record which of them stay correct.
+
+        Each edit has a control image. The result row also gets one example of a changed prediction.
+        """
+        assert image.sample is not None
+        group = self.groups[image.sample.shard, image.sample.key]
+        editor = self.open_editor(group["source"])
+        probe = ClassProbe(self.model, group["predicted"], shared=self.shared_logits)
+        outcomes: list[Row] = []
+        examples: dict[str, StressRow] = {}
+        n_flips = Counter[str]()
+        for test, trios in group["trios"].items():
+            for (index, *_), trio in zip(trios, self.read_trios(trios), strict=True):
+                record = self.pool[index]
+                examination = yield from editor.examine(probe, test, trio, record.label)
+                outcomes.append({"test": test, **examination.outcome})
+                _, pair, predictions = examination
+                if pair and test in DIRECTIONS and _shows_reliance(record, predictions):
+                    n_flips[test] += 1
+                    is_clear = test == "removed" or predictions[0] == probe.target
+                    if is_clear and test not in examples:
+                        sides = (probe.clip(side) for side in (trio.image.pixels_CHW, *pair))
+                        examples[test] = StressRow(
+                            example_pictures=[encode_tile(image.with_image(x)) for x in sides],
+                            example_predictions=[record.prediction, *predictions],
+                        )
+        example = examples[max(examples, key=n_flips.__getitem__)] if examples else StressRow()
+        return [replace(example, outcomes=outcomes).to_columns() | probe.budgeted_cost]
+
+
+def _shows_reliance(record: ImageRecord, predictions: Sequence[int]) -> bool:
+    """Check whether an image and its control are classified correctly, but its edit is not."""
+    edited, control = predictions
+    return record.prediction == control == record.label != edited

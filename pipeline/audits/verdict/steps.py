@@ -1,0 +1,255 @@
+"""Run the steps of a verdict that lie before and after the search for shortcuts."""
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any
+
+from ...analysis.statistics.units import SIBLINGS_PATH, SUBJECTS_PATH, group_images, save_groups
+from ...core.components.options import read_options
+from ...core.storage import Storage
+from ...core.system.credentials import redact_secrets
+from ...data import build_dataset
+from ...data.identities import NO_IDENTITY, Identities, read_identities
+from ...errors import UsageError
+from ...models import Model
+from ...models.prediction_table import TableModel, is_prediction_table
+from ...studies.base import AggregationOptions
+from ...studies.base.work import Work
+from ...studies.base.work.class_matching import describe_surplus_classes
+from ..findings.base.step_runner import SwitchingSession
+from ..findings.build import build as build_findings_work
+from ..findings.image_rows import mark_sampled
+from ..findings.manifest import read_manifest
+from ..findings.options import FindingsOptions
+from ..findings.results import NOT_SEARCHED, StoredFindings, load_findings
+from ..findings.search.step_settings import build_step_settings
+from ..findings.search.steps import FIRST_STEPS, LAST_STEPS, TEST_STEPS, Search, Step
+from ..similarity.build import select_images
+from ..similarity.leaks import search_leaks
+from ..similarity.looks import find_looks
+from .accuracy import LabelledImages
+from .audit_setup import AuditSetup
+from .audited_data import AuditedData
+from .checks.registry import build_checks
+from .remedies import forecast_probe
+from .requirements import check_required_names, read_requirements
+from .results import Verdict, build_verdict, count_failed_images
+
+MAX_IMAGES_BEFORE_VERDICT = 2000
+"""The search for copies follows a provisional verdict if there are more training images."""
+UNFINISHED_SEARCH_WARNING = (
+    "The search for copies of training images has not ended. Run the audit again to continue it."
+)
+MIN_GROUP_MISTAKES = 6
+"""Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
+
+
+def check_threshold(threshold: float | None, model: Model) -> None:
+    """Raise UsageError if a threshold is given, but cannot decide the model's classes."""
+    if threshold is not None and model.n_classes != 2 and model.output != "sigmoid":
+        raise UsageError(
+            f"threshold={threshold}: A threshold decides between two classes, or on each label of "
+            f"a model with model.output=sigmoid. This model has {model.n_classes} classes."
+        )
+
+
+def check_class_count(settings: Mapping[str, Any], work: Work) -> list[str]:
+    """Return a warning, or raise UsageError, if the data has classes that cannot be the model's."""
+    doubt = describe_surplus_classes(work.data, work.model)
+    if doubt and settings["label_check"] == "stop":
+        raise UsageError(f"{doubt} To audit these labels as they are, add label_check=warn.")
+    return [doubt] if doubt and not work.classes.warning else []
+
+
+def build_table_work(settings: Mapping[str, Any], model: TableModel) -> Work:
+    """Build the first pass of a table of predictions, which has no other work."""
+    options = read_options(FindingsOptions, settings["findings"])
+    return build_findings_work(build_step_settings(settings, options), model=model)
+
+
+def check_gate_settings(settings: Mapping[str, Any]) -> None:
+    """Raise UsageError if a plugin's check cannot be loaded, or if a requirement is invalid."""
+    checks = build_checks(settings["checks"], settings["plugins"])
+    check_required_names(read_requirements(settings["require"]), [check.name for check in checks])
+
+
+def record_subjects(settings: Mapping[str, Any]) -> Identities:
+    """Read the subjects of the dataset, and store which images share one."""
+    identities = read_identities(build_dataset(settings))
+    save_groups(Storage(settings["out"]), SUBJECTS_PATH, group_images(identities.values))
+    return identities
+
+
+def describe_setup(
+    settings: Mapping[str, Any], data: AuditedData, model: Model, warnings: Sequence[str]
+) -> tuple[AuditSetup, Identities]:
+    """Find the subjects of an audit, and return them with its circumstances and doubts so far."""
+    identities = record_subjects(settings)
+    warnings = [*data.warnings, *warnings, identities.warning]
+    if model.output == "sigmoid" and not settings["findings"]["enabled"]:
+        warnings.append("With findings.enabled=false, only the top label of each image is judged.")
+    setup = AuditSetup(
+        dataset=settings["dataset"]["name"],
+        weights=model.weights_hash[:8],
+        split=data.held_out.get("split"),
+        other_splits=data.other_splits,
+        split_choice=data.choice,
+        split_column=settings["dataset"].get("split_column"),
+        identity_source=identities.source,
+        threshold=settings["threshold"],
+        warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
+        has_last_layer=model.last_layer is not None,
+        has_no_subjects=settings["dataset"].get("identity") == NO_IDENTITY,
+        requirements=settings["require"],
+        checks=settings["checks"],
+    )
+    return setup, identities
+
+
+@dataclass
+class AuditSteps:
+    """The steps that an audit adds to the search for shortcuts.
+
+    Attributes:
+        channels: The number of channels of the model's input.
+        on_first_answer: Receives what the first pass shows, unless the search is a repetition, and
+            any provisional verdict.
+        on_verdict: Called as soon as the stored rows give the whole verdict.
+    """
+
+    session: SwitchingSession
+    settings: Mapping[str, Any]
+    data: AuditedData
+    setup: AuditSetup
+    identities: Identities
+    channels: int
+    on_first_answer: Callable[[Verdict], object]
+    on_verdict: Callable[[], object]
+    has_searched_leaks: bool = False
+
+    def list_steps(self) -> list[Step]:
+        """Return all steps in their order. A step without a title only reports."""
+        leaks = Step("copies of training images" if self.data.training else "", self._search_leaks)
+        tests, last = TEST_STEPS, [Step("", lambda _: self.on_verdict()), *LAST_STEPS]
+        if is_prediction_table(self.settings["model"]):
+            tests, last = [Step("", Search.finish_without_network)], []
+        if self._searches_leaks_last:
+            last = [Step("", self._give_provisional_verdict), leaks, *last]
+            leaks = Step("", _ignore_siblings)
+        return [
+            *FIRST_STEPS,
+            Step("", self._give_first_answer),
+            leaks,
+            Step("groups of similar images", self._group_by_look),
+            *tests,
+            *last,
+        ]
+
+    @cached_property
+    def _searches_leaks_last(self) -> bool:
+        """Whether the training images are so many that a provisional verdict comes first.
+
+        A stored audit keeps its order, on which its samples for the tests of shortcuts depend.
+        """
+        if previous := read_manifest(Storage(self.settings["out"])):
+            return bool(self.data.training) and previous.get("ignores_siblings", False)
+        if not self.data.training:
+            return False
+        first = {**self.data.training, "limit": MAX_IMAGES_BEFORE_VERDICT + 1, "seed": None}
+        n_images = build_dataset({**self.settings, "dataset": first}).count_selected()
+        return n_images > MAX_IMAGES_BEFORE_VERDICT
+
+    def record_leaks(self, stage: str = "Leaks") -> None:
+        """Search any training images for copies of audited ones, and store the result."""
+        if self.has_searched_leaks:
+            return
+        run, leaks = Storage(self.settings["out"]), None
+        if training := self.data.training:
+            held_out = {**self.settings, "dataset": self.data.held_out}
+            with self.session.switch_to_helper_study("similarity"):
+                leaks = search_leaks(
+                    self.session, held_out, training, self.identities, self.channels, stage
+                )
+            warnings = [*self.setup.warnings, *redact_secrets(list(leaks.warnings))]
+            self.setup = replace(
+                self.setup, warnings=warnings, leaks=leaks if leaks.n_training else None
+            )
+        save_groups(run, SIBLINGS_PATH, leaks.siblings if leaks else ())
+        self.setup.save(run)
+        self.has_searched_leaks = True
+
+    def _give_first_answer(self, search: Search) -> None:
+        if search.is_repeated or not len(search.evidence):
+            return
+        stored = StoredFindings(
+            verdict=NOT_SEARCHED,
+            evidence=search.evidence,
+            image_reader=search.reader,
+            units=search.units,
+        )
+        plugins = self.settings["plugins"]
+        options = AggregationOptions(confidence=search.options.confidence, plugins=plugins)
+        run = search.runner.run
+        verdict = build_verdict(
+            run.out, search.evidence, stored, options, count_failed_images(run, stored), self.setup
+        )
+        steps = self.list_steps()[len(FIRST_STEPS) : -len(LAST_STEPS)]
+        self.on_first_answer(replace(verdict, pending=[step.title for step in steps if step.title]))
+
+    def _give_provisional_verdict(self, search: Search) -> None:
+        run = search.runner.run
+        options = AggregationOptions(
+            confidence=search.options.confidence, plugins=self.settings["plugins"]
+        )
+        stored = load_findings(run, options)
+        if len(stored.evidence):
+            n_failed = count_failed_images(run, stored)
+            verdict = build_verdict(run.out, stored.evidence, stored, options, n_failed, self.setup)
+            self.on_first_answer(replace(verdict, pending=["copies of training images"]))
+
+    def _search_leaks(self, search: Search) -> None:
+        self.record_leaks(search.runner.stage)
+        search.select_independent_images()  # The copies of one training image are one unit.
+
+    def _group_by_look(self, search: Search) -> None:
+        if not self.has_searched_leaks:  # If that search is interrupted, the set-up says so.
+            unfinished = [*self.setup.warnings, UNFINISHED_SEARCH_WARNING]
+            replace(self.setup, warnings=unfinished).save(search.runner.run)
+        record_looks(self.session, self.settings, search)
+        if len(search.evidence):
+            stored = AuditSetup.load(search.runner.run, search.evidence)
+            self.setup = replace(
+                self.setup, looks=stored.looks, backbone_forecast=stored.backbone_forecast
+            )
+
+
+def _ignore_siblings(search: Search) -> None:
+    """Let the tests of shortcuts use the same images before and after the search for copies."""
+    search.manifest["ignores_siblings"] = True
+    search.select_independent_images()
+
+
+def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search: Search) -> None:
+    """Store the clusters of image embeddings, and the estimated accuracy of a linear probe."""
+    if not len(search.evidence):
+        return
+    run = Storage(settings["out"])
+    setup = AuditSetup.load(run, search.evidence)
+    confidence = search.options.confidence
+    images = LabelledImages.select(search.evidence, search.units, confidence, setup.threshold)
+    if images.is_wrong_n.sum() < MIN_GROUP_MISTAKES:
+        return
+    if images.sampled is not images:
+        settings = select_images(settings, images.sampled.names)
+    side = min(search.reader.preprocessing["input_size"][1:])
+    with session.switch_to_helper_study("similarity"):
+        looks, embeddings = find_looks(
+            session, settings, images.sampled.rows, side, search.runner.stage
+        )
+    forecast = None
+    if embeddings:
+        is_embedded_n = mark_sampled(images.rows).copy()
+        is_embedded_n[is_embedded_n] = embeddings.is_embedded_n
+        forecast = forecast_probe(images, embeddings.embedding_mD, is_embedded_n)
+    replace(setup, looks=looks, backbone_forecast=forecast).save(run)

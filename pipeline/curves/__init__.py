@@ -1,0 +1,20 @@
+"""The main evaluation: explain each image with several methods and score each explanation.
+
+Start with `work`, which takes one image from its bytes to its rows.
+
+Modules:
+    work: The computation for one image.
+    explainer: Searches an order, scores it, and computes its interactions.
+    rows: The schema of the result table.
+    build: Builds the work from settings, and computes the fingerprints of its rows.
+    dry_run: Tries the settings on a synthetic image before a run starts.
+    stored_orders: Finds the orders of another run, for the setting `orders`.
+    transfer: Scores those orders on a different model.
+    study: The entry point for `pixel-quorum aggregate`.
+    analysis: Computes statistics from the stored rows.
+    report: Presents the statistics as tables, figures and a section of the HTML report.
+    plan: Estimates the time, memory and storage of a run.
+    comparison: Compares two runs row by row.
+    export: Writes heatmaps as files.
+    recommendation: Chooses the best method for a model.
+"""

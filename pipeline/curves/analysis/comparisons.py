@@ -1,0 +1,376 @@
+"""Compare methods image by image. docs/reference/files.md explains the columns of the results."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import combinations
+from typing import Any
+
+import numpy as np
+
+from ...analysis.statistics.attributes import read_attribute
+from ...analysis.statistics.intervals import (
+    Conclusion,
+    Estimate,
+    compute_probability_above,
+    draw_conclusions,
+    estimate_mean,
+)
+from ...analysis.statistics.paired import compare_paired, estimate_more_images
+from ...analysis.statistics.standings import (
+    Standings,
+    compute_performance_profile,
+    compute_standings,
+)
+from ...analysis.statistics.two_phase import estimate_two_phase_mean
+from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
+from ...core.components import suggest_names
+from ...errors import UsageError
+from ...studies.base import AggregationOptions
+from .agreement import iter_agreement_rows
+from .comparison_groups import (
+    ComparedMethod,
+    ComparisonGroup,
+    ScoredRows,
+    build_comparison_groups,
+)
+
+Row = dict[str, Any]
+
+PROFILE_THRESHOLDS = 41
+MIN_COMMON_IMAGES = 3
+"""Two methods are only compared if both have a value on at least this many images."""
+NOT_TOLD_APART = "not told apart"
+TOO_FEW_IMAGES = "too few images"
+"""The column `verdict` holds `better`, `worse`, `NOT_TOLD_APART` or `TOO_FEW_IMAGES`."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Comparisons:
+    """The results of comparing methods. Each field holds the rows of `<out>/<field>.parquet`.
+
+    Attributes:
+        comparisons: Each method against the best method, and against the option `against`.
+        standings: Each method's mean, expected rank and probability of being the best.
+        ranks: The probability of each rank for each method.
+        profiles: The fraction of images above each threshold for each method.
+        agreement: The agreement of images and of metrics on the ranking of the methods.
+        two_phase: The estimates for the options `cheap` and `exact`.
+        by_attribute: Each method's mean for each value of the attribute `by`.
+    """
+
+    comparisons: list[Row] = field(default_factory=list)
+    standings: list[Row] = field(default_factory=list)
+    ranks: list[Row] = field(default_factory=list)
+    profiles: list[Row] = field(default_factory=list)
+    agreement: list[Row] = field(default_factory=list)
+    two_phase: list[Row] = field(default_factory=list)
+    by_attribute: list[Row] = field(default_factory=list)
+
+
+def compare_methods(scored_rows: ScoredRows, options: AggregationOptions) -> Comparisons:
+    """Compare the methods within every comparison group of a run.
+
+    Raises:
+        UsageError: If `against`, `cheap` or `exact` names a method that the run does not have.
+    """
+    groups = build_comparison_groups(scored_rows)
+    _check_method_exists("against", options.against, groups)
+    _check_method_exists("cheap", options.cheap, groups)
+    _check_method_exists("exact", options.exact, groups)
+    results = Comparisons()
+    for group in groups:
+        for name, rows in vars(compare_within_group(group, options)).items():
+            getattr(results, name).extend(rows)
+    results.agreement.extend(iter_agreement_rows(groups))
+    if options.by is not None:
+        rows = _iter_attribute_rows(scored_rows, options.by, options.confidence)
+        results.by_attribute.extend(rows)
+    return results
+
+
+def compare_within_group(group: ComparisonGroup, options: AggregationOptions) -> Comparisons:
+    """Rank the methods of one group, and test their differences.
+
+    The fields `agreement` and `by_attribute` of the result stay empty.
+    """
+    results = Comparisons()
+    labels = {**group.labels, "subset": options.subset, "quantity": options.quantity}
+    best = None
+    if group.complete_n.any():
+        standings = compute_standings(
+            group.sign * group.value_nM[group.complete_n],
+            group.unit_n[group.complete_n],
+            resamples=options.resamples,
+            seed=options.seed,
+        )
+        best = int(standings.mean_M.argmax())
+        _add_standings(results, labels, group, standings)
+
+    conclusions = _test_all_pairs(group, best, options)
+    for reference, is_best in ((best, True), (group.find_method(options.against), False)):
+        for method in range(len(group.members)):
+            if reference is None or (method, reference) not in conclusions:
+                continue
+            row = _compare_with_reference(
+                group, method, reference, conclusions[method, reference], options, is_best=is_best
+            )
+            results.comparisons.append(labels | row)
+
+    results.profiles.extend(labels | row for row in _iter_profile_rows(group))
+    if two_phase_row := _estimate_two_phase(group, options):
+        results.two_phase.append(labels | two_phase_row)
+    return results
+
+
+def _check_method_exists(
+    setting: str, method: str | None, groups: Sequence[ComparisonGroup]
+) -> None:
+    """Raise UsageError if a setting names a method that is in no comparison group."""
+    if method is None or any(group.find_method(method) is not None for group in groups):
+        return
+    labels = [member.label for group in groups for member in group.members]
+    raise UsageError(
+        f"{setting}={method}: The run has no such method. {suggest_names(method, labels)}"
+    )
+
+
+def _get_differences(
+    group: ComparisonGroup, first: int, second: int
+) -> tuple[np.ndarray, np.ndarray]:
+    """Return `first` minus `second` on the images that both have, and those images' clusters."""
+    difference_n = group.value_nM[:, first] - group.value_nM[:, second]
+    is_common_n = np.isfinite(difference_n)
+    return difference_n[is_common_n], group.cluster_n[is_common_n]
+
+
+def _test_all_pairs(
+    group: ComparisonGroup, best: int | None, options: AggregationOptions
+) -> dict[tuple[int, int], Conclusion]:
+    """Test method i minus method j, for every pair (i, j) with enough images in common.
+
+    The result has both (i, j) and (j, i). `best` is the index of the leading method, or None.
+    """
+    value_range = get_value_range(str(group.labels["measure"]), options.quantity)
+    within = get_difference_range(value_range)
+    differences = {}
+    for pair in combinations(range(len(group.members)), 2):
+        difference_n, cluster_n = _get_differences(group, *pair)
+        if len(difference_n) >= MIN_COMMON_IMAGES:
+            differences[pair] = estimate_mean(difference_n, cluster_n, within=within)
+
+    best_pairs = [index for index, pair in enumerate(differences) if best in pair]
+    if len(best_pairs) != len(group.members) - 1:
+        best_pairs = []  # The leader can only be called the best if it meets every other method.
+    control_pairs = [
+        index
+        for index, (first, second) in enumerate(differences)
+        if group.members[first].is_control != group.members[second].is_control
+    ]
+    conclusions = draw_conclusions(
+        list(differences.values()),
+        confidence=options.confidence,
+        best=best_pairs,
+        controls=control_pairs,
+    )
+    by_pair = {}
+    for (first, second), conclusion in zip(differences, conclusions, strict=True):
+        by_pair[first, second] = conclusion
+        by_pair[second, first] = conclusion.reverse()
+    return by_pair
+
+
+def _compare_with_reference(
+    group: ComparisonGroup,
+    method: int,
+    reference: int,
+    conclusion: Conclusion,
+    options: AggregationOptions,
+    *,
+    is_best: bool,
+) -> Row:
+    """Return the columns of comparisons.parquet for one method and one reference.
+
+    `is_best` is True if the data chose the reference, and False if the option `against` did.
+    """
+    member = group.members[method]
+    reference_member = group.members[reference]
+    difference_n, cluster_n = _get_differences(group, method, reference)
+    paired = compare_paired(difference_n, cluster_n, confidence=options.confidence)
+    factor = conclusion.correction_factor
+    p_higher = compute_probability_above(paired.mean, 0.0, factor)
+    p_above_margin = compute_probability_above(paired.mean, options.margin, factor)
+    p_below_margin = 1 - compute_probability_above(paired.mean, -options.margin, factor)
+    more_is_better = group.sign > 0
+    return {
+        **_get_member_columns(member),
+        "fingerprint": member.fingerprints[0],
+        "seeds": len(member.fingerprints),
+        "against": reference_member.name.title,
+        "against_fingerprint": reference_member.fingerprints[0],
+        "chosen": is_best,
+        "own_masking": member.own_masking,
+        "against_own_masking": reference_member.own_masking,
+        "more_is_better": more_is_better,
+        "n": paired.mean.n,
+        "clusters": paired.mean.clusters,
+        "design_effect": paired.mean.design_effect,
+        "verdict": _format_verdict(conclusion, more_is_better),
+        "difference": paired.mean.mean,
+        "difference_low": conclusion.low,
+        "difference_high": conclusion.high,
+        "better": paired.above if more_is_better else paired.below,
+        "worse": paired.below if more_is_better else paired.above,
+        "equal": paired.equal,
+        "improvement": paired.improvement.mean if more_is_better else 1 - paired.improvement.mean,
+        "p": paired.p,
+        "rank_biserial": paired.rank_biserial,
+        "cohens_dz": paired.cohens_dz,
+        "probability_better": p_higher if more_is_better else 1 - p_higher,
+        "margin": options.margin,
+        "probability_better_by_margin": p_above_margin if more_is_better else p_below_margin,
+        "probability_worse_by_margin": p_below_margin if more_is_better else p_above_margin,
+        "detectable": paired.detectable,
+        "more_images": _estimate_images_to_decide(paired.mean, conclusion, options.confidence),
+        "p_holm": conclusion.p,
+    }
+
+
+def _estimate_images_to_decide(
+    difference: Estimate, conclusion: Conclusion, confidence: float
+) -> int | None:
+    """Return how many more images would make a difference significant after the correction.
+
+    The correction is for multiple comparisons. The result is 0 if the difference is already
+    significant, and None if the number cannot be estimated.
+    """
+    if conclusion.is_significant:
+        return 0
+    return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
+
+
+def _format_verdict(conclusion: Conclusion, more_is_better: bool) -> str:
+    """Return the value of the column `verdict` for a method minus its reference.
+
+    It is `better` or `worse` for a significant difference, and otherwise `TOO_FEW_IMAGES` or
+    `NOT_TOLD_APART`.
+    """
+    if not conclusion.is_significant:
+        return TOO_FEW_IMAGES if conclusion.outcome == "few" else NOT_TOLD_APART
+    return "better" if (conclusion.outcome == "above") == more_is_better else "worse"
+
+
+def _get_member_columns(member: ComparedMethod) -> Row:
+    """Return the columns that name a method in all result files."""
+    return {"method": member.name.title, "label": member.label}
+
+
+def _add_standings(
+    results: Comparisons, labels: Mapping[str, Any], group: ComparisonGroup, standings: Standings
+) -> None:
+    """Append the rows of standings.parquet and ranks.parquet for one group to `results`."""
+    ranks_MP = standings.ranks_MP
+    best_M = standings.best_M
+    n_methods = len(group.members)
+    for index, member in enumerate(group.members):
+        cumulative_P = ranks_MP[index].cumsum()
+        member_columns = {**labels, **_get_member_columns(member)}
+        standing = {
+            "fingerprint": member.fingerprints[0],
+            "seeds": len(member.fingerprints),
+            "own_masking": member.own_masking,
+            "more_is_better": group.sign > 0,
+            "n": int(group.complete_n.sum()),
+            "mean": float(group.sign * standings.mean_M[index]),
+            "probability_best": float(best_M[index]),
+            "rank": float(ranks_MP[index] @ np.arange(1, n_methods + 1)),
+            "rank_low": int(np.searchsorted(cumulative_P, 0.025)) + 1,
+            "rank_high": min(int(np.searchsorted(cumulative_P, 0.975)) + 1, n_methods),
+            "seeds_sd": group.seeds_sd[index],
+        }
+        results.standings.append(member_columns | standing)
+        for rank, probability in enumerate(ranks_MP[index].tolist(), start=1):
+            results.ranks.append(member_columns | {"rank": rank, "probability": probability})
+
+
+def _iter_profile_rows(group: ComparisonGroup) -> Iterator[Row]:
+    """Yield each method's performance profile, on thresholds that span all values of the group.
+
+    A profile is the fraction of images whose value is above each threshold. Nothing is yielded if
+    the group has no finite value.
+    """
+    finite_values = group.value_nM[np.isfinite(group.value_nM)]
+    if not len(finite_values):
+        return
+    thresholds_T = np.linspace(finite_values.min(), finite_values.max(), PROFILE_THRESHOLDS)
+    for index, member in enumerate(group.members):
+        value_n = group.value_nM[:, index]
+        fractions_T = compute_performance_profile(value_n[np.isfinite(value_n)], thresholds_T)
+        for threshold, fraction in zip(thresholds_T.tolist(), fractions_T.tolist(), strict=True):
+            yield _get_member_columns(member) | {"threshold": threshold, "share_above": fraction}
+
+
+def _estimate_two_phase(group: ComparisonGroup, options: AggregationOptions) -> Row | None:
+    """Estimate the mean of `exact` on all images of `cheap`, minus `against` if that is set.
+
+    The result is None if the group lacks one of the two methods, or they share too few images.
+    """
+    cheap = group.find_method(options.cheap)
+    exact = group.find_method(options.exact)
+    if cheap is None or exact is None:
+        return None
+    exact_n = group.value_nM[:, exact]
+    cheap_n = group.value_nM[:, cheap]
+    within = get_value_range(str(group.labels["measure"]), options.quantity)
+    reference = group.find_method(options.against)
+    if reference is not None:
+        exact_n = exact_n - group.value_nM[:, reference]
+        cheap_n = cheap_n - group.value_nM[:, reference]
+        within = get_difference_range(within)
+
+    has_cheap_n = np.isfinite(cheap_n)
+    has_both_n = has_cheap_n & np.isfinite(exact_n)
+    if has_both_n.sum() < MIN_COMMON_IMAGES:
+        return None
+    estimate = estimate_two_phase_mean(
+        exact_n[has_both_n],
+        cheap_n[has_both_n],
+        cheap_n[has_cheap_n & ~has_both_n],
+        confidence=options.confidence,
+        within=within,
+    )
+    return {
+        "exact": group.members[exact].name.title,
+        "cheap": group.members[cheap].name.title,
+        "against": None if reference is None else group.members[reference].name.title,
+        **vars(estimate),
+    }
+
+
+def _iter_attribute_rows(
+    scored_rows: ScoredRows, attribute: str, confidence: float
+) -> Iterator[Row]:
+    """Yield the mean and interval of each group of rows for each value of an image attribute."""
+    stored_rows = scored_rows.stored_rows
+    values = read_attribute(stored_rows.run, stored_rows.rows, attribute, "by", scored_rows.plugins)
+    attribute_N = np.array([None if value is None else str(value) for value in values], object)
+    has_value_N = stored_rows.ok_N & np.isfinite(scored_rows.value_N)
+    for index, key in enumerate(scored_rows.keys):
+        in_group_N = (scored_rows.group_N == index) & has_value_N
+        for attribute_value in sorted(set(attribute_N[in_group_N]) - {None}):
+            selected_N = in_group_N & (attribute_N == attribute_value)
+            estimate = estimate_mean(
+                scored_rows.value_N[selected_N],
+                scored_rows.cluster_N[selected_N],
+                confidence=confidence,
+                within=get_value_range(scored_rows.measures[index], scored_rows.quantity),
+            )
+            yield {
+                **key,
+                "title": scored_rows.names[key["fingerprint"]].title,
+                "attribute": attribute,
+                "is": attribute_value,
+                "n": estimate.n,
+                "value": estimate.mean,
+                "value_low": estimate.low,
+                "value_high": estimate.high,
+            }

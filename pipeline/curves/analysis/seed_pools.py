@@ -1,0 +1,79 @@
+"""Find methods that differ only in their seed, such as `random_0` and `random_1`.
+
+Such methods are pooled: comparisons and charts treat their mean as one method.
+"""
+
+import json
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ...analysis.report import GroupName
+from ...studies.base.titles import GroupKey
+
+
+@dataclass(frozen=True, kw_only=True)
+class PooledSeeds:
+    """One method that ran with several seeds, with a name such as `random (3 seeds)`."""
+
+    fingerprints: tuple[str, ...]
+    name: GroupName
+
+
+def find_seed_pools(
+    keys: Sequence[GroupKey],
+    names: Mapping[str, GroupName],
+    provenance: Sequence[Mapping[str, Any]],
+) -> list[PooledSeeds]:
+    """Find the sets of two or more groups whose settings differ only in the method's `seed`."""
+    settings_by_fingerprint = {
+        fingerprint: metadata["config"]["methods"][method]
+        for metadata in provenance
+        for method, fingerprint in metadata.get("fingerprints", {}).items()
+        if method in metadata.get("config", {}).get("methods", {})
+    }
+    seeds_by_identity: dict[str, dict[str, Any]] = {}
+    for key in keys:
+        fingerprint = key["fingerprint"]
+        method_settings = settings_by_fingerprint.get(fingerprint)
+        if isinstance(method_settings, Mapping) and "seed" in method_settings:
+            identity = _describe_without_seed(key, method_settings, names[fingerprint])
+            seeds_by_identity.setdefault(identity, {})[fingerprint] = method_settings["seed"]
+    return [
+        PooledSeeds(
+            fingerprints=tuple(seeds),
+            name=_build_pool_name([names[fingerprint] for fingerprint in seeds]),
+        )
+        for seeds in seeds_by_identity.values()
+        if len(set(seeds.values())) > 1
+    ]
+
+
+def _describe_without_seed(
+    key: GroupKey, method_settings: Mapping[str, Any], name: GroupName
+) -> str:
+    """Return a text that is equal for two groups exactly if they differ only in their seed."""
+    other_settings = {field: value for field, value in method_settings.items() if field != "seed"}
+    labels = {
+        column: value
+        for column, value in key.items()
+        if column not in ("method", "objective", "fingerprint")
+    }
+    return json.dumps([other_settings, labels, _get_variant_without_seed(name)], sort_keys=True)
+
+
+def _get_variant_without_seed(name: GroupName) -> str:
+    """Return the part of a title after the method, without any `seed=` entry."""
+    entries = name.variant.split(", ")
+    return ", ".join(entry for entry in entries if entry and not entry.startswith("seed="))
+
+
+def _build_pool_name(names: Sequence[GroupName]) -> GroupName:
+    """Name a pool after its methods, without the numbers at the ends of their names."""
+    stems = dict.fromkeys(re.sub(r"_?\d+$", "", name.method) for name in names)
+    return GroupName(
+        method=f"{' and '.join(stems)} ({len(names)} seeds)",
+        variant=_get_variant_without_seed(names[0]),
+        model=names[0].model,
+    )

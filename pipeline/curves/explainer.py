@@ -1,0 +1,283 @@
+"""Search the order of one image, score it, and compute its interactions.
+
+`Explainer` needs no dataset. The workers of a run use it through `CurvesWork`, and the Python
+functions `explain` and `judge` use it directly. Its steps are coroutines, which yield requests to
+the engine instead of calling the model.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from ..attribution.methods import Attribution, Method, compute_interactions
+from ..attribution.methods.base import use_for_all_objectives
+from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
+from ..attribution.metrics import Judge
+from ..attribution.metrics.curves import play_curve
+from ..attribution.metrics.regions import Regions
+from ..core.components import get_component_name
+from ..inference.game import Game, Objective
+from ..inference.game.session import EngineCoroutine, ImageSession
+from ..inference.masking import Masking
+from ..inference.masking.zero import Zero
+from ..inference.players import Players, decode_heatmap, encode_heatmap
+from ..models import Model
+from ..studies.base.work import Row
+from .rows import ORDER_COLUMNS
+
+
+class OrderResult(NamedTuple):
+    """The order that a method produced for one objective.
+
+    Attributes:
+        columns: The same data as columns of a row. Scoring adds the metric's columns.
+    """
+
+    attribution: Attribution
+    columns: Row
+
+    @property
+    def is_scored(self) -> bool:
+        """Whether `columns` is a whole stored row, to which only interactions have to be added."""
+        return "status" in self.columns
+
+
+@dataclass(frozen=True, kw_only=True)
+class Explainer:
+    """Runs an explanation method on an image and scores the result with a metric.
+
+    Attributes:
+        masking: Hides players while a method searches for its order.
+        curve_masking: Hides players while the metric scores an order. A second masking shows
+            whether an order only exploits the masking that it was optimised for.
+        judge: The metric.
+    """
+
+    model: Model
+    players: Players
+    masking: Masking
+    curve_masking: Masking
+    judge: Judge
+
+    @property
+    def prior(self) -> Any:
+        """The heatmap method from which the players are derived, or None for ordinary players."""
+        return getattr(self.players, "prior", None)
+
+    @property
+    def uses_one_masking(self) -> bool:
+        """Whether orders are scored under the same masking under which they are searched."""
+        return self.curve_masking == self.masking
+
+    def explain_and_score(
+        self,
+        session: ImageSession,
+        games: Mapping[Masking, Game],
+        method: Method,
+        objectives: Sequence[Objective],
+        known: Mapping[Objective, OrderResult] = MappingProxyType({}),
+    ) -> EngineCoroutine[dict[Objective, OrderResult | Exception]]:
+        """Run one method on an image, and score its order for each objective.
+
+        The session's target must be selected. `games` holds the game under `curve_masking`, and
+        under `masking` if the method runs or a known order lacks its interactions. The method runs
+        only if an objective has no order in `known`.
+
+        Returns:
+            A coroutine that returns the scored order of each objective. If the method or the metric
+            raises an exception, that exception takes the place of the order.
+        """
+        results: dict[Objective, OrderResult | Exception] = {}
+        orders = dict(known)
+        singles = SinglePlayerValues(len(session.share_N))
+        if len(orders) < len(objectives):
+            try:
+                game = games[self.masking]
+                new_orders = yield from self._run_method(session, game, method, singles)
+                orders = new_orders | orders
+            except Exception as error:
+                results = {objective: error for objective in objectives if objective not in orders}
+
+        for objective, order in orders.items():
+            if objective not in objectives:
+                continue
+            try:
+                if not order.is_scored:
+                    order = yield from self._score_order(session, games, method, objective, order)
+                results[objective] = yield from self._add_interactions(
+                    session, games, method, objective, order, singles
+                )
+            except Exception as error:
+                results[objective] = error
+        return results
+
+    def _run_method(
+        self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
+    ) -> EngineCoroutine[dict[Objective, OrderResult]]:
+        """Run a method, and return its order for each of its objectives with the cost."""
+        prior_forwards = self.prior.most_forwards(1) if self.prior else 0
+        is_prior = self._is_prior(method)
+        if is_prior and session.prior_heatmap is not None:
+            heat_HW, cost = session.prior_heatmap
+            ranked = self.prior.rank_by_heatmap(heat_HW, session.regions_HW, prior_forwards)
+            explanation = use_for_all_objectives(ranked, method.objectives)
+        else:
+            explaining = method.explain(game)
+            if has_interactions(method):
+                explaining = singles.observe(explaining)
+            explanation, cost = yield from session.play(explaining, self.masking)
+        orders = {}
+        for objective, attribution in explanation.items():
+            own_forwards = 0 if is_prior else attribution.evaluations
+            columns = _encode_attribution(attribution) | {
+                "n_players": game.n_players,
+                "evaluations": own_forwards + prior_forwards,
+                "tokens": cost.tokens,
+                "seconds": cost.seconds,
+            }
+            orders[objective] = OrderResult(attribution, columns)
+        return orders
+
+    def _is_prior(self, method: Method) -> bool:
+        """Return whether the heatmap from which the players are derived is a method's result."""
+        return getattr(self.prior, "has_one_heatmap", False) and method == self.prior
+
+    def _score_order(
+        self,
+        session: ImageSession,
+        games: Mapping[Masking, Game],
+        method: Method,
+        objective: Objective,
+        order: OrderResult,
+    ) -> EngineCoroutine[OrderResult]:
+        """Run the metric on an order, and return the order with the metric's columns added."""
+        attribution = order.attribution
+        metric_input = replace(
+            attribution,
+            # The outputs that the search saw along its order are only valid under its own masking.
+            path=attribution.path if self.uses_one_masking else None,
+            # Some metrics run the method again, which is not possible for a user's fixed heatmap.
+            method=None if getattr(method, "is_stored", False) else method,
+            masking=self.masking,
+        )
+        scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
+        if isinstance(self.judge, Regions):  # Other metrics may draw coalitions, or run a method.
+            scoring = session.curve_caches[self.curve_masking].serve(scoring)
+        metric_columns, _ = yield from session.play(scoring, self.curve_masking)
+        return OrderResult(attribution, order.columns | metric_columns)
+
+    def _add_interactions(
+        self,
+        session: ImageSession,
+        games: Mapping[Masking, Game],
+        method: Method,
+        objective: Objective,
+        order: OrderResult,
+        singles: SinglePlayerValues,
+    ) -> EngineCoroutine[OrderResult]:
+        """Return a scored order with the columns `own_value` and `interaction`, under `masking`.
+
+        They need each player's value alone and the values along the order. For a search of MoXI,
+        whatever is unknown is evaluated. Other methods get the columns only if they cost nothing.
+        """
+        attribution = order.attribution
+        if order.columns["own_value"] is not None:
+            return order
+        singles_N = attribution.singles_N
+        path_values_C = self._get_path_values(attribution, objective, order.columns)
+        if has_interactions(method):
+            game = games[self.masking]
+            if singles_N is None:
+                singles_N, _ = yield from session.play(singles.complete(objective), self.masking)
+            if path_values_C is None:
+                curve = play_curve(attribution.order, game.n_players, objective, game.ends)
+                outputs, _ = yield from session.play(curve, self.masking)
+                path_values_C = outputs.value_C[1 : 1 + len(attribution.order)]
+        if singles_N is None or path_values_C is None:
+            return order
+        ends = games[self.masking].ends
+        interactions = compute_interactions(
+            attribution.order, objective, path_values_C, singles_N, ends
+        )
+        columns = {
+            "own_value": compute_own_values(objective, singles_N, ends).numpy(),
+            "interaction": interactions.numpy(),
+        }
+        return OrderResult(attribution, order.columns | columns)
+
+    def _get_path_values(
+        self, attribution: Attribution, objective: Objective, metric_columns: Row
+    ) -> Tensor | None:
+        """Return the set function's value after each step of an order, or None if it is unknown.
+
+        The values come from the search, or from the metric if its curve follows the order under the
+        same masking. The result may be a view of their data, so it must not be changed.
+        """
+        n_steps = len(attribution.order)
+        if attribution.path is not None:
+            return attribution.path.value_C[:n_steps]
+        if not self.uses_one_masking or metric_columns.get("log_odds") is None:
+            return None
+        if metric_columns.get("curve_masking") not in (None, get_component_name(self.masking)):
+            return None  # The metric has a masking of its own.
+        follows_order = getattr(self.judge, "follows_order", None)
+        if follows_order is not None and not follows_order(objective):
+            return None
+        return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]
+
+
+def segment_by_heatmap(session: ImageSession, players: Any) -> EngineCoroutine[ImageSession]:
+    """Compute the heatmap of `players.prior`, and return a session with the resulting players.
+
+    The target of `session` must already be selected.
+    """
+    target = session.classes[0]
+    heatmap_request = players.prior.heat(session.view.image_CHW, target)
+    heatmap_HW, cost = yield from session.play(heatmap_request, Zero())
+    segmented = session.with_players(players(session.view, heatmap_HW))
+    segmented.prior_heatmap = (heatmap_HW, cost)
+    return segmented
+
+
+def has_interactions(method: Method) -> bool:
+    """Check whether a method's rows must have own values and interactions."""
+    return getattr(method, "has_interactions", False)
+
+
+def restore_order(row: Row) -> OrderResult:
+    """Rebuild an order from a stored row, so that it can be scored without running its method."""
+    attribution = Attribution(
+        order=list(row["order"]),
+        evaluations=row["evaluations"],
+        scores_N=None if row["scores"] is None else torch.tensor(row["scores"]),
+        heat_hw=None if row["heat"] is None else decode_heatmap(row["heat"]),
+    )
+    return OrderResult(attribution, {name: row[name] for name in ORDER_COLUMNS})
+
+
+def _encode_attribution(attribution: Attribution) -> Row:
+    """Convert an attribution to the types in which a row stores it.
+
+    Missing values are None.
+    """
+    return {
+        "order": np.asarray(attribution.order, dtype=np.uint16),
+        "scores": _to_float32_array(attribution.scores_N),
+        # These two are filled in after scoring, which may supply the needed curve.
+        "interaction": None,
+        "own_value": None,
+        "pairs": _to_float32_array(attribution.pairs),
+        "details": None if attribution.details is None else json.dumps(attribution.details),
+        "heat": None if attribution.heat_hw is None else encode_heatmap(attribution.heat_hw),
+    }
+
+
+def _to_float32_array(values: Tensor | None) -> np.ndarray | None:
+    """Convert a CPU tensor to a float32 array, which may share its memory. None stays None."""
+    return None if values is None else values.float().numpy()

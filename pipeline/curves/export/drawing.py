@@ -1,0 +1,208 @@
+"""Turn stored rows into heatmaps, maps of the order, or overlays, at the input or original size."""
+
+import json
+import threading
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from typing import Any
+
+import matplotlib
+import numpy as np
+from scipy.ndimage import gaussian_filter
+
+from ...analysis.projection import get_original_size, project_to_original
+from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...core.components import build_component
+from ...core.storage import RunDir
+from ...core.system.error_messages import end_sentence
+from ...data.decoding.images import read_sample_image
+from ...errors import UsageError
+from ...inference.players import build_blank_view, decode_heatmap, upsample_heatmap
+from ...inference.players.png import decode_regions
+
+REQUIRED_COLUMNS = [
+    *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),
+    *("status", "prediction", "target", "n_players", "order", "details", "regions", "heat"),
+]
+OVERLAY_COLORMAP = matplotlib.colormaps["turbo"]
+OVERLAY_IMAGE_WEIGHT = 0.5
+OVERLAY_BLUR_PER_PLAYER_SIZE = 0.4
+"""The standard deviation of an overlay's blur, relative to the side length of an average player."""
+
+ImageCache = dict[str, Any]
+"""The readers and regions of one image, which all rows of that image share."""
+
+
+class MapRenderer:
+    """Draws one kind of map from result rows. Several threads may use the same renderer.
+
+    `export` describes the arguments.
+    """
+
+    def __init__(self, run: RunDir, what: str, size: str, plugins: Sequence[str]):
+        self._provenance = run.index_provenance()
+        self._what = what
+        self._uses_original_size = size == "image"
+        self._plugins = plugins
+        self._shared_cache: dict[str, Any] = {}
+        self._lock = threading.Lock()
+
+    def image(
+        self, rows: Sequence[GalleryRow]
+    ) -> Iterator[tuple[GalleryRow, np.ndarray | ValueError]]:
+        """Yield each row of one image with its map, or with the error that prevented drawing it.
+
+        The rows must be successful and have the `REQUIRED_COLUMNS`. The image is read at most once
+        per preprocessing.
+
+        Raises:
+            UsageError: If the problem affects all images, such as a dataset that cannot be opened.
+        """
+        cache: ImageCache = {}
+        for row in rows:
+            try:
+                result = self._draw_map(row, cache)
+            except UsageError:
+                raise
+            except (ValueError, OSError) as error:
+                result = ValueError(f"{row['shard']}, {row['key']}: {error}")
+            yield row, result
+
+    def _draw_map(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Draw the requested map. Pixels outside the crop are NaN, or -1 in an order.
+
+        The map is a heatmap, an order or an overlay. Only a heatmap or an order at the image's
+        original size has such pixels.
+        """
+        if self._what == "overlay":
+            return self._draw_overlay(row, cache)
+        reader = self._read_image(row, cache) if self._uses_original_size else None
+        is_order = self._what == "order"
+        map_hw = self._draw_order(row, cache) if is_order else self._draw_heat(row, cache)
+        if reader is None:
+            return map_hw
+        is_smooth = not is_order and row["heat"] is not None
+        map_HW, is_visible_HW = project_to_original(
+            map_hw, reader.preprocessing, get_original_size(reader), smooth=is_smooth
+        )
+        map_HW[~is_visible_HW] = -1 if is_order else np.nan
+        return map_HW
+
+    def _draw_order(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return each input pixel's position in the order as int32, or -1 if it has none."""
+        position_N = np.full(row["n_players"], -1, np.int32)
+        position_N[row["order"]] = np.arange(len(row["order"]))
+        return position_N[self._get_regions(row, cache)]
+
+    def _draw_heat(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return the row's heatmap at the input size, or else a heatmap of its players' ranks."""
+        if row["heat"] is None:
+            return convert_order_to_heat(row)[self._get_regions(row, cache)]
+        input_hw = self._provenance[row["fingerprint"]]["preprocessing"]["input_size"][1:]
+        return upsample_heatmap(decode_heatmap(row["heat"]), input_hw).numpy()
+
+    def _draw_overlay(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Blend the blurred heatmap with the image. At the original size, alpha marks the crop."""
+        reader = self._read_image(row, cache)
+        heat_hw = self._draw_heat(row, cache).astype(np.float32)
+        player_size = (heat_hw.size / row["n_players"]) ** 0.5
+        sigma = OVERLAY_BLUR_PER_PLAYER_SIZE * player_size
+        heat_hw = gaussian_filter(heat_hw, sigma, mode="nearest")
+        if not self._uses_original_size:
+            return _blend_heatmap(reader.pixels_HWC, heat_hw)
+        heat_HW, is_visible_HW = project_to_original(
+            heat_hw, reader.preprocessing, get_original_size(reader), smooth=True
+        )
+        overlay_HWC = _blend_heatmap(_read_original_pixels(reader), np.nan_to_num(heat_HW))
+        return np.dstack([overlay_HWC, is_visible_HW])
+
+    def _get_regions(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
+        """Return the player of each pixel. The array may be cached, so do not write to it.
+
+        The image is read only if the players depend on it.
+        """
+        if row["regions"] is not None:
+            return decode_regions(row["regions"]).numpy()
+        provenance = self._provenance[row["fingerprint"]]
+        players_settings = provenance["config"]["players"]
+        fixed_regions_hw = self._get_shared(
+            [players_settings, provenance["preprocessing"]["input_size"]],
+            lambda: self._compute_fixed_regions(provenance),
+        )
+        if fixed_regions_hw is not None:
+            return fixed_regions_hw
+        reader = self._read_image(row, cache)
+        cache_key = f"{id(reader)} {json.dumps(players_settings, sort_keys=True)}"
+        if cache_key not in cache:
+            cache[cache_key] = reader.compute_regions(row)
+        return cache[cache_key]
+
+    def _compute_fixed_regions(self, provenance: Mapping[str, Any]) -> np.ndarray | None:
+        """Return the regions if they are the same for every image, as in a grid, or else None."""
+        players = build_component(provenance["config"]["players"], "players", self._plugins)
+        if not getattr(players, "alike", False):
+            return None
+        return players(build_blank_view(provenance["preprocessing"])).numpy()
+
+    def _read_image(self, row: GalleryRow, cache: ImageCache) -> RunImageReader:
+        """Return a reader whose current image is the row's image.
+
+        Raises:
+            UsageError: If the run's dataset cannot be opened.
+        """
+        provenance = self._provenance[row["fingerprint"]]
+        reader_settings = [provenance["config"]["dataset"], provenance["preprocessing"]]
+        cache_key = json.dumps(reader_settings, sort_keys=True)
+        if cache_key not in cache:
+            shared_reader = self._get_shared(
+                cache_key,
+                lambda: RunImageReader(row["fingerprint"], self._provenance, self._plugins),
+            )
+            if shared_reader.open_error:
+                raise UsageError(
+                    "This export needs the run's images, but the dataset cannot be opened: "
+                    f"{end_sentence(shared_reader.open_error)} Make the dataset available at the "
+                    "location that the run used."
+                )
+            reader = copy(shared_reader)  # A reader has a current image, so each thread needs one.
+            reader.read(row["shard"], row["key"])
+            cache[cache_key] = reader
+        return cache[cache_key]
+
+    def _get_shared(self, key: Any, create: Callable[[], Any]) -> Any:
+        """Return the value for a JSON-compatible key, creating it only once for all threads."""
+        cache_key = json.dumps(key, sort_keys=True)
+        with self._lock:
+            if cache_key not in self._shared_cache:
+                self._shared_cache[cache_key] = create()
+            return self._shared_cache[cache_key]
+
+
+def convert_order_to_heat(row: GalleryRow) -> np.ndarray:
+    """Give each player an importance that falls linearly with its position in a row's order.
+
+    The result has shape (N,). The first player has 1, each later player has 1 / (N - 1) less, and
+    players that were never picked have 0. In a class-targeted order, only the players that were
+    hidden after the target became the prediction count, because they carry the target class.
+    """
+    details = json.loads(row["details"]) if row["details"] else {}
+    picks = row["order"][details.get("phase_a", 0) :]
+    heat_N = np.zeros(row["n_players"], np.float32)
+    heat_N[picks] = 1 - np.arange(len(picks)) / max(1, row["n_players"] - 1)
+    return heat_N
+
+
+def _blend_heatmap(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
+    """Mix an image with the colours of a heatmap, which is stretched over the whole colour map."""
+    normalised_HW = (heat_HW - heat_HW.min()) / max(float(np.ptp(heat_HW)), 1e-12)
+    colours_HWC = OVERLAY_COLORMAP(normalised_HW)[..., :3]
+    return OVERLAY_IMAGE_WEIGHT * pixels_HWC + (1 - OVERLAY_IMAGE_WEIGHT) * colours_HWC
+
+
+def _read_original_pixels(reader: RunImageReader) -> np.ndarray:
+    """Return the current image at its original size, as three channels between 0 and 1."""
+    assert reader.view.sample is not None
+    image = read_sample_image(reader.view.sample, reader.preprocessing["input_size"][0])
+    if not isinstance(image, np.ndarray):
+        return np.asarray(image) / 255
+    return image[..., :3] if image.shape[2] > 2 else image[..., [0, 0, 0]]

@@ -1,0 +1,256 @@
+"""Build the data with which the report's gallery draws the orders of one image.
+
+A tile is one row of the run, encoded compactly for the page. The report's JavaScript reads the keys
+of a tile, so they must match on both sides.
+"""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from ...analysis.report import encoding
+from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...attribution.metrics.direction import is_most_important_first
+from ...errors import UsageError
+from ...inference.players import compute_assigned_values, compute_two_sided_values
+
+CURVE_ENCODERS = {
+    "fraction": encoding.encode_unit_uint16,
+    "probability": encoding.encode_unit_uint16,
+    "log_odds": encoding.encode_log_odds,
+    "top1": encoding.encode_booleans,
+}
+"""The function that encodes each column of a curve for the page."""
+
+
+def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
+    """Yield one gallery tile for each successful row of the image that `reader` has open.
+
+    The first tile of each order that a search produced also gets a heatmap of the players' values,
+    and for insertion the best region. The rows are sorted so that these come from the curve under
+    the search's own masking, if the run has that curve.
+    """
+    seen_orders = set()
+    for row in sort_rows(rows):
+        regions_HW = reader.compute_regions(row)
+        search_fields: dict[str, Any] = {"values": None, "region": None}
+        # Rows of old releases have no order fingerprint.
+        order_id = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
+        if order_id not in seen_orders and _is_search_result(row, reader):
+            seen_orders.add(order_id)
+            search_fields |= _build_search_fields(row, rows, reader)
+        yield _encode_row(row) | {"regions": reader.register_regions(regions_HW)} | search_fields
+
+
+def sort_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
+    """Sort rows for display: insertion first, then those under their own masking, then by title."""
+    return sorted(
+        rows,
+        key=lambda row: (
+            row["objective"] != "insertion",
+            row["curve_masking"] != row["masking"],
+            row["title"],
+        ),
+    )
+
+
+def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
+    """Compute the heatmap that the gallery shows for a row.
+
+    Returns:
+        A value from 0 to 1 per player. It highlights the order up to its flip, the step at which
+        the target becomes or stops being the top-1 class. For a class-targeted order, it highlights
+        the players that support the target, which its phase B hid.
+    """
+    details = _get_details(row)
+    if "phase_a" in details:
+        return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
+    flip = row["flip"] if _curve_follows_order(row) else None
+    return compute_pick_heatmap(row["order"], flip, row["n_players"])
+
+
+def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> np.ndarray:
+    """Return a heatmap that highlights the first players of an order, as in Fig. 4 of MoXI.
+
+    With K = `flip`, the t-th player gets (K - t + 1) / K, and all later players get 0. If `flip` is
+    None, K is the length of the order.
+    """
+    picks = order[:flip]
+    heatmap_N = np.zeros(n_players)
+    heatmap_N[picks] = np.arange(len(picks), 0, -1) / max(1, len(picks))
+    return heatmap_N
+
+
+def compute_value_heatmap(rows: dict[str, GalleryRow]) -> np.ndarray:
+    """Return a heatmap of how much each player of a search's order contributes.
+
+    The contribution is the player's score. Without scores, it is derived from the change that the
+    player causes in the curves. `rows` holds the rows of that order, by objective.
+
+    Returns:
+        An array of shape (N,). Ranked players lie between 0.05 and 1, and unranked players are 0.
+    """
+    row = next(iter(rows.values()))
+    order = row["order"]
+    if row["scores"] is not None:
+        values_N = np.asarray(row["scores"], dtype=np.float64)
+    else:
+        values_G = row["probability"]
+        if "insertion" in rows and "deletion" in rows:
+            values_G = compute_two_sided_values(
+                np.asarray(rows["insertion"]["probability"]),
+                np.asarray(rows["deletion"]["probability"]),
+            )
+        values_N = compute_assigned_values(order, values_G[: len(order) + 1], row["n_players"])
+    lowest = values_N[order].min()
+    value_range = values_N[order].max() - lowest
+    heatmap_N = np.zeros(row["n_players"])
+    heatmap_N[order] = 0.05 + 0.95 * (values_N[order] - lowest) / (value_range or 1.0)
+    return heatmap_N
+
+
+def find_best_prefix(row: GalleryRow, *, top1: bool = False) -> int:
+    """Return the number of players, from 1 up, at which an insertion curve is highest.
+
+    With `top1`, only steps at which the target is the top-1 class count. The result is 0 if no step
+    qualifies.
+    """
+    probability_G = np.asarray(row["probability"][1:])
+    qualifies_G = np.asarray(row["top1"][1:]) if top1 else np.ones(len(probability_G), dtype=bool)
+    if not qualifies_G.any():
+        return 0
+    return int(np.where(qualifies_G, probability_G, -1).argmax()) + 1
+
+
+def describe_best_region(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
+    """Choose the prefix of an insertion order that the gallery shows as its region.
+
+    If the target differs from the prediction, this is the best prefix for which the model predicts
+    the target. If there is no such prefix or no mistake, it is the highest point of the curve.
+
+    Returns:
+        `k`, the number of players, which means all players if it exceeds the order's length;
+        `cured`, whether the region corrects a mistake; and a `caption`.
+    """
+    is_mistake = row["target"] != row["prediction"]
+    correcting_prefix = find_best_prefix(row, top1=True) if is_mistake else 0
+    n_visible = correcting_prefix or find_best_prefix(row)
+    percent_visible = 100 * row["fraction"][n_visible]
+    if correcting_prefix:
+        class_name = reader.format_class(row["target"])
+        region = (
+            f"without the dark regions ({100 - percent_visible:.0f}% of the pixels) the prediction "
+            f"is {class_name}"
+        )
+    else:
+        region = f"{percent_visible:.0f}% of the pixels"
+        if is_mistake:
+            region += ", but the target is never the prediction"
+    caption = (
+        f"{region}: probability {row['probability'][n_visible]:.3f}, "
+        f"{row['probability'][-1]:.3f} for the whole image"
+    )
+    return {"k": n_visible, "cured": bool(correcting_prefix), "caption": caption}
+
+
+def format_caption(row: GalleryRow) -> str:
+    """Summarise a successful row, as in `flips at 3 of 49 (6%), AUC 0.812`."""
+    details = _get_details(row)
+    if "phase_a" in details:
+        hidden = f"{details['phase_a']} hidden in phase A"
+        if not details["reached"]:
+            return f"the class never becomes the prediction ({hidden})"
+        return f"{details['phase_b']} players of phase B support the class ({hidden})"
+    if not _curve_follows_order(row):
+        return f"{row['measure']} {row['value']:.3f}"
+    if row["auc_probability"] is None:  # The model has a scalar output.
+        return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
+    auc = f"AUC {row['auc_probability']:.3f}"
+    if row["flip"] is None:
+        return f"never flips, {auc}"
+    percent = 100 * row["fraction"][row["flip"]]
+    return f"flips at {row['flip']} of {row['n_players']} ({percent:.0f}%), {auc}"
+
+
+def _encode_row(row: GalleryRow) -> dict[str, Any]:
+    """Encode the fields that every tile has. The curve is included only if it can be replayed.
+
+    A tile shows one row in the report's gallery. Fields that do not apply to the row are None.
+    """
+    follows_order = _curve_follows_order(row)
+    tile = {
+        "title": row["title"],
+        "method": row["method"],
+        "objective": row["objective"],
+        "n": row["n_players"],
+        "caption": format_caption(row),
+        "summary": _summarize_flip(row) if follows_order else None,
+        "area": row["auc_probability"] if row["measure"] in (None, "auc_probability") else None,
+        "flip": row["flip"] if follows_order else None,
+        "order": encoding.encode_integers(row["order"]),
+        "heat": encoding.encode_unit_uint8(compute_row_heatmap(row)),
+        "pairs": None if row["pairs"] is None else _encode_pairs(row["pairs"]),
+    }
+    if follows_order and "phase_a" not in _get_details(row):
+        for column, encode in CURVE_ENCODERS.items():
+            if row[column] is not None:
+                tile[column] = encode(row[column])
+    return tile
+
+
+def _summarize_flip(row: GalleryRow) -> str | None:
+    """Return the short caption of a row's card, or None if its curve has no flip."""
+    if row["flip"] is None or row["probability"] is None:
+        return None
+    if row["flip"] == 0 and row["objective"] == "insertion":
+        return "a blank image gives it too"
+    return f"{row['flip']} of {row['n_players']}, probability {row['probability'][row['flip']]:.2f}"
+
+
+def _build_search_fields(
+    row: GalleryRow, image_rows: Sequence[GalleryRow], reader: RunImageReader
+) -> dict[str, Any]:
+    """Return the value heatmap and, for insertion, the best region of a search's order."""
+    rows_by_objective = {
+        other["objective"]: other
+        for other in image_rows
+        if other["fingerprint"] == row["fingerprint"] and other["order"] == row["order"]
+    }
+    fields: dict[str, Any] = {
+        "values": encoding.encode_unit_uint8(compute_value_heatmap(rows_by_objective)),
+        "both": len(rows_by_objective) > 1,
+    }
+    if row["objective"] == "insertion":
+        fields["region"] = describe_best_region(row, reader)
+    return fields
+
+
+def _encode_pairs(pairs: Sequence[float]) -> dict[str, Any]:
+    """Encode pairwise interactions, given in `torch.triu_indices` order, with 0 mapped to 0.5."""
+    largest = max(map(abs, pairs)) or 1.0
+    scaled = 0.5 + np.asarray(pairs) / largest / 2
+    return {"largest": largest, "halves": encoding.encode_unit_uint8(scaled)}
+
+
+def _curve_follows_order(row: GalleryRow) -> bool:
+    """Return whether a row has a curve with one step per player, the most important first."""
+    if row["fraction"] is None or (row.get("judge") or "").startswith("pixel_steps"):
+        return False
+    return is_most_important_first(row.get("measure") or "", row["objective"], row.get("declared"))
+
+
+def _is_search_result(row: GalleryRow, reader: RunImageReader) -> bool:
+    """Return whether a search produced the row's order, and the row has a curve along it."""
+    if not row["order"] or "phase_a" in _get_details(row) or row["probability"] is None:
+        return False
+    try:
+        return _curve_follows_order(row) and reader.build_method(row).searches
+    except UsageError:  # The method's class no longer exists.
+        return False
+
+
+def _get_details(row: GalleryRow) -> dict[str, Any]:
+    """Return the parsed JSON column `details`, or an empty mapping."""
+    return json.loads(row["details"]) if row["details"] else {}

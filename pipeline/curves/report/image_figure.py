@@ -1,0 +1,285 @@
+"""Draw orders over their images: a figure with curves for one image, and examples for trackers."""
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby, zip_longest
+from textwrap import wrap
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from matplotlib.figure import Figure
+from PIL import Image
+
+from ...analysis.report import GalleryEntry, GroupName, figures
+from ...analysis.report.gallery import Gallery
+from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...analysis.report.method_styles import MethodStyles
+from ...analysis.report.tables import Table
+from ...analysis.statistics import IMAGE_COLUMNS
+from ...attribution.methods.interaction import StepGains, split_step_gains
+from ...core.storage import RunDir
+from ...errors import UsageError
+from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
+
+MIN_PANELS_PER_ROW = 4
+MAX_ORDERS_PER_ROW = 5
+PANEL_SIZE_INCHES = 2.4
+TITLE_HEIGHT_INCHES = 0.7
+CURVES_HEIGHT_INCHES = 2.6
+TITLE_LINE_LENGTH = 42
+PANELS_CAPTION = (
+    "The bright players are those that an order inserts or deletes up to its flip, the first "
+    "brightest. The patches of a grid are numbered row by row from 0."
+)
+
+TRACKED_COLUMNS = (
+    "key",
+    "objective",
+    "prediction",
+    "target",
+    "label",
+    "auc_probability",
+    "flip",
+    "value",
+)
+"""The columns that are copied unchanged into a tracker's table of examples."""
+THUMBNAIL_PIXELS = 160
+MAX_LISTED_PLAYERS = 12
+Panel = Mapping[str, Any]
+"""One picture of a figure, as `build_panels` yields it."""
+
+
+def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
+    """Render an image and each of its orders as the panels of a figure.
+
+    Yields:
+        First the plain image, then one panel per row. Each has a `title`, a `caption` and the
+        pixels as `picture_HWC`. The panel of a row also has that `row`.
+    """
+    classes = reader.format_row_classes(rows[0])
+    caption = ", ".join(f"{role} {class_name}" for role, class_name in classes.items())
+    yield {"title": rows[0]["key"], "caption": caption, "picture_HWC": reader.pixels_HWC}
+    for row in sort_rows(rows):
+        heatmap_HW = compute_row_heatmap(row)[reader.compute_regions(row)]
+        yield {
+            "title": f"{row['title']}, {row['objective']}",
+            "caption": format_caption(row),
+            "picture_HWC": figures.highlight_image(reader.pixels_HWC, heatmap_HW),
+            "row": row,
+        }
+
+
+def draw_image_figure(entry: GalleryEntry, styles: MethodStyles | None = None) -> Figure:
+    """Draw one image with a row of panels for each objective, its curves and its steps' gains.
+
+    `entry` must have been built with `build_panels`.
+    """
+    styles = styles or MethodStyles()
+    grid = [row for view in entry.views for row in _arrange_panels(view.items)]
+    rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
+    curve_rows = [row for row in rows if row["probability"]]
+    gain_rows = select_gain_rows(rows)
+    heights = [
+        (PANEL_SIZE_INCHES + TITLE_HEIGHT_INCHES) * len(grid),
+        *[CURVES_HEIGHT_INCHES] * bool(curve_rows),
+        *[CURVES_HEIGHT_INCHES * math.ceil(len(gain_rows) / 2)] * bool(gain_rows),
+    ]
+    width = max(MIN_PANELS_PER_ROW, *map(len, grid)) * PANEL_SIZE_INCHES
+    figure = Figure(figsize=(width, sum(heights)), layout="constrained")
+    parts: Any = figure.subfigures(len(heights), 1, height_ratios=heights, squeeze=False)
+    _draw_panels(parts[0, 0], grid, styles)
+    if curve_rows:
+        _draw_curves(parts[1, 0], curve_rows, styles)
+    if gain_rows:
+        _draw_gains(parts[-1, 0], gain_rows, styles)
+    return figure
+
+
+def select_gain_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
+    """Return one row for each order whose gains can be split into own values and interactions."""
+    rows_by_order: dict[tuple[str, str], GalleryRow] = {}
+    for row in rows:
+        if row["own_value"] is not None and row["order"]:
+            rows_by_order.setdefault((row["order_fingerprint"], row["objective"]), row)
+    return list(rows_by_order.values())
+
+
+def build_gains_table(row: GalleryRow, styles: MethodStyles) -> Table:
+    """List the gain, the own value and the interaction of the first steps of a row's order."""
+    own_S, interaction_S = _get_first_gains(row)
+    cells = [
+        [str(step), str(player), *(f"{value:+z.2f}" for value in (own + rest, own, rest))]
+        for step, (player, own, rest) in enumerate(
+            zip(row["order"], own_S, interaction_S, strict=False), start=1
+        )
+    ]
+    headings = ["step", "player", "gain", "own value", "interaction"]
+    return Table(headings, cells, title=_format_gains_title(row, styles))
+
+
+def build_tracker_samples(
+    run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str], limit: int
+) -> Iterator[dict[str, Any]]:
+    """Yield a thumbnail, the order and the results for each row of the first `limit` images.
+
+    Only the fingerprints in `names` are included. An image that cannot be read is skipped, because
+    the report gives the cause.
+    """
+    gallery = Gallery(run, names, plugins)
+    for row in _read_first_image_rows(run, limit):
+        order = row["order"]
+        if row["fingerprint"] not in names or not order:
+            continue
+        if not (thumbnails := draw_order_thumbnails(gallery, row)):
+            continue
+        ellipsis = ", ..." if len(order) > MAX_LISTED_PLAYERS else ""
+        yield {
+            **thumbnails,
+            "method": names[row["fingerprint"]].title,
+            **{column: row[column] for column in TRACKED_COLUMNS},
+            "order": ", ".join(map(str, order[:MAX_LISTED_PLAYERS])) + ellipsis,
+        }
+
+
+def draw_order_thumbnails(gallery: Gallery, row: GalleryRow) -> dict[str, np.ndarray]:
+    """Return small pictures of a row's image and its order, or nothing if it cannot be read."""
+    reader = gallery.get_image_reader(row)
+    try:
+        reader.read(row["shard"], row["key"])
+        overlay_HWC = _overlay_order(reader.pixels_HWC, reader.compute_regions(row), row["order"])
+    except UsageError:
+        raise
+    except (ValueError, OSError):
+        return {}
+    return {
+        "photograph": _make_thumbnail(reader.pixels_HWC),
+        "order drawn": _make_thumbnail(overlay_HWC),
+    }
+
+
+def _arrange_panels(panels: Sequence[Panel]) -> list[list[Panel | None]]:
+    """Lay out the panels of one view so that no line of the grid mixes two objectives.
+
+    The first column holds only the plain image.
+    """
+    if not panels:
+        return []
+    image_panel, *order_panels = panels
+    grid: list[list[Panel | None]] = []
+    for _, group in groupby(order_panels, key=lambda panel: panel["row"]["objective"]):
+        of_objective = list(group)
+        starts = range(0, len(of_objective), MAX_ORDERS_PER_ROW)
+        grid += [[None, *of_objective[start : start + MAX_ORDERS_PER_ROW]] for start in starts]
+    grid = grid or [[None]]
+    grid[0][0] = image_panel
+    return grid
+
+
+def _draw_panels(figure: Any, grid: Sequence[Sequence[Panel | None]], styles: MethodStyles) -> None:
+    """Draw the panels with their titles and captions into a subfigure."""
+    all_axes = figure.subplots(len(grid), max(MIN_PANELS_PER_ROW, *map(len, grid)), squeeze=False)
+    for line_axes, panels in zip(all_axes, grid, strict=True):
+        for axes, panel in zip_longest(line_axes, panels):
+            axes.axis("off")
+            if panel is None:
+                continue
+            axes.imshow(panel["picture_HWC"])
+            title = styles.format_title(panel["title"]) if "row" in panel else panel["title"]
+            lines = wrap(title, TITLE_LINE_LENGTH) + wrap(panel["caption"], TITLE_LINE_LENGTH)
+            axes.set_title(figures.escape_math("\n".join(lines)), fontsize=7, loc="left")
+    figure.supxlabel(PANELS_CAPTION, fontsize=7)
+
+
+def _draw_curves(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
+    """Plot the probability curves of rows into a subfigure, with one chart per objective."""
+    names = {
+        row["title"]: GroupName(
+            method=row["method"], variant=row["title"].removeprefix(row["method"]), model=""
+        )
+        for row in rows
+    }
+    style_by_title = dict(zip(names, styles.assign_line_styles(list(names.values())), strict=True))
+    objectives = list(dict.fromkeys(row["objective"] for row in rows))
+    all_axes = figure.subplots(1, len(objectives), squeeze=False, sharey=True)[0]
+    for axes, objective in zip(all_axes, objectives, strict=True):
+        for row in rows:
+            if row["objective"] == objective:
+                label = figures.escape_math(styles.format_title(row["title"]))
+                style = style_by_title[row["title"]]
+                axes.plot(row["fraction"], row["probability"], label=label, **style)
+        axes.set(title=objective, xlim=(0, 1), ylim=(-0.02, 1.02), xlabel="fraction of pixels")
+        axes.grid(alpha=0.25)
+        axes.legend(fontsize=7, frameon=False, loc="center left", bbox_to_anchor=(1, 0.5))
+    all_axes[0].set_ylabel("probability of the target")
+
+
+def _draw_gains(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
+    """Draw the gains of the first steps of each row into a subfigure, two charts to a line."""
+    all_axes = figure.subplots(math.ceil(len(rows) / 2), 2, squeeze=False).flat
+    for axes, row in zip_longest(all_axes, rows):
+        if row is None:
+            axes.axis("off")
+            continue
+        figures.plot_step_gains(axes, *_get_first_gains(row), row["order"])
+        axes.set_title(figures.escape_math(_format_gains_title(row, styles)), fontsize=9)
+
+
+def _get_first_gains(row: GalleryRow) -> StepGains:
+    """Return the gains of the first steps of a row's order."""
+    gains = split_step_gains(row["order"], row["objective"], row["own_value"], row["interaction"])
+    return StepGains(*(part_S[: figures.SHOWN_STEPS] for part_S in gains))
+
+
+def _format_gains_title(row: GalleryRow, styles: MethodStyles) -> str:
+    """Return the title of the chart and the table of gains: the method and the objective."""
+    change = "rise" if row["objective"] == "insertion" else "fall"
+    return (
+        f"{styles.format_title(row['title'])}, {row['objective']}: the {change} in its first steps"
+    )
+
+
+def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
+    """Read the successful rows of the first `limit` images, in the order of their names."""
+
+    def list_first_images(_: str, table: pa.Table) -> list[tuple[str, ...]]:
+        """Return the first images of one file that have a successful row."""
+        ok_rows = table.filter(pc.equal(table["status"], "ok")).to_pylist()
+        return sorted({_get_image_name(row) for row in ok_rows})[:limit]
+
+    candidates = run.map_part_tables((*IMAGE_COLUMNS, "status"), list_first_images)
+    images = set(sorted({image for first_images in candidates for image in first_images})[:limit])
+    keys = pa.array([key for *_, key in images], pa.string())
+
+    def select_rows(_: str, table: pa.Table) -> list[dict[str, Any]]:
+        """Return the successful rows of the chosen images in one file."""
+        mask = pc.and_(pc.equal(table["status"], "ok"), pc.is_in(table["key"], value_set=keys))
+        return [row for row in table.filter(mask).to_pylist() if _get_image_name(row) in images]
+
+    other_columns = ("status", "fingerprint", "method", "order", "regions")
+    columns = list(dict.fromkeys((*IMAGE_COLUMNS, *TRACKED_COLUMNS, *other_columns)))
+    rows = [row for part_rows in run.map_part_tables(columns, select_rows) for row in part_rows]
+    sort_columns = (*IMAGE_COLUMNS, "method", "objective")
+    return sorted(rows, key=lambda row: [str(row[column]) for column in sort_columns])
+
+
+def _get_image_name(row: Mapping[str, Any]) -> tuple[str, ...]:
+    """Return the dataset, shard and key of a row."""
+    return tuple(row[column] for column in IMAGE_COLUMNS)
+
+
+def _overlay_order(
+    pixels_HWC: np.ndarray, regions_HW: np.ndarray, order: Sequence[int]
+) -> np.ndarray:
+    """Darken each player of an image according to its rank, so that the first is the brightest."""
+    rank_N = np.full(int(regions_HW.max()) + 1, len(order))
+    rank_N[list(order)] = np.arange(len(order))
+    return figures.highlight_image(pixels_HWC, 1 - rank_N[regions_HW] / max(1, len(order)))
+
+
+def _make_thumbnail(pixels_HWC: np.ndarray) -> np.ndarray:
+    """Convert pixels from 0 to 1 to a uint8 image with at most `THUMBNAIL_PIXELS` per side."""
+    image = Image.fromarray((pixels_HWC * 255).clip(0, 255).astype(np.uint8))
+    image.thumbnail((THUMBNAIL_PIXELS, THUMBNAIL_PIXELS))
+    return np.asarray(image)

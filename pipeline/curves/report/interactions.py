@@ -1,0 +1,166 @@
+"""Arrange the share of interactions for the report, for a file and for trackers."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from ...analysis.report.gallery import Gallery
+from ...analysis.report.tables import Table
+from ...analysis.statistics import Band
+from ...studies.base import Chart
+from ...studies.base.summary import Panel
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.interactions import InteractionShare, InteractionSummary
+from .image_figure import draw_order_thumbnails
+
+REAL_CURVE_TITLE = "real curve"
+OWN_CURVE_TITLE = "own values alone"
+
+
+def list_example_images(aggregate: CurvesAggregate) -> list[tuple[str, ...]]:
+    """Return the images that the report shows for their interactions."""
+    return [image for summary in aggregate.interactions for image in summary.examples]
+
+
+def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> list[dict[str, Any]]:
+    """Return what section.html shows of each method and objective with interactions."""
+    views = []
+    for summary in aggregate.interactions:
+        name = aggregate.styles.format_title(summary.name.title)
+        format_class = _get_class_formatter(summary, gallery)
+        class_rows = [
+            [format_class(target), share.text, f"{share.gain:.1f}", str(share.n)]
+            for target, share in summary.by_class.items()
+        ]
+        examples = [
+            ("/".join(image), f"{share:z.0%} from interactions")
+            for image, share in summary.examples.items()
+        ]
+        cards = {"method": summary.name.title, "objective": summary.objective, "images": examples}
+        views.append(
+            {
+                "name": name,
+                "summary": summary,
+                "chart": json.dumps(_describe_chart(summary, name)),
+                "cards": json.dumps(cards),
+                "classes": Table(["class", "share", "mean gain", "images"], class_rows),
+            }
+        )
+    return views
+
+
+def build_interaction_rows(aggregate: CurvesAggregate) -> list[dict[str, Any]]:
+    """Return the rows of interactions.parquet. A null `target` stands for all classes."""
+    return [
+        _build_share_row(summary, target, share)
+        for summary in aggregate.interactions
+        for target, share in {None: summary.overall, **summary.by_class}.items()
+    ]
+
+
+def build_interaction_charts(aggregate: CurvesAggregate) -> list[Chart]:
+    """Build a tracker's chart of the real and the additive curves, for each objective."""
+    charts: dict[tuple[str, str], dict[str, Band]] = {}
+    for summary in aggregate.interactions:
+        lines = charts.setdefault((summary.objective, summary.quantity), {})
+        name = aggregate.styles.format_title(summary.name.title)
+        lines[f"{name}, {REAL_CURVE_TITLE}"] = summary.real_curve
+        lines[f"{name}, {OWN_CURVE_TITLE}"] = summary.own_curve
+    return [
+        Chart(
+            name=f"{objective}_interactions",
+            quantity=quantity,
+            axis="fraction",
+            x_G=aggregate.interactions[0].fraction_G,
+            lines=lines,
+        )
+        for (objective, quantity), lines in charts.items()
+    ]
+
+
+def collect_interaction_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
+    """Return each overall share and its bounds by tracker name, as far as they are defined."""
+    numbers = {
+        f"{summary.objective}/{summary.name.title}/interaction_share{suffix}": value
+        for summary in aggregate.interactions
+        for suffix, value in zip(("", "_low", "_high"), summary.overall, strict=False)
+    }
+    return {name: value for name, value in numbers.items() if not np.isnan(value)}
+
+
+def build_interaction_panels(
+    aggregate: CurvesAggregate, plugins: Sequence[str], n_images: int
+) -> dict[str, Panel]:
+    """Build a tracker's tables of the shares by class, and of at most `n_images` examples."""
+    if not aggregate.interactions:
+        return {}
+    gallery = Gallery(aggregate.stored_rows.run, aggregate.names, plugins)
+    class_rows = [
+        {"class": _get_class_formatter(summary, gallery)(target)}
+        | _build_share_row(summary, target, share)
+        for summary in aggregate.interactions
+        for target, share in summary.by_class.items()
+    ]
+    example_rows = list(_iter_example_rows(aggregate, gallery))[:n_images] if n_images else []
+    tables = {"interactions/by_class": class_rows, "interactions/images": example_rows}
+    return {name: Panel("table", rows) for name, rows in tables.items() if rows}
+
+
+def _iter_example_rows(aggregate: CurvesAggregate, gallery: Gallery) -> Iterator[dict[str, Any]]:
+    """Yield the pictures and the share of each example that can still be read."""
+    images = list(dict.fromkeys(list_example_images(aggregate)))
+    rows = aggregate.stored_rows.read_full_rows(images).to_pylist()
+    rows_by_id: dict[tuple[str, ...], dict[str, Any]] = {
+        (row["fingerprint"], row["objective"], row["dataset"], row["shard"], row["key"]): row
+        for row in rows
+    }
+    for summary in aggregate.interactions:
+        for image, share in summary.examples.items():
+            row = rows_by_id[summary.fingerprint, summary.objective, *image]
+            if thumbnails := draw_order_thumbnails(gallery, row):
+                names = {"method": summary.name.title, "objective": summary.objective}
+                yield thumbnails | names | {"key": row["key"], "share": share}
+
+
+def _get_class_formatter(summary: InteractionSummary, gallery: Gallery) -> Callable[[int], str]:
+    """Return the function that names the classes of a summary's model."""
+    return gallery.get_image_reader({"fingerprint": summary.fingerprint}).format_class
+
+
+def _build_share_row(
+    summary: InteractionSummary, target: int | None, share: InteractionShare
+) -> dict[str, Any]:
+    """Return the share of one class, or of all classes, with the names of its group."""
+    return {
+        "title": summary.name.title,
+        "fingerprint": summary.fingerprint,
+        "objective": summary.objective,
+        "target": target,
+        "n": share.n,
+        "gain": share.gain,
+        "share": share.share,
+        "share_low": share.low,
+        "share_high": share.high,
+    }
+
+
+def _describe_chart(summary: InteractionSummary, name: str) -> Mapping[str, Any]:
+    """Return the data that interactions.js draws."""
+    curves = {REAL_CURVE_TITLE: summary.real_curve, OWN_CURVE_TITLE: summary.own_curve}
+    return {
+        "title": summary.name.title,
+        "objective": summary.objective,
+        "quantity": summary.quantity,
+        "description": f"{name}: {summary.text}",
+        "x": summary.fraction_G.round(4).tolist(),
+        "lines": [
+            {"title": title}
+            | {
+                part.removesuffix("_G"): values_G.round(4).tolist()
+                for part, values_G in vars(band).items()
+            }
+            for title, band in curves.items()
+        ],
+    }

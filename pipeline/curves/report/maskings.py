@@ -1,0 +1,93 @@
+"""Present the comparison of methods under several maskings as a table and in sentences."""
+
+import math
+from typing import Any
+
+from ...analysis.report.tables import Table, format_interval
+from ...core.system.counts import format_count
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
+
+USED_MARK = "*"
+
+
+def build_masking_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
+    """Build a table of methods by masking for each comparison, by its file stem."""
+    return {
+        "maskings" if number == 1 else f"maskings_{number}": _build_table(aggregate, comparison)
+        for number, comparison in enumerate(aggregate.masking_comparisons, start=1)
+    }
+
+
+def describe_leads(aggregate: CurvesAggregate) -> list[str]:
+    """Say for each comparison which method is best, and under which maskings its leads hold."""
+    format_title = aggregate.styles.format_title
+    paragraphs = []
+    for comparison in aggregate.masking_comparisons:
+        best, *rivals = comparison.methods
+        rivals_by_outcome: dict[str, list[str]] = {}
+        for rival in rivals:
+            outcome = _describe_lead(comparison, rival)
+            rivals_by_outcome.setdefault(outcome, []).append(format_title(rival.title))
+        context = f" ({comparison.group_label})" if comparison.group_label else ""
+        sentences = [
+            f"{format_title(best.title)} has the best mean under the maskings that no method has "
+            f"used{context}.",
+            *(
+                f"Its lead over {' and '.join(names)} {outcome}."
+                for outcome, names in rivals_by_outcome.items()
+            ),
+        ]
+        paragraphs.append(" ".join(sentences))
+    return paragraphs
+
+
+def _describe_lead(comparison: MaskingComparison, rival: MethodUnderMaskings) -> str:
+    """Return the end of a sentence on the best method's lead over a rival."""
+    if len(rival.behind_under) == len(comparison.maskings):
+        return "holds under every masking"
+    if rival.behind_under:
+        return f"holds only under {' and '.join(rival.behind_under)}"
+    return "is not significant under any single masking"
+
+
+def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> Table:
+    """Build a table with a row for each method and a column for each masking."""
+    records = [_build_record(comparison, method) for method in comparison.methods]
+    rows = [
+        [
+            aggregate.styles.format_title(method.title),
+            *(
+                f"{quality:.3f}{USED_MARK if name in method.used_maskings else ''}"
+                for name, quality in method.quality.items()
+            ),
+            f"{method.unseen_quality:.3f}",
+            format_interval(record, "lead"),
+        ]
+        for method, record in zip(comparison.methods, records, strict=True)
+    ]
+    context = f" ({comparison.group_label})" if comparison.group_label else ""
+    caption = (
+        "Mean of the insertion AUC and of 1 minus the deletion AUC under each masking, on "
+        f"{format_count(comparison.n, 'images')}{context}. A star marks a masking that a method "
+        f"used. The unseen maskings are {' and '.join(comparison.unseen_maskings)}."
+    )
+    headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
+    bold_cells = {(0, len(headings) - 2)}
+    return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
+
+
+def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) -> dict[str, Any]:
+    """Return a method's unformatted values, for the CSV file and for trackers."""
+    lead = method.lead
+    return {
+        "method": method.title,
+        "used_masking": " and ".join(method.used_maskings) or None,
+        **{f"quality/{name}": quality for name, quality in method.quality.items()},
+        "unseen_quality": method.unseen_quality,
+        "lead": lead.mean if lead else math.nan,
+        "lead_low": lead.low if lead else math.nan,
+        "lead_high": lead.high if lead else math.nan,
+        "behind_under_all": len(method.behind_under) == len(comparison.maskings),
+        "n": comparison.n,
+    }

@@ -1,0 +1,216 @@
+"""Build the main evaluation's section of the HTML report.
+
+The section has the best methods with their table and curves, the interactions, and the gallery.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from ...analysis.report import MeanCurve, Section
+from ...analysis.report.gallery import Gallery
+from ...analysis.report.tables import Table
+from ...analysis.report.templates import render_template
+from ...attribution.metrics.direction import is_most_important_first
+from ...core.storage import RunDir
+from ...inference.game import OBJECTIVES
+from ...studies.base import AggregationOptions
+from ...studies.base.titles import LABEL_HEADINGS
+from ..analysis.aggregate import CurvesAggregate, GroupSummary
+from ..analysis.curve_sums import CURVE_COLUMNS
+from .gallery_tiles import build_tiles
+from .interactions import build_interaction_views, list_example_images
+from .maskings import build_masking_tables, describe_leads
+from .tables import (
+    Summary,
+    build_auc_table,
+    build_changes_table,
+    build_confidence_table,
+    build_result_table,
+    build_two_phase_table,
+    format_constant_labels,
+    format_published_sources,
+    group_by_measure,
+)
+
+AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
+
+
+def build_section(
+    run: RunDir,
+    aggregate: CurvesAggregate,
+    options: AggregationOptions,
+    n_gallery_images: int,
+    linked_images: Sequence[tuple[str, ...]] = (),
+) -> Section:
+    """Render the section and collect the data for its charts and its gallery.
+
+    The gallery shows the first images of the run, the examples of interactions, and the
+    `linked_images`, which are the (dataset, shard, key) that other sections link to. Its entries
+    are built when they are iterated.
+    """
+    stored_rows = aggregate.stored_rows
+    summaries = [group.summary for group in aggregate.groups]
+    summaries.sort(key=partial(_get_sort_key, aggregate))
+    n_images = len(np.unique(stored_rows.image_N))
+    examples = list_example_images(aggregate) if n_gallery_images else []
+    first_images = stored_rows.get_first_images(n_gallery_images)
+    images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
+    gallery_rows = stored_rows.read_full_rows(images).drop_columns(["heat"])
+    gallery = Gallery(run, aggregate.names, options.plugins)
+    return Section(
+        html=_render_html(aggregate, summaries, options, n_images, gallery),
+        models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
+        datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
+        run=run,
+        curves=collect_mean_curves(aggregate),
+        methods=_describe_method_styles(aggregate),
+        n_images=n_images,
+        n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
+        gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
+    )
+
+
+def collect_mean_curves(aggregate: CurvesAggregate) -> list[MeanCurve]:
+    """Return the mean curve for each group, subset and quantity, with insertion first.
+
+    The seeds of a pool are replaced by their mean.
+    """
+    pooled_fingerprints = aggregate.pooled_fingerprints
+    groups = [
+        group
+        for group in aggregate.groups
+        if group.summary["fingerprint"] not in pooled_fingerprints
+    ]
+    groups += aggregate.pooled_groups
+    curves = [curve for group in groups for curve in _iter_group_curves(group)]
+    return [curve for objective in OBJECTIVES for curve in curves if curve.objective == objective]
+
+
+def _iter_group_curves(group: GroupSummary) -> Iterator[MeanCurve]:
+    """Yield a group's mean curves, except those without images or with undefined values.
+
+    The curves of the group's subsets are included only if there are at least two subsets.
+    """
+    summary = group.summary
+    n_by_subset = {summary["subset"]: summary["n"], **group.counts}
+    curves_by_subset = {summary["subset"]: group.curves}
+    if len(group.subsets) > 1:  # A single subset would only repeat the curves of the whole group.
+        curves_by_subset |= group.subsets
+    labels = {name: str(summary[name]) for name in LABEL_HEADINGS if summary.get(name) is not None}
+    for subset, bands in curves_by_subset.items():
+        for quantity in CURVE_COLUMNS:
+            band = bands.get(quantity)
+            if not n_by_subset[subset] or band is None or np.isnan(band.mean_G).any():
+                continue
+            yield MeanCurve(
+                name=group.name,
+                labels=labels | {"model": group.name.model},
+                objective=summary["objective"],
+                quantity=quantity,
+                subset=subset,
+                n=n_by_subset[subset],
+                x_G=group.fraction_G,
+                band=band,
+            )
+
+
+def _render_html(
+    aggregate: CurvesAggregate,
+    summaries: Sequence[Summary],
+    options: AggregationOptions,
+    n_images: int,
+    gallery: Gallery,
+) -> Any:
+    """Fill the template section.html. `summaries` are in the order of the AUC table."""
+    auc_table = build_auc_table(summaries)
+    marks = {
+        (verdict.objective, fingerprint): mark
+        for verdict in aggregate.verdicts
+        for fingerprint, mark in verdict.marks.items()
+    }
+    return render_template(
+        Path(__file__).with_name("section.html"),
+        n_images=n_images,
+        subset=options.subset,
+        accuracies=_format_accuracies(aggregate.groups),
+        constant_labels=format_constant_labels(summaries),
+        sufficiency=aggregate.sufficiency,
+        format_title=aggregate.styles.format_title,
+        verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
+        result_tables=[
+            build_result_table(aggregate, summaries_of_measure)
+            for summaries_of_measure in group_by_measure(aggregate).values()
+        ],
+        masking_tables=list(build_masking_tables(aggregate).values()),
+        masking_leads=describe_leads(aggregate),
+        interactions=build_interaction_views(aggregate, gallery),
+        confidence_percent=100 * options.confidence,
+        least_first_titles=_list_least_first_titles(aggregate, summaries),
+        auc_table=auc_table,
+        row_marks=[marks.get((row["objective"], row["fingerprint"]), "") for row in summaries],
+        marked_heading=_get_compared_heading(auc_table, options.quantity),
+        confidence_table=build_confidence_table(aggregate),
+        changes_table=build_changes_table(aggregate),
+        two_phase_table=build_two_phase_table(aggregate),
+        paper_tables=aggregate.paper_tables,
+        published_sources=format_published_sources(summaries),
+    )
+
+
+def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[Any, ...]:
+    """Return the key that sorts a summary into the AUC table.
+
+    Insertion comes first. Within a measure, groups go from best to worst, and failed groups are
+    last.
+    """
+    objective = summary["objective"]
+    signed_value = aggregate.get_sign(summary) * summary["value"]
+    has_failed = math.isnan(signed_value)
+    return objective != "insertion", objective, summary["measure"], has_failed, -signed_value
+
+
+def _get_compared_heading(auc_table: Table, quantity: str) -> str:
+    """Return the heading of the column in which the best method is bold, or an empty string."""
+    if quantity != "value":
+        return AUC_HEADINGS.get(quantity, "")
+    return "value" if "value" in auc_table.heads else AUC_HEADINGS["auc_probability"]
+
+
+def _describe_method_styles(aggregate: CurvesAggregate) -> dict[str, dict[str, str]]:
+    """Return the display name and the colour of each group and each pool of seeds, by title."""
+    styles = aggregate.styles
+    names = [group.name for group in (*aggregate.groups, *aggregate.pooled_groups)]
+    return {
+        name.title: {"name": styles.format_title(name.title), "colour": styles.colours[name.method]}
+        for name in names
+    }
+
+
+def _list_least_first_titles(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> list[str]:
+    """Return the titles of the groups whose curves take the least important players first."""
+    titles = []
+    for summary in summaries:
+        directions = aggregate.directions.get(summary["fingerprint"])
+        if not is_most_important_first(summary["measure"], summary["objective"], directions):
+            titles.append(f"{summary['title']} ({summary['objective']})")
+    return list(dict.fromkeys(titles))
+
+
+def _format_accuracies(groups: Sequence[GroupSummary]) -> list[str]:
+    """Return the top-1 accuracy of each model on each labelled dataset, as a percentage.
+
+    The model and the dataset are named only if there are several such pairs. If several groups
+    share a pair, the first accuracy is used.
+    """
+    needs_prefix = len({(group.name.model, group.summary["dataset"]) for group in groups}) > 1
+    accuracy_by_prefix: dict[str, float] = {}
+    for group in groups:
+        if not math.isnan(group.summary["accuracy"]):
+            prefix = f"{group.name.model} on {group.summary['dataset']}: " if needs_prefix else ""
+            accuracy_by_prefix.setdefault(prefix, group.summary["accuracy"])
+    return [f"{prefix}{100 * accuracy:.1f}%" for prefix, accuracy in accuracy_by_prefix.items()]

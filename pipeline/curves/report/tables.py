@@ -1,0 +1,420 @@
+"""Format the statistics of a run as tables for the terminal, the report and `<out>/tables`.
+
+The headings become the column names of CSV files, which users' scripts may read.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import pyarrow.compute as pc
+
+from ...analysis.report.file_names import slugify_distinctly
+from ...analysis.report.tables import Table, format_image_count, format_interval, format_number
+from ...inference.game import OBJECTIVES
+from ...studies.base.titles import LABEL_HEADINGS, find_varying_labels
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.comparison_groups import GROUP_LABELS
+from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
+from ..analysis.curve_sums import (
+    DEFAULT_MEASURE,
+    HIGHEST_COLUMNS,
+    REMOVAL_COLUMNS,
+)
+from .maskings import build_masking_tables, describe_leads
+
+Summary = Mapping[str, Any]
+"""One row of summary.parquet."""
+
+
+def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
+    """Build every table that is printed and written to `<out>/tables`, by its file stem."""
+    tables = {
+        measure: replace(
+            build_measure_table(summaries), for_paper=build_result_table(aggregate, summaries)
+        )
+        for measure, summaries in group_by_measure(aggregate).items()
+    }
+    optional_tables = {
+        "highest_confidence": build_confidence_table(aggregate),
+        "changes": build_changes_table(aggregate),
+        "comparisons": build_comparison_table(aggregate),
+        "two_phase": build_two_phase_table(aggregate),
+    }
+    tables |= {name: table for name, table in optional_tables.items() if table}
+    tables |= build_masking_tables(aggregate)
+    titles_without_source = (table.title.partition(";")[0] for table in aggregate.paper_tables)
+    names = slugify_distinctly(titles_without_source, taken=tables)
+    return tables | dict(zip(names, aggregate.paper_tables, strict=True))
+
+
+def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
+    """Return the summaries of all groups by the quantity that they measure."""
+    summaries_by_measure: dict[str, list[Summary]] = {}
+    for group in aggregate.groups:
+        summaries_by_measure.setdefault(group.summary["measure"], []).append(group.summary)
+    return summaries_by_measure
+
+
+def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
+    """Format the tables, the best methods and the sources of published numbers as paragraphs."""
+    paragraphs = [table.to_text() for table in tables.values()]
+    if aggregate.verdicts:
+        paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
+    paragraphs += describe_leads(aggregate)
+    if aggregate.interactions:
+        paragraphs.append(
+            "\n".join(f"{summary.name.title}: {summary.text}" for summary in aggregate.interactions)
+        )
+    if sources := format_published_sources([group.summary for group in aggregate.groups]):
+        paragraphs.append(f"published: {sources}")
+    return "\n\n".join(paragraphs)
+
+
+def build_auc_table(summaries: Sequence[Summary]) -> Table:
+    """Build the report's main table, with one row per method and objective.
+
+    Columns for varying labels, other measures and published AUCs appear only if they are needed.
+    """
+    label_columns = find_varying_labels(summaries)
+    shows_measure = any(summary["measure"] != DEFAULT_MEASURE for summary in summaries)
+    shows_published = _has_published_auc(summaries)
+    headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns), "objective"]
+    if shows_measure:
+        headings += ["measure", "value"]
+    headings.append("AUC probability")
+    if shows_published:
+        headings.append("published")
+    headings += ["AUC top-1", "players to flip", "forwards", "device s", "images"]
+
+    rows = []
+    for summary in summaries:
+        labels = [_format_label(summary, column) for column in label_columns]
+        cells = [summary["title"], *labels, summary["objective"]]
+        if shows_measure:
+            cells += [summary["measure"], format_interval(summary, "value")]
+        cells.append(format_interval(summary, "auc_probability"))
+        if shows_published:
+            cells.append(_format_published(summary, "auc_probability"))
+        cells += [
+            format_interval(summary, "auc_top1"),
+            format_number(summary["flip"], ".1f"),
+            format_number(summary["evaluations"], ",.0f"),
+            format_number(summary["seconds"], ".2f"),
+            format_image_count(summary),
+        ]
+        rows.append(cells)
+    return Table(headings, rows)
+
+
+def build_measure_table(summaries: Sequence[Summary]) -> Table:
+    """Build a table with one row per method, and insertion and deletion side by side.
+
+    All summaries must have the same measure. The text splits a cost by objective, and the CSV file
+    has the total.
+    """
+    measure = summaries[0]["measure"]
+    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    published_objectives = {
+        summary["objective"] for summary in summaries if _has_published_auc([summary])
+    }
+    headings = ["method"]
+    for objective in OBJECTIVES:
+        headings.append(f"{objective} {measure_name}")
+        if objective in published_objectives:
+            headings.append("published")
+
+    headings += ["forwards/image", "images"]
+
+    rows = []
+    records = []
+    for by_objective in _pair_objectives(summaries):
+        first = next(iter(by_objective.values()))
+        cells = [first["title"]]
+        for objective in OBJECTIVES:
+            summary = by_objective.get(objective)
+            cells.append(format_interval(summary, "value") if summary else "-")
+            if objective in published_objectives:
+                cells.append(_format_published(summary, "auc_probability") if summary else "-")
+        total_cost = format_number(first["evaluations_total"], ",.0f")
+        rows.append([*cells, _format_split_cost(by_objective), format_image_count(first)])
+        records.append(dict(zip(headings, rows[-1], strict=True)) | {"forwards/image": total_cost})
+    return Table(headings, rows, records=records)
+
+
+def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
+    """Build the table for a paper from summaries of one measure, with the best method first.
+
+    It has display names, the direction of each column and a caption. The best value of each set of
+    comparable methods is bold.
+    """
+    measure = summaries[0]["measure"]
+    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    first_by_objective = {
+        objective: summary
+        for objective in OBJECTIVES
+        for summary in summaries[::-1]
+        if summary["objective"] == objective
+    }
+    published = {summary["objective"] for summary in summaries if _has_published_auc([summary])}
+    headings = ["method"]
+    for objective, summary in first_by_objective.items():
+        arrow = "↑" if aggregate.get_sign(summary) > 0 else "↓"
+        headings += [
+            f"{objective} {measure_name} {arrow}",
+            *["published"] * (objective in published),
+        ]
+
+    rows: list[list[str]] = []
+    bold_cells = set()
+    best_groups = _find_best_groups(aggregate, summaries)
+    for by_objective in rank_methods(aggregate, summaries):
+        first = next(iter(by_objective.values()))
+        cells = [aggregate.styles.format_title(first["title"])]
+        for objective in first_by_objective:
+            summary = by_objective.get(objective, {})
+            if (first["fingerprint"], objective) in best_groups:
+                bold_cells.add((len(rows), len(cells)))
+            cells.append(_format_optional_interval(summary, "value"))
+            if objective in published:
+                cells.append(_format_published(summary, "auc_probability"))
+        cost = format_number(first["evaluations_total"], ",.0f")
+        rows.append([*cells, cost, format_image_count(first)])
+    caption = _format_caption(aggregate, summaries, measure_name)
+    return Table([*headings, "forwards/image", "images"], rows, caption, bold_cells=bold_cells)
+
+
+def rank_methods(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary]
+) -> list[dict[str, Summary]]:
+    """Return each method's summaries by objective, sorted by its result for insertion."""
+
+    def get_sort_key(by_objective: Mapping[str, Summary]) -> tuple[bool, bool, float]:
+        """Put methods without insertion after the others, and failed methods last."""
+        summary = by_objective.get("insertion") or by_objective["deletion"]
+        signed_value = aggregate.get_sign(summary) * summary["value"]
+        return math.isnan(signed_value), "insertion" not in by_objective, -signed_value
+
+    return sorted(_pair_objectives(summaries), key=get_sort_key)
+
+
+def _find_best_groups(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary]
+) -> set[tuple[str, str]]:
+    """Return the fingerprint and objective of the best mean in each set of comparable methods."""
+    rivals_by_labels: dict[tuple[Any, ...], list[Summary]] = {}
+    for summary in summaries:
+        if not math.isnan(summary["value"]):
+            rivals_by_labels.setdefault(tuple(map(summary.get, GROUP_LABELS)), []).append(summary)
+    best_groups = set()
+    for rivals in (rivals for rivals in rivals_by_labels.values() if len(rivals) > 1):
+        values = [aggregate.get_sign(summary) * summary["value"] for summary in rivals]
+        best_groups |= {
+            (summary["fingerprint"], summary["objective"])
+            for summary, value in zip(rivals, values, strict=True)
+            if value == max(values)
+        }
+    return best_groups
+
+
+def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
+    """Return `<heading> <value>` for each label that has the same value in all groups."""
+    return [
+        f"{heading} {summaries[0][label]}"
+        for label, heading in LABEL_HEADINGS.items()
+        if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
+    ]
+
+
+def _format_caption(
+    aggregate: CurvesAggregate, summaries: Sequence[Summary], measure_name: str
+) -> str:
+    """Describe a result table's protocol, its intervals and its cost."""
+    labels = [*format_constant_labels(summaries), f"{summaries[0]['subset']} images"]
+    return (
+        f"Mean {measure_name} with {100 * aggregate.confidence:g}% confidence intervals "
+        f"({', '.join(labels)}). The best mean is bold. The forward passes are those of all "
+        "orders of a method together, without its curves."
+    )
+
+
+def _format_split_cost(by_objective: Mapping[str, Summary]) -> str:
+    """Format the passes of a method's first order, followed by those of a separate second order."""
+    first, *others = by_objective.values()
+    text = format_number(first["evaluations"], ",.0f")
+    if others and first["evaluations_total"] > first["evaluations"]:
+        text += f" (+{others[0]['evaluations']:,.0f} for {others[0]['objective']})"
+    return text
+
+
+def build_confidence_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of the highest confidence within each area budget.
+
+    It is None unless the run explains classes other than the prediction, or only wrong predictions.
+    """
+    summaries = [group.summary for group in aggregate.groups if "highest_100" in group.summary]
+    index = aggregate.stored_rows.rows
+    explains_other_class = pc.any(pc.not_equal(index["target"], index["prediction"])).as_py()
+    has_only_mistakes = any(summary["subset"] == "wrong" for summary in summaries)
+    if not summaries or not (explains_other_class or has_only_mistakes):
+        return None
+    rows = []
+    for summary in summaries:
+        cells = [_format_highest(summary, budget) for budget in AREA_BUDGETS_PERCENT]
+        rows.append([summary["title"], *cells, format_image_count(summary)])
+        if any(f"published_{column}" in summary for column in HIGHEST_COLUMNS):
+            cells = [_format_published(summary, column) for column in HIGHEST_COLUMNS]
+            rows.append([f"{summary['title']}, published", *cells, "-"])
+    headings = ["method", *(f"within {budget} %" for budget in AREA_BUDGETS_PERCENT), "images"]
+    return Table(headings, rows, title="highest confidence within a fraction of the area")
+
+
+def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of how far insertion restores an answer, and how soon deletion changes it.
+
+    The answer is the model output that is explained, such as a class, a box or a mask. The table is
+    None if the run explains only classes.
+    """
+    if not any(settings.get("answer") for settings in aggregate.stored_rows.run.list_settings()):
+        return None
+    rows = []
+    for by_objective in _pair_objectives([group.summary for group in aggregate.groups]):
+        insertion = by_objective.get("insertion", {})
+        deletion = by_objective.get("deletion", {})
+        rows.append(
+            [
+                next(iter(by_objective.values()))["title"],
+                _format_optional_interval(insertion, "highest_100"),
+                *(_format_optional_interval(deletion, column) for column in REMOVAL_COLUMNS),
+                str(deletion.get("n_removed", "-")),
+            ]
+        )
+    small_area_heading = f"{SMALL_AREA_PERCENT} % is enough"
+    headings = ["method", "highest value", "least area removed", small_area_heading, "images"]
+    return Table(headings, rows, title="what changes the answer")
+
+
+def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of paired differences between each method and a reference.
+
+    The reference is the method of the option `against`, or else the best method. The table is None
+    if no methods can be compared.
+    """
+    all_comparisons = aggregate.comparisons.comparisons
+    comparisons = [row for row in all_comparisons if not row["chosen"]] or all_comparisons
+    if not comparisons:
+        return None
+    label_columns = find_varying_labels(comparisons)
+    comparisons_by_group: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}
+    for comparison in comparisons:
+        group_labels = tuple(comparison[label] for label in GROUP_LABELS)
+        comparisons_by_group.setdefault(group_labels, []).append(comparison)
+
+    rows = []
+    for group_comparisons in comparisons_by_group.values():
+        first = group_comparisons[0]
+        labels = [str(first.get(column) or "-") for column in label_columns]
+        labels += [first["objective"], first["measure"]]
+        rows.append([first["against"], *labels, "reference", "-", "-", "-", "-", "-"])
+        rows += [_format_comparison(comparison, labels) for comparison in group_comparisons]
+    headings = ["method", *(LABEL_HEADINGS[column] for column in label_columns)]
+    headings += ["objective", "measure", "verdict", "difference", "better/worse", "dz"]
+    headings += ["more images", "images"]
+    return Table(headings, rows, title="image by image, against the reference")
+
+
+def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
+    """Build the table of the estimates that the options `cheap` and `exact` request, if any."""
+    rows = []
+    for estimate in aggregate.comparisons.two_phase:
+        title = estimate["exact"]
+        if estimate["against"] is not None:
+            title += f" - {estimate['against']}"
+        mean = {
+            "mean": estimate["mean"],
+            "mean_low": estimate["low"],
+            "mean_high": estimate["high"],
+        }
+        rows.append(
+            [
+                title,
+                estimate["cheap"],
+                estimate["objective"],
+                estimate["measure"],
+                format_interval(mean, "mean"),
+                format_interval(estimate, "alone"),
+                str(estimate["n"]),
+                str(estimate["n"] + estimate["others"]),
+            ]
+        )
+    headings = ["exact", "cheap", "objective", "measure", "of all images", "of its own alone"]
+    headings += ["exact on", "images"]
+    return Table(headings, rows, title="two-phase estimate") if rows else None
+
+
+def format_published_sources(summaries: Sequence[Summary]) -> str:
+    """Cite the sources of the published numbers, with their methods if there are several."""
+    titles_by_source: dict[str, list[str]] = {}
+    for summary in summaries:
+        if source := summary.get("published_source"):
+            titles_by_source.setdefault(source, []).append(summary["title"])
+    if len(titles_by_source) <= 1:
+        return next(iter(titles_by_source), "")
+    return "; ".join(
+        f"{source} ({', '.join(dict.fromkeys(titles))})"
+        for source, titles in titles_by_source.items()
+    )
+
+
+def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
+    """Return for each fingerprint its summaries by objective."""
+    by_fingerprint: dict[str, dict[str, Summary]] = {}
+    for summary in summaries:
+        by_fingerprint.setdefault(summary["fingerprint"], {})[summary["objective"]] = summary
+    return list(by_fingerprint.values())
+
+
+def _format_comparison(comparison: Mapping[str, Any], labels: Sequence[str]) -> list[str]:
+    """Return the table cells for one row of comparisons.parquet, including its group's labels."""
+    more_images = comparison["more_images"]
+    return [
+        comparison["method"] + (" (own masking)" if comparison["own_masking"] else ""),
+        *labels,
+        comparison["verdict"],
+        format_interval(comparison, "difference", "+.3f"),
+        f"{comparison['better']}/{comparison['worse']}",
+        format_number(comparison["cohens_dz"], "+.2f"),
+        "-" if more_images is None else f"{more_images:,}",
+        str(comparison["n"]),
+    ]
+
+
+def _format_label(summary: Summary, column: str) -> str:
+    """Format a label, and mark an evaluation masking that equals the search masking as `(own)`."""
+    text = str(summary[column] or "-")
+    if column == "curve_masking" and summary.get("masking") == summary.get("curve_masking"):
+        return f"{text} (own)"
+    return text
+
+
+def _format_highest(summary: Summary, budget: int) -> str:
+    """Format the highest confidence within a budget, with the number of images that missed it."""
+    text = format_interval(summary, f"highest_{budget}")
+    n_missed = summary[f"missed_{budget}"]
+    return f"{text} ({n_missed} missed)" if n_missed else text
+
+
+def _format_optional_interval(summary: Summary, column: str) -> str:
+    """Format a mean with its interval, or return a dash if the summary lacks the column."""
+    return format_interval(summary, column) if column in summary else "-"
+
+
+def _has_published_auc(summaries: Sequence[Summary]) -> bool:
+    """Return whether any of the summaries has a published AUC."""
+    return any("published_auc_probability" in summary for summary in summaries)
+
+
+def _format_published(summary: Summary, column: str) -> str:
+    """Format the published value of a column with four decimals as papers do, or as a dash."""
+    return format_number(summary.get(f"published_{column}", math.nan), ".4f")

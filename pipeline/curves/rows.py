@@ -1,0 +1,61 @@
+"""The schema of the main result table. docs/columns.yaml explains each column."""
+
+import pyarrow as pa
+
+from ..core.storage import RowKind
+
+SCHEMA = pa.schema(
+    [
+        *((name, pa.string()) for name in ("dataset", "shard", "key", "model", "weights")),
+        *((name, pa.string()) for name in ("players", "masking", "curve_masking", "method")),
+        *((name, pa.string()) for name in ("objective", "fingerprint", "order_fingerprint")),
+        ("content", pa.string()),
+        *((name, pa.int32()) for name in ("label", "prediction", "target", "n_players")),
+        ("order", pa.list_(pa.uint16())),
+        ("scores", pa.list_(pa.float32())),
+        ("interaction", pa.list_(pa.float32())),
+        ("pairs", pa.list_(pa.float32())),
+        ("details", pa.string()),
+        ("regions", pa.binary()),
+        ("fraction", pa.list_(pa.float32())),
+        ("probability", pa.list_(pa.float32())),
+        ("log_odds", pa.list_(pa.float32())),
+        ("top1", pa.list_(pa.bool_())),
+        ("auc_probability", pa.float64()),
+        ("auc_top1", pa.float64()),
+        ("flip", pa.int32()),
+        ("evaluations", pa.int64()),
+        ("tokens", pa.int64()),
+        ("seconds", pa.float64()),
+        ("status", pa.string()),
+        ("error", pa.string()),
+        ("heat", pa.binary()),
+        ("judge", pa.string()),
+        ("measure", pa.string()),
+        ("value", pa.float64()),
+        *((name, pa.string()) for name in ("order_model", "order_weights")),
+        ("answer", pa.string()),
+        ("box", pa.list_(pa.float32())),
+        *((name, pa.string()) for name in ("prompt", "reply", "phrase")),
+        ("span", pa.list_(pa.int32())),
+        ("region", pa.binary()),
+        ("ranking_precision", pa.string()),
+        ("own_value", pa.list_(pa.float32())),
+    ]
+)
+CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum evaluate")
+"""The rows of the main evaluation. Each holds one order and the result of its metric."""
+ORDER_COLUMNS = (
+    "n_players",
+    "order",
+    "scores",
+    "interaction",
+    "own_value",
+    "pairs",
+    "details",
+    "evaluations",
+    "tokens",
+    "seconds",
+    "heat",
+)
+"""The columns that come from the method. They are reused when another metric scores the order."""

@@ -1,0 +1,229 @@
+"""Aggregate the rows of the main evaluation. Other packages use this module through `STUDY`."""
+
+from collections.abc import Iterator, Mapping
+from functools import partial
+from typing import Any
+
+import pyarrow as pa
+
+from ..analysis.report.method_styles import STYLES_FILE_STEM
+from ..analysis.statistics import LABEL_COLUMNS, build_typed_table
+from ..attribution.metrics.direction import (
+    get_declared_directions,
+    get_direction_sign,
+    get_measure_name,
+)
+from ..core.components import build_from_settings
+from ..core.components.limits import AUC_COLUMNS
+from ..core.storage import RunDir
+from ..core.system.counts import format_count
+from ..inference.game import OBJECTIVES
+from ..studies.base import AggregationOptions, CellScore, Chart, Study, StudySummary
+from ..studies.base.summary import Panel
+from ..studies.base.work import build_methods
+from .analysis.aggregate import (
+    OBJECTIVE_SPECIFIC_COLUMNS,
+    CurvesAggregate,
+    GroupSummary,
+    aggregate_curves,
+)
+from .analysis.curve_sums import DEFAULT_MEASURE
+from .analysis.paper_tables import PUBLISHED_COLUMNS
+from .report.image_figure import build_tracker_samples
+from .report.interactions import (
+    build_interaction_charts,
+    build_interaction_panels,
+    build_interaction_rows,
+    collect_interaction_numbers,
+)
+from .report.maskings import build_masking_tables, describe_leads
+from .report.section import build_section
+from .report.tables import build_all_tables, format_terminal_text
+from .report.terminal import format_main_result
+from .rows import CURVES
+
+GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
+"""The columns of curves.parquet that describe the group of a mean curve."""
+INTEGER_COLUMNS = ("n", "seeds")
+CHART_QUANTITIES = ("probability", "top1")
+
+
+def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
+    """Compute the statistics of a run, and arrange them for files, the report and trackers."""
+    aggregate = aggregate_curves(run, options)
+    tables = build_all_tables(aggregate)
+    numbers, directions = _collect_tracked_numbers(aggregate)
+    extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
+    extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
+    rows_by_file = vars(aggregate.comparisons) | {"interactions": build_interaction_rows(aggregate)}
+    for name, rows in rows_by_file.items():
+        extra_files[name] = build_typed_table(rows) if rows else None
+    texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
+    texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
+    if leads := describe_leads(aggregate):
+        texts["maskings/leads"] = " ".join(leads)
+    return StudySummary(
+        run=run,
+        name="summary",
+        rows=[group.summary for group in aggregate.groups],
+        terminal_text=format_terminal_text(aggregate, tables),
+        main_result=format_main_result(aggregate),
+        tables=tables,
+        build_section=partial(build_section, run, aggregate, options),
+        build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
+        build_panels=partial(_build_panels, aggregate, options),
+        charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
+        numbers=numbers | collect_interaction_numbers(aggregate),
+        extra_files=extra_files,
+        directions=directions,
+        cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
+        texts=texts,
+        optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
+    )
+
+
+def format_headline(aggregate: CurvesAggregate) -> str:
+    """State how many players are enough for the model's decision, and how many each method needs.
+
+    The line is empty if the run has no insertion curves of the predicted class.
+    """
+    if not aggregate.sufficiency:
+        return ""
+    result = aggregate.sufficiency[0]
+    if not result.n:
+        return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
+    format_title = aggregate.styles.format_title
+    basis = (
+        f"median of {format_count(result.n, 'images')}, in the order of "
+        f"{format_title(result.best.name)}; {result.whole_probability:.2f} for the whole image"
+    )
+    means = ", ".join(
+        f"{format_title(method.name)} {method.players_needed:.1f}" for method in result.methods
+    )
+    headline = f"{result.text} ({basis}); mean number of {result.players_noun} needed: {means}"
+    return f"{headline}. {result.blank_note}" if result.n_blank else headline
+
+
+def is_more_better(
+    settings: Mapping[str, Any], column: str, objective: str | None, method: str | None
+) -> bool | None:
+    """Determine whether higher values of a column are better in the rows of an evaluation.
+
+    Less is better for all columns except `value` and the AUCs. An `objective` or `method` of None
+    selects all of them. The result is None if the direction differs between the objectives.
+    """
+    if column != "value" and not column.startswith("auc_"):
+        return False
+    metric = build_from_settings(settings, "judge")
+    objectives = {
+        method_objective
+        for name, component in build_methods(settings).items()
+        if method in (None, name)
+        for method_objective in component.objectives
+    }
+    if objective is not None:
+        objectives = {str(objective)}
+    measure = get_measure_name(metric)
+    directions = get_declared_directions(metric)
+    signs = {get_direction_sign(measure, name, directions, column) for name in objectives}
+    return signs == {1} if len(signs) == 1 else None
+
+
+def build_curves_table(aggregate: CurvesAggregate) -> pa.Table:
+    """Build the content of curves.parquet.
+
+    Returns:
+        One row per group, subset, quantity and fraction, with the mean and its interval. Pooled
+        seeds are included as further groups. `seeds` is their number, 1 for each single seed of a
+        pool, and null for other methods.
+    """
+    tables = []
+    pooled_fingerprints = aggregate.pooled_fingerprints
+    for group in [*aggregate.groups, *aggregate.pooled_groups]:
+        labels = {column: group.summary.get(column) for column in GROUP_COLUMNS}
+        if labels["seeds"] is None and labels["fingerprint"] in pooled_fingerprints:
+            labels["seeds"] = 1
+        tables.extend(_iter_curve_tables(group, labels))
+    return pa.concat_tables(tables)
+
+
+def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
+    """Build a tracker's charts of mean curves, one for each objective and quantity."""
+    charts = []
+    for objective in OBJECTIVES:
+        groups = [
+            group
+            for group in aggregate.groups
+            if group.summary["objective"] == objective and group.summary["n"]
+        ]
+        if not groups:
+            continue
+        for quantity in CHART_QUANTITIES:
+            chart = Chart(
+                name=objective,
+                quantity=quantity,
+                axis="fraction",
+                x_G=groups[0].fraction_G,
+                lines={group.name.title: group.curves[quantity] for group in groups},
+                legend={
+                    group.name.title: aggregate.styles.format_title(group.name.title)
+                    for group in groups
+                },
+            )
+            charts.append(chart)
+    return charts
+
+
+def _build_panels(
+    aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
+) -> dict[str, Panel]:
+    """Build a tracker's tables of the interactions, and of the methods by masking."""
+    panels = build_interaction_panels(aggregate, options.plugins, n_images)
+    for name, table in build_masking_tables(aggregate).items():
+        panels[f"{name}/quality"] = Panel("table", table.records)
+    return panels
+
+
+def _iter_curve_tables(group: GroupSummary, labels: Mapping[str, Any]) -> Iterator[pa.Table]:
+    """Yield the rows of curves.parquet for each subset and quantity of one group."""
+    curves_by_subset = {group.summary["subset"]: group.curves, **group.subsets}
+    for subset, curves in curves_by_subset.items():
+        for quantity, band in curves.items():
+            columns: dict[str, Any] = {}
+            for name, value in {**labels, "subset": subset, "quantity": quantity}.items():
+                column_type = pa.int64() if name in INTEGER_COLUMNS else pa.string()
+                columns[name] = pa.repeat(pa.scalar(value, column_type), len(band.mean_G))
+            columns["fraction"] = group.fraction_G
+            columns |= {"mean": band.mean_G, "low": band.low_G, "high": band.high_G}
+            yield pa.table(columns)
+
+
+def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, float], dict[str, str]]:
+    """Return each group's means and bounds by tracker name, and `max` or `min` for each mean."""
+    numbers: dict[str, float] = {}
+    directions: dict[str, str] = {}
+    for group in aggregate.groups:
+        summary = group.summary
+        column_by_name = {summary["measure"]: "value"} | {auc: auc for auc in AUC_COLUMNS}
+        for name, column in column_by_name.items():
+            tracker_name = f"{summary['objective']}/{group.name.title}/{name}"
+            for suffix in ("", "_low", "_high"):
+                numbers[tracker_name + suffix] = summary[column + suffix]
+            directions[tracker_name] = "max" if aggregate.get_sign(summary, column) > 0 else "min"
+    return numbers, directions
+
+
+def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellScore:
+    """Return the mean result of a group as a score for comparing the runs of a sweep."""
+    summary = group.summary
+    measure_name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
+    return CellScore(
+        fingerprint=summary["fingerprint"],
+        name=f"{summary['objective']} {measure_name}",
+        value=summary["value"],
+        n=summary["n"],
+        more_is_better=aggregate.get_sign(summary) > 0,
+    )
+
+
+STUDY = Study(kind=CURVES, aggregate=summarize_curves, is_more_better=is_more_better)

@@ -1,0 +1,196 @@
+"""Score the stored orders of one model on another model, without running the methods again.
+
+The explained class is the target that each order was computed for, whatever the scoring model
+predicts. The players are recomputed from the image as the scoring model sees it, unless the stored
+row contains them.
+"""
+
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from ..attribution.methods import (
+    Attribution,
+    Method,
+    MethodCoroutine,
+    ScoringMethod,
+    use_for_all_objectives,
+)
+from ..data.content import ORDER_INPUTS, have_different_inputs
+from ..errors import UsageError
+from ..inference.engine import Task
+from ..inference.game import Game, Objective
+from ..inference.game.session import EngineCoroutine, ImageSession
+from ..inference.players import Players
+from ..models import Model
+from ..studies.base.work import KnownRows, RequestedRows, Row
+from .dry_run import run_dry_run
+from .work import (
+    END_POINT_FORWARDS,
+    CurvesWork,
+    PreparedImage,
+    get_sample_columns,
+    must_store_regions,
+)
+
+CROP_KEYS = ("input_size", "crop_pct", "crop_mode")
+"""The preprocessing settings that determine which part of an image a model sees."""
+GEOMETRY_KEYS = ("interpolation", *CROP_KEYS)
+"""The preprocessing settings that determine a model's input before its normalisation."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlaceholderMethod(ScoringMethod):
+    """Takes the place of a method whose orders are already stored. It needs no forward pass.
+
+    `objectives` and `scored` are copied from the real method.
+    """
+
+    forwards = 0
+    objectives: tuple[Objective, ...]
+    scored: bool = True
+
+    def explain(self, game: Game) -> MethodCoroutine:
+        """Rank the players by index. Only the dry run and `pixel-quorum plan` call this."""
+        yield from ()
+        attribution = Attribution(order=list(range(game.n_players)), evaluations=0)
+        return use_for_all_objectives(attribution, self.objectives)
+
+
+@dataclass(frozen=True, kw_only=True)
+class TransferWork(CurvesWork):
+    """Scores the orders that are stored in `source_run` on `model`.
+
+    No search runs, so `masking` equals `curve_masking`, and `methods` holds `PlaceholderMethod`s.
+    """
+
+    def compute_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Return a coroutine that scores each stored order for the class that it explains.
+
+        An order that is missing or does not fit the image gives a row with the status `failed`.
+        """
+        sample = image.sample
+        rows: list[Row] = []
+        requested_by_target: dict[int, list[tuple[str, Objective]]] = {}
+        for row_id in requested:
+            problem = self._find_problem(*row_id, known.get(row_id), image)
+            if problem:
+                rows += self.build_failed_rows(
+                    sample.shard, sample.key, [row_id], problem, **get_sample_columns(sample)
+                )
+            else:
+                requested_by_target.setdefault(known[row_id]["target"], []).append(row_id)
+
+        for target, row_ids in requested_by_target.items():
+            work = replace(self, target=target)
+            target_rows = yield from work._compute_target_rows(image, row_ids, known)
+            for row in target_rows:
+                if row["status"] == "ok":
+                    row["regions"] = known[row["method"], row["objective"]]["regions"]
+            rows += target_rows
+        return rows
+
+    def check_settings(self) -> None:
+        """Try the metric on a synthetic image, and raise `UsageError` if it cannot work.
+
+        The heatmap method from which players are derived is not tried, because it ran on the other
+        model.
+
+        A metric that runs the method again is always rejected.
+        """
+        if self._metric_repeats:
+            raise UsageError(
+                f"orders={self.source_run}: This metric explains images again, which only the "
+                "model of these orders can do. Set judge to another metric, such as judge=moxi, "
+                "or remove the setting orders."
+            )
+        run_dry_run(
+            self.model,
+            self.blank_regions_HW,
+            maskings={"curve_masking": self.curve_masking},
+            methods=self.methods,
+            judge=self.judge,
+            target=self.target,
+        )
+
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Return the expected number of forward passes for one image, or 0 if it has no orders.
+
+        They are the passes for the whole and the fully hidden image, and those of the metric.
+        """
+        n_orders = sum(row_id in known for row_id in requested)
+        if not n_orders:
+            return 0
+        return END_POINT_FORWARDS + n_orders * self.judge.forwards(self.n_players)
+
+    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
+        """Open a session for timing. Players that only a stored row has are replaced by blanks."""
+        if image.regions_HW is None:
+            image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
+        return (yield from super().open_session(image))
+
+    def _find_problem(
+        self, method_name: str, objective: Objective, stored_row: Row | None, image: PreparedImage
+    ) -> str:
+        """Return the reason why a stored order cannot be scored here, or an empty string."""
+        run = self.source_run
+        if stored_row is None:
+            return (
+                f"The run {run} has no order of {method_name} for {objective} of this image. "
+                "Evaluate the image in that run first."
+            )
+        if have_different_inputs(stored_row["content"], image.sample.content, ORDER_INPUTS):
+            return (
+                f"The run {run} has an order of {method_name} for another image or label with this "
+                "key. Use the same data as that run, or compute its orders again."
+            )
+        if image.regions_HW is None:
+            return (
+                f"The run {run} did not store the heatmap-based players of {method_name}. Compute "
+                "its orders again."
+            )
+        n_players = int(image.regions_HW.max()) + 1
+        if stored_row["n_players"] != n_players:
+            return (
+                f"The method {method_name} ordered {stored_row['n_players']} players in {run}, but "
+                f"here the image has {n_players}. Use the same players and preprocessing."
+            )
+        return ""
+
+
+def check_players_transferable(
+    players: Players, model: Model, source_geometry: Mapping[str, Any], source_run: str
+) -> None:
+    """Raise UsageError unless the players cover the same parts of an image for both models.
+
+    Players that set `alike`, as a grid does, fit any geometry.
+    """
+    if getattr(players, "alike", False):
+        return
+    # Stored players only need the same crop. Recomputed players even depend on the interpolation.
+    for key in CROP_KEYS if must_store_regions(players) else GEOMETRY_KEYS:
+        source_value = _format_setting_value(source_geometry[key])
+        current_value = _format_setting_value(model.preprocessing[key])
+        if source_value != current_value:
+            raise UsageError(
+                f"orders={source_run}: These players depend on the model's input, and {key} is "
+                f"{source_value} there, {current_value} here. "
+                f"Set model.preprocessing.{key}={source_value}."
+            )
+
+
+def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, PlaceholderMethod]:
+    """Replace methods by placeholders, because their orders are read from another run."""
+    return {
+        name: PlaceholderMethod(
+            objectives=tuple(method.objectives), scored=getattr(method, "scored", True)
+        )
+        for name, method in methods.items()
+    }
+
+
+def _format_setting_value(value: Any) -> str:
+    """Format a value as on the command line, so that a tuple equals the list that JSON returns."""
+    return f"[{','.join(map(str, value))}]" if isinstance(value, list | tuple) else str(value)

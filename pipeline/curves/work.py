@@ -1,0 +1,480 @@
+"""The main evaluation of one image, from its bytes to its result rows.
+
+`CurvesWork` performs these steps for every image of a run:
+
+1. `prepare_image` decodes the image and divides it into players. It runs on a reader thread.
+2. `predict_and_select_target` runs the model on the whole image and chooses the class to explain.
+3. `explain_and_score` runs once per method. The method ranks the players, and the metric scores
+   that order, by default with the AUC of an insertion or deletion curve.
+4. `compute_rows`, which drives steps 2 and 3, returns one row per method and objective. An error
+   becomes a row with the status `failed`, so that one image never stops a run.
+
+The steps that need the model are coroutines. They never call the model themselves. They yield
+requests to the engine, which batches the requests of many images and sends the outputs back.
+
+Step 3 is defined in the base class, in `explainer.py`.
+"""
+
+from collections.abc import Container, Mapping
+from dataclasses import dataclass, replace
+from functools import cached_property
+from typing import Any, ClassVar, NamedTuple
+
+import torch
+from torch import Tensor
+
+from ..attribution.methods import Method
+from ..attribution.methods.stored_heatmaps import StoredHeatmaps
+from ..attribution.metrics.direction import get_declared_directions
+from ..core.storage import RowKind
+from ..data import Sample, SampleRef
+from ..data.annotations.frames import has_interpreted_boxes
+from ..data.content import (
+    ANSWER_BOXES_INPUT,
+    METRIC_BOXES_INPUT,
+    PLAYERS_INPUT,
+    add_inputs,
+    keep_own_heatmap,
+)
+from ..inference.answers import attach_question, request_question
+from ..inference.engine import Engine, Task
+from ..inference.game import Game, Objective
+from ..inference.game.session import EngineCoroutine, ImageSession
+from ..inference.masking import Masking
+from ..inference.masking.donors import begin_masking
+from ..inference.masking.token_drop import TokenDrop
+from ..inference.masking.zero import Zero
+from ..inference.players import Players, View, build_blank_view
+from ..inference.players.png import decode_regions, encode_regions
+from ..models.questions import YES_CLASS
+from ..studies.base.work import KnownRows, RequestedRows, Row, Work
+from .dry_run import run_dry_run
+from .explainer import Explainer, OrderResult, has_interactions, restore_order, segment_by_heatmap
+from .rows import CURVES
+
+END_POINT_FORWARDS = 2
+"""Every image takes one forward pass with all players visible and one with all players hidden."""
+VERIFIED_PER_STEP = 3
+"""About this many candidates of a step are verified if a fast copy ranks them."""
+
+
+class PreparedImage(NamedTuple):
+    """An image after all the work that needs no forward pass.
+
+    Attributes:
+        regions_HW: The player of each pixel. It is None if the players are derived from a heatmap,
+            which needs the model.
+        masking_states: The maskings that this image needs, each with the data that it precomputed,
+            such as a blurred copy of the image. The data is None while `regions_HW` is None.
+    """
+
+    sample: Sample
+    view: View
+    regions_HW: Tensor | None
+    masking_states: dict[Masking, Any]
+
+
+@dataclass(frozen=True, kw_only=True)
+class CurvesWork(Explainer, Work):
+    """Computes the rows of the main evaluation, one per image, method and objective.
+
+    Attributes:
+        methods: The explanation methods, by their names in the settings.
+    """
+
+    kind: ClassVar[RowKind] = CURVES
+    has_large_steps: ClassVar[bool] = True
+    added_column: ClassVar[str | None] = "own_value"
+    methods: Mapping[str, Method]
+
+    # The steps for one image, in the order in which they run.
+
+    def read_sample(self, ref: SampleRef) -> Sample:
+        """Read a sample with the additional files that the players, answer and metric need.
+
+        The answer is the model output that is explained, such as a class, a box or a mask.
+        """
+        order_members = _get_members(self.players)
+        if self.target == "label":
+            order_members += _get_members(self.answer)
+        # The metric's files are passed separately because an order does not depend on them. A
+        # corrected bounding box thus does not make a stored order invalid.
+        sample = super().read_sample(ref, order_members, _get_members(self.judge))
+        box_readers = {
+            METRIC_BOXES_INPUT: self.judge,
+            ANSWER_BOXES_INPUT: self.answer if self.target == "label" else None,
+        }
+        for name, component in box_readers.items():
+            box_field = getattr(component, "field", None)
+            if box_field and has_interpreted_boxes(sample, box_field):
+                sample = add_inputs(sample, {name: self._class_names_hash.encode()})
+        heatmaps = {
+            method.input_name: method.read_external_file(sample)
+            for method in self._stored_heatmaps.values()
+        }
+        if heatmaps:
+            sample = add_inputs(replace(sample, members={**sample.members, **heatmaps}), heatmaps)
+        read_external_file = getattr(self.players, "read_external_file", None)
+        external_file = read_external_file(sample) if read_external_file else None
+        if external_file is None:
+            return sample
+        return add_inputs(sample, {PLAYERS_INPUT: external_file})
+
+    def _describe_reading(self) -> list[Any]:
+        """Return the class names, and the stamps of any files of the players and the methods."""
+        stamp_external_files = getattr(self.players, "stamp_external_files", None)
+        return [
+            *super()._describe_reading(),
+            stamp_external_files and stamp_external_files(),
+            *(method.files.compute_stamp() for method in self._stored_heatmaps.values()),
+        ]
+
+    @cached_property
+    def _stored_heatmaps(self) -> dict[str, StoredHeatmaps]:
+        """The methods that read their heatmaps from files, by name."""
+        return {
+            name: method
+            for name, method in self.methods.items()
+            if isinstance(method, StoredHeatmaps)
+        }
+
+    def prepare_image(
+        self, ref: SampleRef, requested: RequestedRows, known: KnownRows
+    ) -> PreparedImage:
+        """Decode an image, divide it into players, and let the maskings precompute their data.
+
+        If the players need a heatmap first and no known row stores them, only the image is decoded.
+        `ValueError` is raised if the sample cannot be read or decoded.
+        """
+        view = self.read_view(ref)
+        assert view.sample is not None
+        needs_masking = any(row_id not in known for row_id in requested)
+        needs_masking |= any(
+            self._lacks_interactions(name, row) for (name, _), row in known.items()
+        )
+        maskings = [self.masking, self.curve_masking] if needs_masking else [self.curve_masking]
+        masking_states: dict[Masking, Any] = dict.fromkeys(maskings)
+
+        regions_HW = self._segment_without_model(view, known)
+        if regions_HW is not None:
+            for masking in masking_states:
+                masking_states[masking] = begin_masking(masking, self.model, view, regions_HW)
+        return PreparedImage(view.sample, view, regions_HW, masking_states)
+
+    def compute_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Return a coroutine that runs each method on an image and returns the scored rows.
+
+        The methods explain the target class, or the `answer` if there is one. An error gives rows
+        with the status `failed`.
+
+        An `answer` is a model output other than a class, such as a detected box or a mask.
+        """
+        if self.answer is None:
+            return (yield from self._compute_target_rows(image, requested, known))
+
+        # An answer such as a box or a phrase is first turned into a yes/no question about the
+        # image. From then on, the model acts as a classifier whose class "yes" is explained.
+        sample = image.sample
+        try:
+            question = yield from request_question(
+                self.answer, image.view.image_CHW, sample, self.target
+            )
+        except Exception as error:
+            sample_columns = get_sample_columns(sample)
+            return self.build_failed_rows(
+                sample.shard, sample.key, requested, error, **sample_columns
+            )
+        computation = self._compute_target_rows(image, requested, known)
+        rows = yield from attach_question(question, computation)
+        return [row | question.columns for row in rows]
+
+    def _compute_target_rows(
+        self, image: PreparedImage, requested: RequestedRows, known: KnownRows
+    ) -> Task:
+        """Select the target, open one game per masking, and compute the rows of every method."""
+        sample = image.sample
+        image_columns = get_sample_columns(sample)
+        try:
+            session = yield from self.predict_and_select_target(image, image_columns)
+            if must_store_regions(self.players):
+                image_columns["regions"] = encode_regions(session.regions_HW)
+            games: dict[Masking, Game] = {}
+            for masking in image.masking_states:
+                games[masking] = yield from session.open_game(masking)
+        except Exception as error:
+            return self.build_failed_rows(
+                sample.shard, sample.key, requested, error, **image_columns
+            )
+
+        rows: list[Row] = []
+        for method_name, objectives in _group_by_method(requested).items():
+            known_orders: dict[Objective, OrderResult] = {
+                objective: self._restore_row(method_name, known[method_name, objective])
+                for objective in objectives
+                if (method_name, objective) in known
+            }
+            results = yield from self.explain_and_score(
+                session, games, self.methods[method_name], objectives, known_orders
+            )
+            rows += [
+                self._build_result_row(sample, method_name, objective, results.get(objective))
+                for objective in objectives
+            ]
+        return [self._keep_own_inputs(row | image_columns) for row in rows]
+
+    def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
+        """Check whether an earlier release has stored a search's order without its own values."""
+        return method_name in self.completed_methods and stored_row["own_value"] is None
+
+    def _restore_row(self, method_name: str, stored_row: Row) -> OrderResult:
+        """Read the order of a stored row, with its curve if the row lacks only interactions."""
+        order = restore_order(stored_row)
+        is_own_row = stored_row["fingerprint"] == self.fingerprints[method_name]
+        if is_own_row and self._lacks_interactions(method_name, stored_row):
+            return order._replace(columns=stored_row)
+        return order
+
+    def _keep_own_inputs(self, row: Row) -> Row:
+        """Remove the heatmaps of other methods from a row's `content`, which it does not use."""
+        if not self._stored_heatmaps:
+            return row
+        method = self._stored_heatmaps.get(row["method"])
+        return row | {"content": keep_own_heatmap(row["content"], method and method.input_name)}
+
+    def predict_and_select_target(
+        self, image: PreparedImage, row: Row
+    ) -> EngineCoroutine[ImageSession]:
+        """Run the model on the whole image, and store its prediction and the target class in `row`.
+
+        `row` is updated in place, so that a failed row still has the prediction. It stays unchanged
+        for an `answer`, such as a box. The returned session has the image's final players.
+
+        Raises:
+            ValueError: If the requested class is missing, ambiguous or not a class of the model.
+        """
+        has_players = image.regions_HW is not None
+        masking_states = image.masking_states if has_players else {}
+        session = ImageSession(
+            self.model, image.view, image.regions_HW, image.sample.key, masking_states
+        )
+        # Nothing is hidden in this forward pass, so any masking gives the same result.
+        masking = next(iter(masking_states), Zero())
+        if self.answer is None:
+            yield from self._classify(session, masking, image.sample, row)
+        else:
+            yield from session.evaluate_full_image(masking, YES_CLASS)
+        if not has_players:
+            session = yield from segment_by_heatmap(session, self.players)
+        return session
+
+    def _classify(
+        self, session: ImageSession, masking: Masking, sample: Sample, row: Row
+    ) -> EngineCoroutine[None]:
+        """Classify the whole image, and write `prediction`, `label` and `target` to `row`.
+
+        `ValueError` is raised if the requested class cannot be determined, for example for lack of
+        a label. `prediction` and `label` are written even then.
+        """
+        requested_class = None
+        label_error = None
+        try:
+            requested_class = self.get_requested_class(sample)
+        except ValueError as error:
+            label_error = error  # It is raised below, after the prediction has been stored.
+        prediction, n_classes = yield from session.evaluate_full_image(masking, requested_class)
+        row["prediction"] = prediction
+        row["label"] = sample.resolve_label(prediction)
+        if label_error is not None:
+            raise label_error
+        row["target"] = self.select_target(requested_class, prediction, n_classes)
+
+    def _segment_without_model(self, view: View, known: KnownRows) -> Tensor | None:
+        """Return the player of each pixel, or None if the players need a heatmap first.
+
+        Players that are stored in a known row take precedence over a new segmentation.
+        """
+        for row in known.values():
+            if row.get("regions"):  # A stored order is only valid for the players that it ranked.
+                return decode_regions(row["regions"])
+        return self.players(view) if self.prior is None else None
+
+    def _build_result_row(
+        self,
+        sample: Sample,
+        method_name: str,
+        objective: Objective,
+        result: OrderResult | Exception | None,
+    ) -> Row:
+        """Turn one result of `explain_and_score` into a row with the status `ok` or `failed`."""
+        if isinstance(result, OrderResult):
+            row = self.build_row(sample.shard, sample.key, method_name, objective)
+            return row | result.columns | {"status": "ok"}
+        if result is None:
+            result = ValueError(
+                f"The method {method_name} returned no order for {objective}. Its `explain` must "
+                "return an order for each of its `objectives`."
+            )
+        (row,) = self.build_failed_rows(
+            sample.shard, sample.key, [(method_name, objective)], result
+        )
+        return row
+
+    # Checks and estimates, which are used before the first image and by `pixel-quorum plan`.
+
+    @cached_property
+    def expected_rows(self) -> list[tuple[str, Objective]]:
+        """Every pair of a method's name and one of its objectives."""
+        return [
+            (name, objective)
+            for name, method in self.methods.items()
+            for objective in method.objectives
+        ]
+
+    @cached_property
+    def completed_methods(self) -> list[str]:
+        """The names of the methods whose rows must have own values and interactions."""
+        return [name for name, method in self.methods.items() if has_interactions(method)]
+
+    @property
+    def metric_directions(self) -> dict[str, bool]:
+        """Whether more is better, by measure name, as far as the metric declares it."""
+        return get_declared_directions(self.judge)
+
+    @property
+    def search_masking(self) -> Masking | None:
+        """The masking of the methods, or None if none of them is a search."""
+        return self.masking if any(method.searches for method in self.methods.values()) else None
+
+    @property
+    def compares_many_candidates(self) -> bool:
+        """Whether any search spends most passes on candidates that a fast copy can rank."""
+        return any(
+            getattr(method, "compares_many_candidates", method.searches)
+            for method in self.methods.values()
+        )
+
+    @cached_property
+    def blank_regions_HW(self) -> Tensor:
+        """The players of a blank image, which stand in for the players of a real image."""
+        view = build_blank_view(self.model.preprocessing)
+        if self.prior is None:  # The players of a plugin need not accept a heatmap argument.
+            return self.players(view)
+        height, width = self.model.input_hw
+        ramp_HW = torch.arange(height * width).view(height, width).float()
+        return self.players(view, ramp_HW)
+
+    @cached_property
+    def n_players(self) -> int:
+        """The number of players of a blank image. For superpixels, real images differ from it."""
+        return int(self.blank_regions_HW.max()) + 1
+
+    def check_settings(self) -> None:
+        """Try the maskings, the methods and the metric on a synthetic image.
+
+        `UsageError` is raised if one of them would fail on every image.
+        """
+        maskings = {"masking": self.masking}
+        if not self.uses_one_masking:
+            maskings["curve_masking"] = self.curve_masking
+        run_dry_run(
+            self.model,
+            self.blank_regions_HW,
+            maskings=maskings,
+            methods=self.methods,
+            judge=self.judge,
+            target=self.target if self.answer is None else "prediction",
+            prior=self.prior,
+        )
+
+    def measure_smallest_request(self) -> tuple[int, int]:
+        """Return the coalitions in an average greedy step, and the tokens of the smallest one.
+
+        Such a step tries half of the players. The tokens are counted with one player visible. With
+        a fast copy, the model itself gets only the few candidates that a step verifies.
+        """
+        view = build_blank_view(self.model.preprocessing)
+        session = ImageSession(self.model, view, self.blank_regions_HW, "")
+        first_player_CN = torch.eye(self.n_players, dtype=torch.bool)[:1]
+        counting = session.count_max_tokens(self.masking, first_player_CN)
+        (n_tokens,) = Engine(self.model).run([counting], in_flight=1)
+        n_coalitions = max(1, self.n_players // 2)
+        # With dropped tokens, the rows are so short that dozens of images are in flight anyway.
+        if self.model.ranking != "fp32" and not isinstance(self.masking, TokenDrop):
+            n_coalitions = min(n_coalitions, VERIFIED_PER_STEP)
+        return n_coalitions, n_tokens
+
+    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+        """Return the expected number of forward passes for the requested rows of one image.
+
+        They are the passes for the whole and the fully hidden image, for any heatmap from which the
+        players are derived, for the methods without a known order, and for the metric.
+        """
+        to_search = [row_id for row_id in requested if row_id not in known]
+        total = END_POINT_FORWARDS
+        if to_search and not self.uses_one_masking:
+            total += 1  # Each masking has its own fully hidden image.
+        needs_players = len(to_search) == len(requested)  # A known row would supply them.
+        if self.prior is not None and needs_players:
+            total += self.prior.most_forwards(1)
+        for name in _group_by_method(to_search):
+            method = self.methods[name]
+            if needs_players and self._is_prior(method):
+                continue
+            count_forwards = getattr(method, "usual_forwards", method.most_forwards)
+            total += count_forwards(self.n_players)
+
+        if self._metric_repeats:
+            return total + sum(map(self.estimate_metric_forwards, _group_by_method(requested)))
+        n_curves = len(requested)
+        if self.uses_one_masking:  # A search has already seen the curve of its own order.
+            n_curves -= sum(self.methods[name].searches for name, _ in to_search)
+        return total + n_curves * self.judge.forwards(self.n_players)
+
+    def estimate_metric_forwards(self, method_name: str) -> int:
+        """Return the forward passes per image that score a method, if no curve can be reused."""
+        method = self.methods[method_name]
+        metric_forwards = self.judge.forwards(self.n_players)
+        if self._metric_repeats:  # The repeated explanations serve all objectives at once.
+            return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
+        return len(method.objectives) * metric_forwards
+
+    @property
+    def _metric_repeats(self) -> int:
+        """The number of additional times that the metric runs a method for each image."""
+        return getattr(self.judge, "explains_again", 0)
+
+    def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
+        """Open a session for timing an image, and run the model only if the players need it."""
+        if image.regions_HW is None:
+            return (yield from self.predict_and_select_target(image, {}))
+        return ImageSession(
+            self.model, image.view, image.regions_HW, image.sample.key, image.masking_states
+        )
+
+
+def must_store_regions(players: Players) -> bool:
+    """Check whether rows must store their players, because the image alone cannot recreate them."""
+    return getattr(players, "prior", None) is not None or getattr(players, "kept", False)
+
+
+def get_sample_columns(sample: Sample) -> Row:
+    """Return the columns that are known as soon as a sample has been read."""
+    return {"label": sample.label, "content": sample.content}
+
+
+def _group_by_method(requested: RequestedRows) -> dict[str, list[Objective]]:
+    """Return the requested objectives of each method, in the order of the request."""
+    objectives_by_method: dict[str, list[Objective]] = {}
+    for method_name, objective in requested:
+        objectives_by_method.setdefault(method_name, []).append(objective)
+    return objectives_by_method
+
+
+def _get_members(component: Any) -> tuple[str, ...]:
+    """Return the extensions of the sample's files that a component reads besides the image.
+
+    The result is empty if the component reads no such file.
+    """
+    return tuple(getattr(component, "members", ()))

@@ -1,0 +1,195 @@
+"""Derive the settings that load a new checkpoint, and make sure that it fits its baseline."""
+
+import json
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pyarrow.compute as pc
+
+from ..core.system.torch_files import find_adapter_directory
+from ..data import build_dataset
+from ..data.classes.class_matching import (
+    expand_class_spellings,
+    load_imagenet_spellings,
+    match_class_names,
+)
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..models import Model
+from ..models.recorded_options import RecordedOptions, format_options
+from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_files
+from ..models.weight_files.weights import split_source
+from ..preflight.label_check import OVERRULING_ADVICE, check_labels
+from ..studies.base.work import fit_class_level, load_configured_model
+from ..studies.base.work.class_matching import match_classes
+from .predictions import Predictions
+
+OTHER_CLASSES_ADVICE = (
+    "Check the classes of its training. If the change is intended, audit this checkpoint and "
+    "promote that run as the new baseline."
+)
+
+
+def override_model(model: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a copy of the baseline's model settings with the overrides that are not None."""
+    changes = {name: value for name, value in overrides.items() if value is not None}
+    if changes.keys() & {"weights", "name"} and "label" in model:
+        changes.setdefault("label", None)  # The baseline's label would misname the new weights.
+    if "weights" in changes and "name" not in changes:
+        weights = str(changes.pop("weights"))
+        changes |= _locate_weights(model, weights)
+    if isinstance(changes.get("preprocessing"), Mapping):
+        changes["preprocessing"] = {**model.get("preprocessing", {}), **changes["preprocessing"]}
+    return dict(model) | changes
+
+
+def match_baseline(
+    settings: Mapping[str, Any],
+    baseline: Predictions,
+    overrides: Mapping[str, Any],
+    label_check: str,
+) -> tuple[dict[str, Any], list[str]]:
+    """Load the model of `settings`, check its classes, and give it the baseline's preprocessing.
+
+    It returns the settings below `model`, and notes on the preprocessing and on the labels.
+    """
+    model_settings = dict(settings["model"])
+    local_settings = localise_model_files(model_settings)
+    given = model_settings.get("preprocessing", {})
+    expected = baseline.provenance["preprocessing"]
+    if overrides.get("weights") and _lacks_image_processor(local_settings):
+        model_settings["preprocessing"] = {**expected, **given}
+    inherited = baseline.provenance.get("recorded_kwargs") if not overrides.get("name") else None
+    if inherited and _is_bare_checkpoint(local_settings.get("weights"), inherited):
+        model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
+        print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
+    model = load_configured_model({**settings, "model": model_settings}, "cpu")
+    if baseline.are_classes:
+        _check_class_count(model, baseline)
+        if "class_names" in baseline.provenance:  # The first releases did not store them.
+            _check_class_names(model, baseline.provenance["class_names"], build_dataset(settings))
+
+    # Settings enter the fingerprints, so only the values that differ are set.
+    own = json.loads(json.dumps(model.preprocessing))
+    kept = {
+        key: value for key, value in expected.items() if key not in given and own.get(key) != value
+    }
+    if kept:
+        model_settings["preprocessing"] = {**given, **kept}
+        model = replace(model, preprocessing=model.preprocessing | kept)
+    checked = {**settings, "model": model_settings, "label_check": label_check}
+    notes = _check_against_labels(checked, model, baseline) if baseline.are_classes else []
+    if not kept:
+        return model_settings, notes
+    values = ", ".join(f"{key}={value} instead of {own.get(key)}" for key, value in kept.items())
+    note = (
+        f"The checkpoint is tested with the baseline's preprocessing: {values}. If it was trained "
+        "with other values, give them as +model.preprocessing.<key>=<value>."
+    )
+    return model_settings, [note, *notes]
+
+
+def _check_against_labels(
+    settings: Mapping[str, Any], model: Model, baseline: Predictions
+) -> list[str]:
+    """Print and return the warnings of the label check, or raise UsageError for another order.
+
+    A better preprocessing does not stop the comparison, because it can also offset the bias of a
+    degraded checkpoint, which must be judged as a regression.
+    """
+    result = check_labels(settings, model, fit_class_level(build_dataset(settings), model))
+    warnings, better = result.report.warnings, result.alternative
+    if better is not None and better.variant is None:
+        warnings = [f"{better.describe()} {OTHER_CLASSES_ADVICE}"]
+        # A baseline that is closer to the lower accuracy has the same order as the checkpoint.
+        midpoint = (better.was_correct_N.mean() + better.is_correct_N.mean()) / 2
+        is_new = baseline.measure_balanced_accuracy() > midpoint
+        if better.is_conclusive and is_new and settings["label_check"] == "stop":
+            raise UsageError(f"model.weights: {warnings[0]} {OVERRULING_ADVICE}")
+    for warning in warnings:
+        print(f"warning: {warning}", flush=True)
+    return warnings
+
+
+def _locate_weights(model: Mapping[str, Any], weights: str) -> dict[str, str]:
+    """Return the settings for new weights. Loaders take a whole saved model as its `name`."""
+    loader, is_remote = model["_target_"].rpartition(".")[2], "://" in weights
+    path = Path(fetch_checkpoint(weights) if is_remote else weights).expanduser()
+    location = weights if is_remote else path
+    if loader != "PredictionTable" and path.suffix.lower() in (".csv", ".tsv", ".parquet"):
+        raise UsageError(
+            f"model.weights={weights}: A table of predictions can only be compared with another. "
+            "Audit the baseline's table first, with model=<table>."
+        )
+    if loader in ("OnnxFile", "SavedProgram", "PredictionTable"):
+        return {"name": weights}
+    if (path / "config.json").is_file() and not find_adapter_directory(str(path)):
+        if loader == "TimmModel":
+            return {"name": f"local-dir:{location}", "weights": "hub"}
+        if loader == "TransformersModel":
+            is_pickled = model.get("weights") == "pickled" and not any(path.glob("*.safetensors"))
+            return {"name": str(location), "weights": "pickled" if is_pickled else "hub"}
+    return {"weights": weights}
+
+
+def _is_bare_checkpoint(weights: str | None, arguments: Collection[str]) -> bool:
+    """Return whether weights are a file that records neither its architecture nor the arguments."""
+    recorded = RecordedOptions.read(weights)
+    is_file = Path(split_source(weights or "")[0]).is_file()
+    own_value = recorded.find_typed([*arguments, "gp", "model_kwargs", "model_args"], object)
+    return is_file and not recorded.name and own_value is None
+
+
+def _lacks_image_processor(model: Mapping[str, Any]) -> bool:
+    """Return whether the model is a folder that transformers has saved without a processor."""
+    if not model["_target_"].endswith(".TransformersModel"):
+        return False
+    folder = Path(model["name"])
+    is_whole = model.get("weights") in ("hub", "pickled") and (folder / "config.json").is_file()
+    return is_whole and not any(folder.glob("*processor_config.json"))
+
+
+def _check_class_count(model: Model, baseline: Predictions) -> None:
+    """Raise UsageError unless the model has as many outputs as the baseline."""
+    names = _expand_names(baseline.provenance.get("class_names"))
+    expected = baseline.provenance.get("n_classes") or len(names)
+    # Earlier releases did not store the count, but their predictions give a lower bound.
+    minimum = 1 + (pc.max(baseline.rows["prediction"]).as_py() or 0)
+    if model.n_classes < minimum or expected not in (0, model.n_classes):
+        raise UsageError(
+            f"model.weights: The checkpoint has {model.n_classes} classes, but the baseline has "
+            f"{expected or f'at least {minimum}'}. {OTHER_CLASSES_ADVICE}"
+        )
+
+
+def _check_class_names(model: Model, stored_names: list[str] | str | None, data: Shards) -> None:
+    """Raise UsageError if an output of the model stands for another class than in the baseline."""
+    if data.class_outputs is not None:  # This setting overrules the names of both checkpoints.
+        return
+    names, expected = list(model.class_names), _expand_names(stored_names)
+    if not all(name.isdecimal() for name in names):
+        expected = expected or data.names() or []
+        matches = match_class_names(expected, expand_class_spellings(names))
+        for index, (name, old_name) in enumerate(zip(names, expected, strict=False)):
+            if old_name.strip() and not old_name.isdecimal() and index not in matches[index]:
+                raise UsageError(
+                    f"model.weights: The checkpoint has other classes than the baseline. Its "
+                    f"output {index} is {name!r} instead of {old_name!r}. {OTHER_CLASSES_ADVICE}"
+                )
+    elif expected and not model.has_imagenet_classes:
+        old_match = match_classes(data, replace(model, class_names=expected))
+        if match_classes(data, model).model_indices != old_match.model_indices:
+            raise UsageError(
+                "model.weights: The checkpoint does not list the baseline's classes, so the labels "
+                "would stand for other outputs. Save it with the class names of the baseline, or "
+                "make a baseline with dataset.class_names=<file> or dataset.class_names=imagenet."
+            )
+
+
+def _expand_names(stored_names: list[str] | str | None) -> Sequence[str]:
+    """Return the class names that a provenance stores, as a list."""
+    if isinstance(stored_names, str):
+        return [spellings[0] for spellings in load_imagenet_spellings()]
+    return stored_names or []

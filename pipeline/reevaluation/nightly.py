@@ -1,0 +1,446 @@
+"""Compare a checkpoint's rows with a baseline, and write the verdict, history and report."""
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+from markupsafe import Markup
+
+from ..analysis.report import Section, page
+from ..analysis.report.gallery import DrawItems
+from ..analysis.report.image_reader import RunImageReader
+from ..analysis.report.metric_tables import render_metric_comparison
+from ..analysis.report.templates import render_template
+from ..analysis.statistics.classifications import Classifications
+from ..analysis.statistics.units import group_images, iter_image_names
+from ..audits.repair.result import REPAIRS_DIRECTORY
+from ..audits.repair.retests import Checkpoint, Reference, read_predictions
+from ..core.storage import RowKind, RowScope, RunDir, Storage
+from ..core.system.counts import format_count
+from ..core.system.credentials import redact_secrets
+from ..curves.comparison.agreement import Agreement, save_comparison, summarize_agreement
+from ..curves.comparison.drift import compute_drift, find_most_drifted_images
+from ..curves.comparison.matching import match_rows
+from ..curves.comparison.page import build_comparison_section
+from ..data.identities import read_identities
+from ..errors import UsageError
+from .accuracy import PredictionCheck, PredictionTests
+from .baselines import Baseline, build_baseline
+from .box_overlap import add_box_overlap
+from .history import (
+    HistoryRecord,
+    add_to_history,
+    build_history_record,
+    plot_trend,
+)
+from .image_groups import (
+    ImageGroups,
+    find_duplicates,
+    load_image_groups,
+    read_inherited_groups,
+    save_image_groups,
+)
+from .predictions import COLUMNS, Predictions, pair_predictions
+from .quantities import collect_quantities
+from .result import NightlyResult, save_untested_verdict
+from .shortcuts import check_shortcuts
+from .verdicts import DecisionRule, Quantity, decide_quantities
+
+MAX_LISTED_IMAGES = 10
+"""The number of most changed images that the verdict names."""
+RUN_NAMES = ("now", "baseline")
+"""The display names of the checkpoint's run and the baseline's run."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NightlyOptions:
+    """The settings of the comparison between a checkpoint and its baseline.
+
+    Attributes:
+        out: The run directory of the checkpoint, which also receives the results.
+        history: The directory of history records.
+        tolerance: The settings below `tolerance`. None skips a kind.
+        counts_labelled_flips: Whether the user has given a tolerance for flips, which then also
+            applies to labelled images.
+        rule: The confidence level and the power of the tests.
+        strict: Whether an inconclusive verdict counts as a failure.
+        top: The fraction of the players that the overlap of two orders considers.
+        box_field: The field of a sample's JSON that holds its boxes, or None to ignore boxes.
+        box_form: The format of a box, "xyxy" or "xywh".
+        gallery: The maximum number of images in the report.
+        plugins: Other packages whose classes the runs' provenance may name.
+        threshold: The checkpoint's decision threshold. None takes that of the baseline.
+    """
+
+    out: str
+    history: str
+    tolerance: Mapping[str, float | None]
+    rule: DecisionRule
+    strict: bool
+    top: float
+    box_field: str | None
+    box_form: str
+    gallery: int
+    plugins: Sequence[str]
+    counts_labelled_flips: bool = False
+    threshold: float | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class NightInputs:
+    """What the tests of the predictions and of the shortcuts need, with any kind of baseline.
+
+    Attributes:
+        before: The baseline's predictions.
+        dataset: The settings below `dataset`, with the present location of the images.
+        reference: The baseline's findings, if it was searched or audited.
+        retest: The checkpoint's outcomes, if the tests of the findings were repeated.
+        notes: Messages about how the checkpoint and the baseline were loaded.
+    """
+
+    before: Predictions
+    dataset: Mapping[str, Any]
+    reference: Reference | None
+    retest: Checkpoint | None
+    notes: Sequence[str]
+
+
+def compare_with_baseline(
+    options: NightlyOptions,
+    baseline: Baseline,
+    fingerprints: Mapping[str, str],
+    kind: RowKind,
+    draw: DrawItems,
+    scope: RowScope | None = None,
+    night: NightInputs | None = None,
+) -> tuple[NightlyResult, bool]:
+    """Test a checkpoint's rows against a baseline, and write all result files and the report.
+
+    Without `scope`, all stored rows with the checkpoint's `fingerprints` are used. Without `night`,
+    only the explanations and the changed predictions are tested. It returns the result, and whether
+    this re-evaluation is new to the history.
+    """
+    run = scope.open(options.out, kind) if scope else RunDir(options.out, kind)
+    runs = (run, RunDir(baseline.run, kind))
+    checkpoint_filter = {"fingerprint": list(fingerprints.values())}
+    baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}
+    pairs = match_rows(
+        *runs, across=["model", "order_model"], where=(checkpoint_filter, baseline_filter)
+    )
+    drift = compute_drift(pairs, options.top)
+    box_notes: list[str] = []
+    if options.box_field is not None and options.tolerance["moved"] is not None:
+        drift, box_notes = add_box_overlap(
+            drift, runs, field=options.box_field, form=options.box_form, plugins=options.plugins
+        )
+    images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
+    most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
+    checkpoint = build_baseline(run, checkpoint_filter, "checkpoint")
+    tolerance, check = options.tolerance, PredictionCheck([], [], [], {})
+    units = None
+    if night and night.before.are_classes:
+        tolerance = {**tolerance, "flips": None}  # The check of the classifier counts them.
+        tests = _build_prediction_tests(options, baseline, night)
+        units = tests.groups.units
+        check = _check_classifier(
+            options,
+            tests,
+            (baseline, checkpoint),
+            night,
+            Predictions.read(run, fingerprints.values()).rows,
+            lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
+        )
+    quantities = [*collect_quantities(drift, tolerance, units), *check.quantities]
+    notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
+    result = NightlyResult(
+        baseline=baseline,
+        checkpoint=checkpoint,
+        verdicts=decide_quantities(quantities, options.rule),
+        images=len(images),
+        strict=options.strict,
+        changed=["/".join(image) for image, _ in most_changed],
+        notes=[*notes, *check.notes],
+        changes=check.changes,
+        metrics=check.metrics,
+    )
+
+    inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
+    history, is_new = _record_result(options, result, inputs, check.quantities)
+    agreements = summarize_agreement(drift, confidence=options.rule.confidence)
+    save_comparison(run, drift, agreements)
+    result.save(run)
+    _write_report(options, runs, result, history, drift, agreements, draw)
+    return result, is_new
+
+
+def compare_with_findings_baseline(
+    options: NightlyOptions, baseline: Baseline, night: NightInputs
+) -> tuple[NightlyResult, bool]:
+    """Do the same as `compare_with_baseline`, for a baseline without curves, such as an audit."""
+    retest = night.retest
+    assert retest is not None
+    rows = read_predictions(options.out, retest)
+    n_images = int(pair_predictions(night.before.rows, rows).is_compared_n.sum())
+    if not n_images:
+        raise UsageError(
+            f"baseline={baseline.name}: The bytes or the labels of all its images have changed, so "
+            "nothing can be compared. Restore the images, or make a new baseline."
+        )
+    checkpoint = Baseline(
+        name="checkpoint",
+        run=options.out,
+        fingerprints={},
+        model=retest.model,
+        weights=retest.weights,
+        images=n_images,
+    )
+    check = _check_classifier(
+        options,
+        _build_prediction_tests(options, baseline, night),
+        (baseline, checkpoint),
+        night,
+        rows,
+        lambda earlier: read_predictions(options.out, earlier),
+    )
+    result = NightlyResult(
+        baseline=baseline,
+        checkpoint=checkpoint,
+        verdicts=decide_quantities(check.quantities, options.rule),
+        images=n_images,
+        strict=options.strict,
+        notes=[*night.notes, *check.notes],
+        changes=check.changes,
+        metrics=check.metrics,
+    )
+    inputs = {"sides": [retest.predictions, baseline.weights], "images": n_images}
+    history, is_new = _record_result(options, result, inputs, check.quantities)
+    result.save(Storage(options.out))
+    _write_page(options, result, [build_verdict_section(result, history)])
+    return result, is_new
+
+
+def _check_classifier(
+    options: NightlyOptions,
+    tests: PredictionTests,
+    sides: tuple[Baseline, Baseline],
+    night: NightInputs,
+    rows: pa.Table,
+    read_earlier: Callable[[Checkpoint], pa.Table],
+) -> PredictionCheck:
+    """Compare the shortcuts, the predictions and the accuracy of a baseline and a checkpoint.
+
+    `rows` has the checkpoint's predictions, and `read_earlier` reads those of an earlier night.
+    """
+    baseline, checkpoint = sides
+    save_image_groups(tests.groups, baseline, checkpoint, tests.thresholds[1])
+    baseline_rows, audit_notes = _apply_audit(night.before.rows, tests.groups)
+    has_same_weights = checkpoint.weights == baseline.weights
+    check = tests.check(
+        pair_predictions(baseline_rows, rows, tests.thresholds),
+        has_same_weights=has_same_weights and len(set(tests.thresholds)) == 1,
+    )
+    check = check._replace(notes=[*check.notes, *audit_notes])
+    tolerance = options.tolerance["shortcuts"]
+    if night.reference is None or night.retest is None or tolerance is None:
+        return check
+
+    def is_healthy(earlier: Checkpoint, target: int) -> bool:
+        """Return whether the checkpoint of an earlier night has kept the baseline's accuracy."""
+        thresholds = (
+            tests.thresholds[0],
+            read_inherited_groups(options.out, earlier.weights).threshold,
+        )
+        pairs = pair_predictions(baseline_rows, read_earlier(earlier), thresholds)
+        return tests.is_healthy(pairs, target, options.rule)
+
+    shortcuts = check_shortcuts(
+        options.out, night.reference, night.retest, tolerance, options.rule.confidence, is_healthy
+    )
+    return check._replace(
+        quantities=shortcuts.quantities + check.quantities, notes=shortcuts.notes + check.notes
+    )
+
+
+def _apply_audit(rows: pa.Table, groups: ImageGroups) -> tuple[pa.Table, list[str]]:
+    """Drop the baseline's rows that its audit has ruled out, and return notes on that audit."""
+    notes = []
+    if groups.problems:
+        notes.append(
+            f"The baseline's audit says that {', and that '.join(groups.problems)}. A pass does "
+            "not show that this has changed."
+        )
+    unfit = set(map(tuple, groups.unfit_images))
+    fit_rows = (
+        rows.filter([name not in unfit for name in iter_image_names(rows)]) if unfit else rows
+    )
+    if not len(fit_rows):
+        return rows, [*notes, "warning: The audit has ruled out all images, yet they are compared."]
+    if n_dropped := len(set(iter_image_names(rows)) & unfit) if unfit else 0:
+        notes.append(
+            f"The accuracy leaves out {format_count(n_dropped, 'images')} that the audit has ruled "
+            "out, such as copies of training images."
+        )
+    return fit_rows, notes
+
+
+def _choose_threshold(
+    options: NightlyOptions, groups: ImageGroups, night: NightInputs
+) -> float | None:
+    """Return the checkpoint's threshold. The biases of a repair for two classes replace any."""
+    if options.threshold or not groups.threshold or not night.retest or not night.reference:
+        return options.threshold or groups.threshold
+    weights = Storage(str(night.retest.settings.get("weights"))).location()
+    repairs = tuple(source.run.location(REPAIRS_DIRECTORY) for source in night.reference.sources)
+    rows = night.before.rows
+    is_multi_label = Classifications.from_rows(rows, np.arange(len(rows))).is_multi_label
+    return None if weights.startswith(repairs) and not is_multi_label else groups.threshold
+
+
+def _build_prediction_tests(
+    options: NightlyOptions, baseline: Baseline, night: NightInputs
+) -> PredictionTests:
+    """Collect the baseline's groups and class names. The units are sought if necessary."""
+    config = night.before.provenance["config"]
+    provenance = {**night.before.provenance, "config": {**config, "dataset": night.dataset}}
+    reader = RunImageReader("baseline", {"baseline": provenance}, options.plugins)
+    groups = load_image_groups(baseline, night.reference.sources if night.reference else ())
+    if groups.duplicates is None:
+        is_wanted = config.get("findings", {}).get("duplicates", True)
+        out = Storage(options.out)
+        groups.duplicates = find_duplicates(out, night.before, reader) if is_wanted else []
+    if groups.subjects is None and not reader.open_error:
+        groups.subjects = group_images(read_identities(reader.data).values)
+    return PredictionTests(
+        groups=groups,
+        thresholds=(groups.threshold, _choose_threshold(options, groups, night)),
+        format_class=reader.format_class,
+        tolerance=options.tolerance,
+        confidence=options.rule.confidence,
+        counts_labelled_flips=options.counts_labelled_flips,
+    )
+
+
+@contextmanager
+def withdraw_previous_verdict(options: NightlyOptions) -> Iterator[None]:
+    """Keep the previous night's verdict from standing for a night that fails or is killed."""
+    run = Storage(options.out)
+
+    def withdraw(reason: str) -> None:
+        """Replace the verdict and the report, if there are any."""
+        if not run.fs.exists(run.path("verdict.json")):
+            return
+        save_untested_verdict(run, reason)
+        html = Markup('<h2>Not tested</h2><p class="error">{}</p>').format(reason)
+        page.write_report(
+            run,
+            [Section(html=html, models=[], datasets=[])],
+            confidence=options.rule.confidence,
+            title="Re-evaluation",
+            name="reevaluation",
+        )
+
+    withdraw("The latest check has not finished.")
+    try:
+        yield
+    except Exception as error:
+        with suppress(OSError):  # The first error is the one to report.
+            withdraw(redact_secrets(str(error) or repr(error)))
+        raise
+
+
+def check_latest_night_was_tested(out: str) -> None:
+    """Raise UsageError if the latest night has no result, so that no other night is promoted."""
+    if reason := Storage(out).read_optional_json("verdict.json", dict).get("error"):
+        raise UsageError(
+            f"out={out}: The latest checkpoint was not tested. Check the checkpoint that you want "
+            f"to promote again, and then promote it. The cause was: {reason}"
+        )
+
+
+def _record_result(
+    options: NightlyOptions,
+    result: NightlyResult,
+    inputs: Mapping[str, Any],
+    quantities: Sequence[Quantity],
+) -> tuple[list[HistoryRecord], bool]:
+    """Add a result to the history, as `add_to_history` does.
+
+    `inputs` identify its rows, and `quantities` are those that depend on more than these rows.
+    """
+    inputs = {**inputs, "tolerance": options.tolerance, "rule": vars(options.rule)}
+    inputs["quantities"] = [[entry.subject, entry.values_n.tolist()] for entry in quantities]
+    now = datetime.now(UTC).isoformat(timespec="seconds")
+    return add_to_history(options.history, build_history_record(inputs, result.to_dict(), now))
+
+
+def _write_report(
+    options: NightlyOptions,
+    runs: tuple[RunDir, RunDir],
+    result: NightlyResult,
+    history: Sequence[HistoryRecord],
+    drift: pa.Table,
+    agreements: Sequence[Agreement],
+    draw: DrawItems,
+) -> None:
+    """Write `report/reevaluation.html` with the verdict, the trend and the most changed images."""
+    comparison_section = build_comparison_section(
+        runs,
+        drift,
+        agreements,
+        names=RUN_NAMES,
+        draw=draw,
+        gallery=options.gallery,
+        plugins=options.plugins,
+    )
+    _write_page(options, result, [build_verdict_section(result, history), comparison_section])
+
+
+def _write_page(options: NightlyOptions, result: NightlyResult, sections: list[Section]) -> None:
+    """Write some sections as `report/reevaluation.html`."""
+    page.write_report(
+        Storage(options.out),
+        sections,
+        confidence=options.rule.confidence,
+        title=f"Re-evaluation against {result.baseline.name}",
+        name="reevaluation",
+    )
+
+
+def select_latest_checkpoint(run: RunDir) -> dict[str, Any]:
+    """Return a row filter for the checkpoint that was re-evaluated last in a directory.
+
+    The filter is empty if `verdict.json` is missing.
+    """
+    path = run.path("verdict.json")
+    if not run.fs.exists(path):
+        return {}
+    content: Any = run.fs.cat_file(path)
+    try:
+        return {"fingerprint": list(json.loads(content)["checkpoint"]["fingerprints"].values())}
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise UsageError(
+            f"The file {path} is not a valid verdict ({error}). Choose the checkpoint with "
+            "+where.model=<name>."
+        ) from None
+
+
+def build_verdict_section(result: NightlyResult, history: Sequence[HistoryRecord]) -> Section:
+    """Render the verdict and the trend over time as a report section."""
+    html = render_template(
+        Path(__file__).with_name("section.html"),
+        verdict=result.verdict,
+        summary=result.format_summary(),
+        changes=result.changes,
+        notes=result.format_notes(),
+        quantities=result.build_table(),
+        metrics=render_metric_comparison(result.metrics),
+        n_records=len(history),
+        trend=plot_trend(history),
+    )
+    return Section(html=html, models=[result.checkpoint.model], datasets=[])

@@ -1,0 +1,170 @@
+"""Pair the predictions of a checkpoint with those of its baseline, image by image."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import NamedTuple, Self
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..analysis.statistics.classifications import NO_CLASS, Classifications
+from ..analysis.statistics.units import ImageName, list_image_names
+from ..audits.findings.image_rows import format_image_ids
+from ..audits.findings.rows import SCORE_COLUMNS
+from ..audits.repair.retests import Checkpoint, Reference, open_retests
+from ..core.storage import RunDir
+from ..core.storage.provenance import Provenance
+from ..data.content import IMAGE_INPUT, have_different_inputs
+
+COLUMNS = ["shard", "key", "content", "label", "prediction"]
+
+Thresholds = tuple[float | None, float | None]
+"""The decision thresholds of a baseline and of a checkpoint. None takes the most probable class."""
+NO_THRESHOLDS: Thresholds = (None, None)
+
+
+class Predictions(NamedTuple):
+    """What one checkpoint has predicted.
+
+    Attributes:
+        rows: At least the `COLUMNS`. An image can have several rows, which agree in these columns.
+        provenance: The metadata of the rows, with the preprocessing and the classes.
+    """
+
+    rows: pa.Table
+    provenance: Provenance
+
+    @classmethod
+    def read(cls, run: RunDir, fingerprints: Collection[str]) -> Self:
+        """Read the label and the prediction of each image from the rows with these fingerprints."""
+        rows = run.read([*COLUMNS, "fingerprint"])
+        rows = rows.filter(pc.field("fingerprint").isin(list(fingerprints)))
+        return cls(rows, run.select_provenance(fingerprints)[-1])
+
+    @classmethod
+    def from_retest(cls, out: str, checkpoint: Checkpoint) -> Self:
+        """Read the predictions of a checkpoint that was retested with them."""
+        return cls.read(open_retests(out), [checkpoint.predictions])
+
+    @classmethod
+    def from_reference(cls, reference: Reference) -> Self:
+        """Read the predictions of a baseline that has no curves."""
+        if reference.checkpoint.predictions:
+            return cls.from_retest(reference.run, reference.checkpoint)
+        rows = reference.read_predictions()
+        fingerprint = rows["fingerprint"][0].as_py()
+        return cls(rows, reference.sources[-1].run.read_provenance(fingerprint))
+
+    def measure_balanced_accuracy(self) -> float:
+        """Return the mean of the accuracies of the classes, or 0 without labels."""
+        rows = self.rows.select(["label", "prediction"]).drop_null()
+        label_n, prediction_n = rows["label"].to_numpy(), rows["prediction"].to_numpy()
+        accuracies = [np.mean(prediction_n[label_n == label] == label) for label in set(label_n)]
+        return float(np.mean(accuracies or [0]))
+
+    @property
+    def are_classes(self) -> bool:
+        """Whether the predictions are classes of whole images, as opposed to boxes or numbers."""
+        config = self.provenance["config"]
+        return not config.get("answer") and config["model"].get("output") != "scalar"
+
+
+@dataclass(frozen=True, kw_only=True)
+class PairedPredictions:
+    """The predictions of two checkpoints for the n images that the baseline has classified.
+
+    Attributes:
+        names: The shard and key of each image.
+        label_n: The labels, or `NO_CLASS`.
+        before_n: The baseline's predictions.
+        now_n: The checkpoint's predictions, or `NO_CLASS` if an image has changed or has failed.
+        was_right_n: Whether the baseline predicts one of the image's labels.
+        is_right_n: Whether the checkpoint does.
+        compared_rows: The rows of the compared images, from the baseline and from the checkpoint.
+        thresholds: The decision thresholds, if any were given and both sides have scores.
+    """
+
+    names: list[ImageName]
+    label_n: np.ndarray
+    before_n: np.ndarray
+    now_n: np.ndarray
+    was_right_n: np.ndarray
+    is_right_n: np.ndarray
+    compared_rows: tuple[pa.Table, pa.Table]
+    thresholds: Thresholds
+
+    @property
+    def is_compared_n(self) -> np.ndarray:
+        """Whether both checkpoints have classified each image."""
+        return self.now_n != NO_CLASS
+
+    @property
+    def is_labelled_n(self) -> np.ndarray:
+        """Whether each image has a label."""
+        return self.label_n != NO_CLASS
+
+
+def pair_predictions(
+    baseline_rows: pa.Table, rows: pa.Table, thresholds: Thresholds = NO_THRESHOLDS
+) -> PairedPredictions:
+    """Match two tables with the `COLUMNS` by the name, the bytes and the label of each image."""
+    if thresholds != NO_THRESHOLDS and all(map(_has_scores, (baseline_rows, rows))):
+        baseline_rows, rows = map(_apply_threshold, (baseline_rows, rows), thresholds)
+    else:
+        thresholds = NO_THRESHOLDS
+    before, now = _keep_one_row_per_image(baseline_rows), _keep_one_row_per_image(rows)
+    positions = pc.index_in(format_image_ids(now), format_image_ids(before).combine_chunks())
+    now, position_m = now.filter(positions.is_valid()), positions.drop_null().to_numpy()
+    contents = zip(now["content"], before["content"].take(position_m), strict=True)
+    is_same_m = np.fromiter(
+        (
+            not have_different_inputs(new.as_py(), old.as_py(), [IMAGE_INPUT])
+            for new, old in contents
+        ),
+        bool,
+    )
+    now, position_m = now.filter(is_same_m), position_m[is_same_m]
+    before_n, old_label_n = (_read_classes(before, name) for name in ("prediction", "label"))
+    now_n, new_label_n = np.full((2, len(before)), NO_CLASS)
+    now_n[position_m] = _read_classes(now, "prediction")
+    new_label_n[position_m] = _read_classes(now, "label")
+    is_compared_n = now_n != NO_CLASS
+    is_right_n = is_compared_n & (now_n == new_label_n)
+    return PairedPredictions(
+        names=list_image_names(before),
+        # Of several labels, a correct row stores the predicted label and a wrong row the first.
+        # Using the wrong row's label puts gains and losses into the same class.
+        label_n=np.where(is_compared_n & ~is_right_n, new_label_n, old_label_n),
+        before_n=before_n,
+        now_n=now_n,
+        was_right_n=before_n == old_label_n,
+        is_right_n=is_right_n,
+        compared_rows=(before.take(position_m), now),
+        thresholds=thresholds,
+    )
+
+
+def _keep_one_row_per_image(rows: pa.Table) -> pa.Table:
+    """Return the label, the prediction and any scores of each classified image, sorted by name."""
+    columns = [name for name in (*COLUMNS, *SCORE_COLUMNS) if name in rows.column_names]
+    rows = rows.select(columns).filter(rows["prediction"].is_valid())
+    rows = rows.sort_by([("shard", "ascending"), ("key", "ascending")])
+    ids = format_image_ids(rows)
+    is_last_n = np.ones(len(rows), bool)
+    is_last_n[:-1] = pc.not_equal(ids[:-1], ids[1:])
+    return rows.filter(is_last_n)
+
+
+def _read_classes(rows: pa.Table, column: str) -> np.ndarray:
+    return rows[column].cast(pa.int64()).fill_null(NO_CLASS).to_numpy()
+
+
+def _has_scores(rows: pa.Table) -> bool:
+    return "class_log_odds" in rows.column_names and not rows["class_log_odds"].null_count
+
+
+def _apply_threshold(rows: pa.Table, threshold: float | None) -> pa.Table:
+    """Replace the predictions of a model with two classes."""
+    decided = Classifications.from_rows(rows, np.arange(len(rows))).apply_threshold(threshold)
+    return rows.drop_columns("prediction").append_column("prediction", [decided.prediction_n])

@@ -1,0 +1,276 @@
+"""The result of one re-evaluation, formatted for the terminal, JSON, Markdown and JUnit."""
+
+import json
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field
+from typing import Any
+from xml.etree import ElementTree
+
+from ..analysis.report.metric_tables import build_metric_comparison
+from ..analysis.report.tables import Table, format_number
+from ..analysis.statistics.class_metrics import MetricRecord
+from ..core.storage import Storage
+from ..core.system.markdown_text import escape_markdown
+from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC
+from .baselines import Baseline
+from .verdicts import (
+    INCONCLUSIVE,
+    PASS,
+    REGRESSION,
+    QuantityVerdict,
+    Verdict,
+    combine_verdicts,
+)
+
+TABLE_HEADERS = (
+    *("quantity", "verdict", "worse by", "interval"),
+    *("tolerance", "images", "images needed"),
+)
+MAX_LISTED_CLASSES = 10
+"""The text for people lists only this many classes. The JSON and JUnit files have all classes."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class NightlyResult:
+    """The verdicts of one checkpoint against a baseline.
+
+    Attributes:
+        baseline: The reference rows.
+        checkpoint: The rows of the checkpoint under test.
+        verdicts: The verdict of each quantity.
+        images: The number of images that both runs contain.
+        strict: Whether an inconclusive verdict counts as a failure.
+        changed: The images that changed most, as `<shard>/<key>`.
+        notes: Messages about rows and images that were left out.
+        changes: Sentences on the accuracy before and now.
+        metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
+    """
+
+    baseline: Baseline
+    checkpoint: Baseline
+    verdicts: Sequence[QuantityVerdict]
+    images: int
+    strict: bool
+    changed: Sequence[str] = ()
+    notes: Sequence[str] = ()
+    changes: Sequence[str] = ()
+    metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
+
+    @property
+    def verdict(self) -> Verdict:
+        """The overall verdict, which is the worst verdict of any quantity."""
+        return combine_verdicts(self.verdicts)
+
+    @property
+    def images_needed(self) -> int | None:
+        """The total number of images that should settle all inconclusive quantities.
+
+        It is None if no quantity is inconclusive, or if a quantity would need too many images.
+        """
+        counts = []
+        for verdict in self.verdicts:
+            if verdict.word != INCONCLUSIVE:
+                continue
+            if verdict.needed is None:
+                return None
+            # An accuracy is measured on a part of the images, which grows in proportion.
+            scale = 1 if verdict.before is None else self.images / verdict.n
+            counts.append(math.ceil(verdict.needed * scale))
+        return max(counts, default=None)
+
+    @property
+    def possible_loss(self) -> float | None:
+        """The largest loss of accuracy that the interval allows, or None if it was not tested."""
+        bounds = (verdict.high for verdict in self.verdicts if verdict.kind == ACCURACY)
+        return next((max(0.0, bound) for bound in bounds if not math.isnan(bound)), None)
+
+    def _select_listed_verdicts(self) -> list[QuantityVerdict]:
+        """Leave out the metrics that pass, and all but the `MAX_LISTED_CLASSES` worst classes."""
+        classes = [verdict for verdict in self.verdicts if verdict.kind == CLASS_ACCURACY]
+        severity = (REGRESSION, INCONCLUSIVE, PASS)
+        classes.sort(key=lambda verdict: (severity.index(verdict.word), -verdict.mean))
+        others = [
+            verdict
+            for verdict in self.verdicts
+            if verdict.kind != CLASS_ACCURACY and (verdict.kind, verdict.word) != (METRIC, PASS)
+        ]
+        return others + classes[:MAX_LISTED_CLASSES]
+
+    def format_notes(self) -> list[str]:
+        """Return the notes, and a sentence on the classes that the table leaves out."""
+        n_classes = sum(verdict.kind == CLASS_ACCURACY for verdict in self.verdicts)
+        if n_classes <= MAX_LISTED_CLASSES:
+            return list(self.notes)
+        listed = f"The {MAX_LISTED_CLASSES} worst of {n_classes} tested classes are listed."
+        return [f"{listed} verdict.json has all classes.", *self.notes]
+
+    def to_text(self) -> str:
+        """Return the output for the terminal, which ends with the accuracy and the verdict."""
+        table = self.build_table().to_text()
+        if self.metrics:
+            table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
+        return "\n".join([table, *self.format_notes(), "", *self.changes, *self.format_summary()])
+
+    def format_summary(self) -> list[str]:
+        """Return a line with the overall verdict, followed by the reasons if it is not a pass."""
+        lines = [
+            f"{self.verdict}: {self.checkpoint.model} ({self.checkpoint.weights}) against "
+            f"{self.baseline.name}, {self.baseline.model} ({self.baseline.weights}), "
+            f"{self.images} images"
+        ]
+        lines += [
+            f"{verdict.title}: {verdict.word}, {verdict.why}"
+            for verdict in self._select_listed_verdicts()
+            if verdict.word != PASS
+        ]
+        if any(verdict.kind == "flips" and verdict.word != PASS for verdict in self.verdicts):
+            lines.append("Flips are changed predictions. tolerance.flips=null allows any number.")
+        if self.verdict != REGRESSION and self.possible_loss and not self._has_same_weights:
+            lines.append(
+                "These images could have missed a loss of accuracy of up to "
+                f"{100 * self.possible_loss:.1f} points."
+            )
+        if self.verdict == INCONCLUSIVE:
+            lines.append(f"warning: The result is inconclusive. {self._format_advice()}")
+        if self.verdict == REGRESSION and self.changed:
+            lines.append(f"changed most: {', '.join(self.changed)}")
+        return lines
+
+    @property
+    def _has_same_weights(self) -> bool:
+        return self.baseline.weights == self.checkpoint.weights
+
+    def _format_advice(self) -> str:
+        """Return how to get a verdict after an inconclusive result."""
+        n_needed = self.images_needed
+        if n_needed is None:
+            return (
+                "More images are unlikely to help. Restore any images that could not be compared, "
+                "or review the settings tolerance.<name> of the inconclusive quantities."
+            )
+        return (
+            f"About {n_needed - self.images} more images are needed, so promote a baseline with "
+            f"at least {n_needed} images."
+        )
+
+    def build_table(self) -> Table:
+        """Return a table with the verdict and the statistics of each quantity."""
+        return Table(TABLE_HEADERS, list(map(_format_cells, self._select_listed_verdicts())))
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the content of `verdict.json`."""
+        return {
+            "verdict": self.verdict,
+            "images": self.images,
+            "needed": self.images_needed,
+            "possible_loss": self.possible_loss,
+            "strict": self.strict,
+            "baseline": vars(self.baseline),
+            "checkpoint": vars(self.checkpoint),
+            "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
+            "changed_most": list(self.changed),
+            "changes": list(self.changes),
+            "notes": list(self.notes),
+            "metrics": dict(self.metrics),
+        }
+
+    def to_markdown(self) -> str:
+        """Return the verdict, the table and the notes as Markdown, for a CI job's summary."""
+        headline, *reasons = self.format_summary()
+        bullets = [
+            f"- {escape_markdown(line)}" for line in (*self.changes, *reasons, *self.format_notes())
+        ]
+        return "\n".join(
+            [f"# {escape_markdown(headline)}", "", self.build_table().to_markdown(), *bullets, ""]
+        )
+
+    def to_junit(self) -> bytes:
+        """Format the result as a JUnit report with one test case for each quantity.
+
+        A regression is a failure. An inconclusive quantity is skipped, or fails if `strict` is set.
+        """
+        outcomes = [verdict.word for verdict in self.verdicts]
+        failing_outcomes = (REGRESSION, INCONCLUSIVE) if self.strict else (REGRESSION,)
+        attributes = {
+            "failures": str(sum(outcome in failing_outcomes for outcome in outcomes)),
+            "skipped": str(0 if self.strict else outcomes.count(INCONCLUSIVE)),
+            "name": f"re-evaluation against {self.baseline.name}",
+            "tests": str(len(outcomes)),
+            "errors": "0",
+        }
+        suite = ElementTree.Element("testsuite", attributes)
+        for verdict in self.verdicts:
+            suite.append(_build_test_case(verdict, has_failed=verdict.word in failing_outcomes))
+        ElementTree.indent(suite)
+        return ElementTree.tostring(suite, encoding="utf-8", xml_declaration=True)
+
+    def save(self, run: Storage) -> None:
+        """Write `verdict.json`, `verdict.xml` (JUnit) and `verdict.md`."""
+        run.write(run.path("verdict.json"), f"{json.dumps(self.to_dict(), indent=1)}\n".encode())
+        run.write(run.path("verdict.xml"), self.to_junit())
+        run.write(run.path("verdict.md"), self.to_markdown().encode())
+
+
+def save_untested_verdict(run: Storage, reason: str) -> None:
+    """Replace the three files of the verdict with files that say why there is no result."""
+    record = {"verdict": INCONCLUSIVE, "error": reason, "quantities": []}
+    suite = ElementTree.Element(
+        "testsuite", name="re-evaluation", tests="1", errors="1", failures="0", skipped="0"
+    )
+    case = ElementTree.SubElement(suite, "testcase", classname="checkpoint", name="checkpoint")
+    ElementTree.SubElement(case, "error", message=reason)
+    run.write(run.path("verdict.json"), f"{json.dumps(record, indent=1)}\n".encode())
+    run.write(run.path("verdict.xml"), ElementTree.tostring(suite, "utf-8", xml_declaration=True))
+    run.write(
+        run.path("verdict.md"),
+        f"# {INCONCLUSIVE}: not tested\n\n{escape_markdown(reason)}\n".encode(),
+    )
+
+
+def verdict_to_dict(verdict: QuantityVerdict) -> dict[str, Any]:
+    """Return the fields of a verdict for JSON, with None in place of NaN."""
+    return {
+        name: None if isinstance(value, float) and math.isnan(value) else value
+        for name, value in asdict(verdict).items()
+    }
+
+
+def _format_cells(verdict: QuantityVerdict) -> list[str]:
+    """Format the table row of one quantity."""
+    if verdict.word != INCONCLUSIVE:
+        images_needed = "-"
+    elif verdict.needed is None:
+        images_needed = "too many"
+    else:
+        images_needed = str(verdict.needed)
+    return [
+        verdict.title,
+        verdict.word,
+        format_number(verdict.mean, "+.4f"),
+        f"[{format_number(verdict.low, '+.4f')}, {format_number(verdict.high, '+.4f')}]",
+        f"{'± ' if verdict.two_sided else ''}{verdict.tolerance:g}",
+        str(verdict.n),
+        images_needed,
+    ]
+
+
+def _build_test_case(verdict: QuantityVerdict, *, has_failed: bool) -> ElementTree.Element:
+    """Build the JUnit `<testcase>` element of one quantity.
+
+    The case is a failure if `has_failed` is set. Otherwise an inconclusive quantity is skipped.
+    """
+    case = ElementTree.Element(
+        "testcase", classname=verdict.kind, name=verdict.subject or verdict.kind
+    )
+    details = (
+        f"worse by {verdict.mean:+.4f} [{verdict.low:+.4f}, {verdict.high:+.4f}], "
+        f"tolerance {verdict.tolerance:g}, {verdict.n} images"
+    )
+    if has_failed:
+        failure = ElementTree.SubElement(case, "failure", message=verdict.why, type=verdict.word)
+        failure.text = details
+    elif verdict.word == INCONCLUSIVE:
+        ElementTree.SubElement(case, "skipped", message=verdict.why)
+    ElementTree.SubElement(case, "system-out").text = details
+    return case

@@ -1,0 +1,212 @@
+"""Each check blocks what is costly, notes what is harmless, and never passes without power."""
+
+import json
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+from scipy.special import logit
+
+from pipeline.analysis.statistics.intervals import Interval
+from pipeline.audits.findings.effects.stress import Stress
+from pipeline.audits.verdict.audited_data import TRAINING_WARNING
+from pipeline.audits.verdict.checks.shortcuts import Marks
+from pipeline.audits.verdict.records import (
+    JSON_PATH,
+    build_json,
+    build_tables,
+    read_verdict_record,
+)
+from pipeline.audits.verdict.sentences import state_headline
+from pipeline.core.storage import Storage
+from tests.audits.verdict.generated_rows import (
+    describe_images,
+    find_copies,
+    judge_rows,
+    list_attributes,
+    predict,
+)
+
+TWO_CLASSES = np.arange(200) % 2
+
+
+def list_severities(verdict, check):
+    return [problem.severity for problem in verdict.checks[check].problems]
+
+
+def test_one_copy_is_a_note_that_leaves_a_good_model_clear():
+    label_n = np.arange(140) % 4
+    verdict = judge_rows(label_n, predict(label_n, np.arange(140) > 1), leaks=find_copies([7]))
+    assert (verdict.decision, list_severities(verdict, "leaks")) == ("clear", ["note"])
+    assert state_headline(verdict).endswith("of 140 images.")
+    assert verdict.assessment.unfit_images == {("toy", "7")}
+
+
+def test_a_leak_that_covers_a_rare_class_blocks():
+    label_n = (np.arange(1000) < 18).astype(int)
+    verdict = judge_rows(label_n, predict(label_n), leaks=find_copies(range(18)))
+    first = verdict.problems[0]
+    assert (verdict.decision, first.check, first.question) == ("blocked", "leaks", "validity")
+    assert "18 of the 18 images of “c1”" in first.text
+
+
+def test_known_subjects_that_the_training_lacks_leave_the_leaks_untested():
+    subjects, leaks = (np.arange(200) // 4).tolist(), find_copies([])
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), subjects=subjects, leaks=leaks)
+    assert verdict.checks["leaks"].status == "not_tested"
+
+
+def test_training_images_block_and_other_doubts_are_risks():
+    decisions = [
+        judge_rows(TWO_CLASSES, predict(TWO_CLASSES), warnings=warnings).decision
+        for warnings in ([TRAINING_WARNING], ["The class order is in doubt."], [])
+    ]
+    assert decisions == ["blocked", "risks", "clear"]
+
+
+@pytest.mark.parametrize(("n_images", "n_right", "n_patients"), [(30, 0, 1), (90, 30, 3)])
+def test_a_low_recall_of_few_patients_is_neither_passed_nor_clear(n_images, n_right, n_patients):
+    index_n = np.arange(n_images + 100)
+    label_n = (index_n < n_images).astype(int)
+    subjects = np.where(label_n, index_n // 30, index_n)
+    logits_nK = predict(label_n, index_n >= n_images - n_right)
+    verdict = judge_rows(label_n, logits_nK, subjects=subjects.tolist())
+    assert verdict.checks["classes"].status == "not_tested" and verdict.decision != "clear"
+    assert f"With {n_patients} independent unit" in verdict.checks["classes"].problems[0].text
+
+
+def test_the_class_with_most_misses_leads_and_bad_luck_among_many_classes_does_not_block():
+    label_n = np.repeat([0, 1, 2], [300, 66, 8])
+    verdict = judge_rows(label_n, predict(label_n, np.arange(374) < 329))
+    assert verdict.problems[0].title == "it mostly misses “c1” and 1 other class"
+
+    label_n, rng = np.arange(1000) % 100, np.random.default_rng(0)
+    verdicts = [judge_rows(label_n, predict(label_n, rng.random(1000) < 0.8)) for _ in range(6)]
+    assert any(list_severities(verdict, "classes") for verdict in verdicts)
+    assert all(verdict.decision != "blocked" for verdict in verdicts)
+
+
+def test_guessing_blocks_and_a_few_images_or_one_class_are_undecided():
+    guessing = judge_rows(TWO_CLASSES, predict(TWO_CLASSES, np.arange(200) % 4 < 2))
+    assert guessing.checks["chance"].status == "failed"
+    for label_n in (np.array([0, 1]), np.zeros(50, int)):
+        assert judge_rows(label_n, predict(label_n, n_classes=2)).decision == "undecided"
+
+
+def test_a_lower_threshold_for_a_rare_class_is_a_trade_off_in_both_directions():
+    rng = np.random.default_rng(0)
+    label_n = (rng.random(4000) < 0.05).astype(int)
+    log_odds_n = 3 * (rng.normal(size=4000) + 3 * label_n - 1.5) + logit(0.05)  # Calibrated.
+    logits_nK = np.column_stack([np.zeros(4000), log_odds_n])
+    verdict = judge_rows(label_n, logits_nK)
+    (gain,) = verdict.thresholds
+    assert gain.accuracy[1] < gain.accuracy[0] and list_severities(verdict, "threshold") == ["note"]
+    assert verdict.bias_forecast[:2] == gain.balanced_accuracy
+    moved = judge_rows(label_n, logits_nK, threshold=gain.threshold)
+    assert moved.accuracy < 0.96 and verdict.decision == moved.decision == "clear"
+
+
+@pytest.mark.parametrize(("n_wrong", "decision"), [(300, "blocked"), (90, "risks"), (0, "clear")])
+@pytest.mark.thorough
+def test_a_scanner_that_mostly_fails_blocks(n_wrong, decision):
+    index_n = np.arange(3000)
+    columns = describe_images(3000, attributes=list_attributes("scanner", index_n // 300))
+    verdict = judge_rows(index_n % 3, predict(index_n % 3, index_n >= n_wrong), columns=columns)
+    assert verdict.decision == decision
+    assert [problem.check for problem in verdict.problems] == ["failure_groups"] * bool(n_wrong)
+
+
+def judge_sizes(label_n, is_large_n):
+    headers = [json.dumps({"width": 512 if x else 64, "height": 64}) for x in is_large_n]
+    return judge_rows(
+        label_n, predict(label_n), columns=describe_images(len(label_n), header=headers)
+    )
+
+
+def test_a_confounder_blocks_only_if_it_can_explain_the_accuracy():
+    assert judge_sizes(TWO_CLASSES, TWO_CLASSES).decision == "blocked"
+    weak = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 44))
+    assert (weak.decision, list_severities(weak, "giveaways")) == ("clear", ["note"])
+
+
+def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():
+    label_n = np.repeat([0, 1, 2], [50, 50, 9])
+    assert judge_sizes(label_n, label_n == 2).checks["giveaways"].status == "not_tested"
+
+
+@pytest.mark.parametrize(("fills_image", "kinds"), [(True, []), (False, ["corners"])])
+def test_corners_that_show_the_same_as_the_centre_are_no_confounder(fills_image, kinds):
+    pixels = np.random.default_rng(0).integers(0, 100, (200, 16, 16, 3), dtype=np.uint8)
+    cells = slice(None, None, 1 if fills_image else 15)
+    pixels[TWO_CLASSES == 1, cells, cells] += 120
+    columns = describe_images(200, thumbnail=[image.tobytes() for image in pixels])
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
+    assert [giveaway.kind for giveaway in verdict.giveaways] == kinds
+
+
+def build_mark(target, loss, n_caused, may_be_object=False):
+    stress = Stress("added", 48, *(Interval(x, x - 0.1, x + 0.1) for x in (0.9 - loss, 0.9, loss)))
+    wording = SimpleNamespace(subject="a stamp", caption="", advice="Remove the stamp.")
+    return SimpleNamespace(
+        **{"id": f"mark-{target}", "target": target, "stress": [stress], "cost": (loss, n_caused)},
+        **{"wording": wording, "stress_example": (), "pictures": [], "impact": None},
+        may_be_object=may_be_object,
+        state=str,
+        describe_cost=str,
+    )
+
+
+@pytest.mark.parametrize(
+    ("costs", "severity", "target"),
+    [
+        ([(0.35, 0)], "risk", 0),
+        ([(0.5, 0)], "blocker", 0),
+        ([(0.5, 0, True)], "risk", 0),
+        ([(0.09, 0), (0.08, 40)], "blocker", 1),
+    ],
+)
+def test_a_shortcut_is_weighed_by_the_most_costly_of_its_classes(costs, severity, target):
+    marks = [build_mark(target, *cost) for target, cost in enumerate(costs)]
+    stored = {"findings": marks, "cues": marks, "manifest": {"evidence": "fingerprint"}}
+    (problem,) = Marks().run(judge_rows(TWO_CLASSES, predict(TWO_CLASSES), stored=stored)).problems
+    assert problem.severity == severity and f"“c{target}”" in problem.title
+
+
+def test_flipped_labels_are_listed_but_a_cluster_that_the_model_misreads_is_not():
+    rng, index_n = np.random.default_rng(0), np.arange(330)
+    cluster_n = np.where(index_n < 300, index_n % 3, 3)
+    seen_n = cluster_n % 3  # The model takes the fourth cluster, which is of class 1, for class 0.
+    label_n = np.where(cluster_n == 3, 1, cluster_n)
+    label_n[:9] = (label_n[:9] + 1) % 3
+    embedding_nD = 5 * np.eye(8)[cluster_n] + rng.normal(size=(330, 8))
+    columns = describe_images(330, embedding=list(embedding_nD.astype(np.float32)))
+    columns["thumbnail"][100] = columns["thumbnail"][101]
+    verdict = judge_rows(label_n, 6 * np.eye(3)[seen_n], columns=columns)
+    copy, *ranked = build_tables(verdict)["label_errors"].records
+    assert copy["evidence"] == "copy" and copy["key"] in ("100", "101")
+    assert sorted(int(record["key"]) for record in ranked) == list(range(9))
+    assert all(x["suggested_label"] == f"c{int(x['key']) % 3}" for x in ranked)
+    assert list_severities(verdict, "labels") == ["risk"]
+
+
+def test_programs_get_the_decision_the_problems_and_the_checks():
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), leaks=find_copies(range(50)))
+    record = json.loads(json.dumps(build_json(verdict)))
+    assert record["decision"] == "blocked" and len(record["unfit_images"]) == 50
+    assert [(x["check"], x["severity"], x["cost"]) for x in record["problems"]] == [
+        ("leaks", "blocker", 0.25)
+    ]
+    assert all(x["reason"] for x in record["checks"].values() if x["status"] == "not_tested")
+    assert record["checks"]["classes"]["status"] == "passed"
+
+
+@pytest.mark.parametrize(
+    ("changes", "is_kept"), [({}, True), ({"weights": None}, True), ({"model": "other"}, False)]
+)
+def test_a_night_gets_the_stored_groups_of_this_model_from_any_release(tmp_path, changes, is_kept):
+    verdict, run = judge_rows(TWO_CLASSES, predict(TWO_CLASSES)), Storage(str(tmp_path))
+    group = {"description": "Dark images", "statement": "Dark images: 5 of 9 are wrong, 56%."}
+    record = build_json(verdict) | {"failure_groups": [group]} | changes
+    stored = {key: value for key, value in record.items() if value is not None}
+    run.write(run.path(JSON_PATH), json.dumps(stored).encode())
+    assert read_verdict_record(run, verdict)["failure_groups"] == [group] * is_kept

@@ -1,0 +1,146 @@
+"""The gate passes only what the intervals show, and a plugin's check reaches every output."""
+
+import csv
+import json
+import re
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+
+from jobs import audit as audit_job
+from pipeline.api.audits import load_audit_result
+from pipeline.audits.verdict.steps import check_gate_settings
+from pipeline.errors import UsageError
+from pipeline.runtime.config.arguments import split_arguments
+from pipeline.runtime.config.sweeps import parse_sweep
+from tests.audits.verdict.generated_rows import (
+    describe_images,
+    find_copies,
+    judge_rows,
+    list_attributes,
+    predict,
+)
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.wandb_files import read_wandb_run
+
+ROOT = Path(__file__).parents[3]
+
+
+def judge(requirements, **setup):
+    """The model has 90% of 600: 80% of class 1, and 70% of the first of three cameras."""
+    index_n = np.arange(600)
+    label_n = index_n % 2
+    columns = describe_images(600, attributes=list_attributes("Camera", index_n // 200))
+    logits_nK = predict(label_n, (index_n >= 120) | (label_n == 0))
+    return judge_rows(label_n, logits_nK, columns=columns, requirements=requirements, **setup)
+
+
+@pytest.mark.parametrize(
+    ("requirements", "status"),
+    [
+        ({}, 0),
+        ({"accuracy": 0.85, "auroc": 0.8}, 0),
+        ({"accuracy": 0.89}, 4),
+        ({"accuracy": 0.89, "f1": 0.95}, 3),
+        ({"classes": {"recall": 0.7}}, 0),
+        ({"classes": {"accuracy": 0.9}}, 3),
+        ({"classes": {"C0": {"recall": 0.9}, 1: {"precision": 0.9}}}, 0),
+        ({"classes": {"cat": {"recall": 0.1}}}, 4),
+        ({"groups": {"camera": {"accuracy": 0.6}}}, 0),
+        ({"groups": {"camera": {"accuracy": 0.85}}}, 3),
+        ({"groups": {"site": {"accuracy": 0.1}}}, 4),
+        ({"groups": {"accuracy": 0.6}}, 3),
+        ({"checks": ["classes", "chance"]}, 0),
+        ({"checks": ["failure_groups"]}, 3),
+        ({"checks": ["leaks"]}, 4),
+    ],
+)
+def test_the_exit_status_follows_the_intervals(requirements, status):
+    assert judge(requirements).assessment.exit_status == status
+
+
+def test_a_missed_requirement_blocks_and_an_open_one_leaves_the_decision_undecided():
+    label_n = np.arange(100) % 2
+    logits_nK = predict(label_n, np.arange(100) >= 10)
+    decisions = [
+        judge_rows(label_n, logits_nK, requirements={"accuracy": minimum}).decision
+        for minimum in (0.8, 0.9, 0.97)
+    ]
+    assert decisions == ["clear", "undecided", "blocked"]
+
+
+def test_leaked_images_never_meet_a_requirement():
+    verdict = judge({"accuracy": 0.5}, leaks=find_copies(range(300, 400)))
+    assert (verdict.assessment.exit_status, verdict.decision) == (4, "blocked")
+
+
+@pytest.mark.parametrize(
+    ("require", "checks", "message"),
+    [
+        ({"acc": 0.9}, [], "require.acc: .* The metrics are accuracy"),
+        ({"classes": {"cat": 0.9}}, [], "require.classes.cat: A requirement must end in a metric"),
+        ({"accuracy": 90}, [], "such as 0.9 for 90%"),
+        ({"checks": ["leak"]}, [], "no check leak. The checks are setup, leaks"),
+        ({}, ["mypkg.unsure.Unsure"], "add the package to plugins"),
+        ({}, ["pipeline.audits.verdict.checks.chance.Chance"], "Another check has the name"),
+    ],
+)
+def test_a_wrong_setting_is_refused(require, checks, message):
+    with pytest.raises(UsageError, match=message):
+        check_gate_settings({"require": require, "checks": checks, "plugins": []})
+
+
+def test_a_check_whose_plugin_is_not_allowed_is_not_tested():
+    verdict = judge({"checks": ["unsure"]}, checks=["mypkg.unsure.Unsure"])
+    assert "plugins" in verdict.checks["plugins"].reason and verdict.assessment.exit_status == 4
+
+
+@pytest.mark.thorough
+def test_the_check_of_the_manual_reaches_every_output(tmp_path, monkeypatch, capsys):
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/extending.md").read_text(), re.DOTALL)
+    (tmp_path / "own_check.py").write_text(next(code for code in blocks if "(Check)" in code))
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    use_inline_workers(monkeypatch)
+    pets.save_pets(Path("root/val"), [{"name": "cat"}, {"name": "dog"}] * 20, with_boxes=False)
+    pets.save_pets(Path("root/train"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False, seed=1)
+    shutil.copy(next(Path("root/val/cat").iterdir()), "root/train/cat/copy.png")
+    for name, scale in (("a.pth", 0.01), ("b.pth", 0.02)):  # Small logits make a model unsure.
+        *_, weight, bias = (state := pets.network().state_dict()).items()
+        torch.save(state | {key: scale * value for key, value in (weight, bias)}, name)
+    plugins = "plugins=[tests,own_check]"
+    settings = ["root", *pets.SETTINGS, plugins, "checks=[own_check.Unsure]", "out=run"]
+    settings += [
+        "findings.concepts=0",
+        "findings.groups=1",
+        "label_check=skip",
+        "evidence.enabled=false",
+    ]
+    settings += ["require.checks=[unsure]", "require.classes.cat.recall=0.5", "tracking=offline"]
+    title = "it is often unsure"
+
+    assert run_job_inline("audit", *settings, "model.weights=a.pth") == 3
+    assert re.search("Failed: [^.]*unsure predictions", " ".join(capsys.readouterr().out.split()))
+    record = json.loads(Path("run/report/verdict.json").read_text())
+    assert record["checks"]["unsure"]["status"] == "failed" and title in record["headline"]
+    assert [entry["status"] for entry in record["requirements"]] == ["met", "failed"]
+    assert title in Path("run/report/index.html").read_text()
+    assert load_audit_result("run").checks["unsure"].problems
+    (folder,) = Path("run").glob("**/wandb/offline-run-*")
+    tracked = read_wandb_run(folder)["state"]["summary"]
+    assert (tracked["verdict/decision"], tracked["verdict/checks/unsure"]) == ("blocked", "failed")
+    assert tracked["verdict/unsure_share"] == 1 and title in tracked["verdict/problems"]
+
+    run_job_inline("reevaluate", "baseline=run", "out=night", "model.weights=b.pth", plugins)
+    night = json.loads(Path("night/verdict.json").read_text())
+    assert title in " ".join(night["notes"]) and night["metrics"]["now"][0]["n"] == 39
+
+    _, sweep = split_arguments(["-m", *settings, "model.weights=a.pth,b.pth"], "audit", "dataset")
+    assert audit_job.run_sweep(parse_sweep(sweep, audit_job.main.settings)) == 3
+    with Path("run/checkpoints.csv").open() as file:
+        rows = list(csv.DictReader(file))
+    assert [("unsure" in x["failed_checks"], x["ship"]) for x in rows] == [(True, "false")] * 2

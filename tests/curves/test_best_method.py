@@ -1,0 +1,148 @@
+"""The statement of the best method: its lead, its certainty, and the methods that tie with it."""
+
+import numpy as np
+import pytest
+
+from pipeline.curves.analysis import best_method
+from pipeline.curves.analysis.aggregate import aggregate_curves
+from pipeline.studies.base import registry
+from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+
+RANDOM = "pipeline.methods.random.Random"
+SETTINGS = {"subset": "all", "grid": 5, "resamples": 500, "confidence": 0.95, "seed": 0}
+
+
+def write_run(tmp_path, aucs: dict[str, list[float | None]], objective: str = "insertion"):
+    """Write one row for each method and AUC. An AUC of None gives a failed row."""
+    parts = []
+    for method, values in aucs.items():
+        rows = [
+            make_curve_row(f"{i:03}", method, method, objective=objective, auc_probability=auc)
+            | ({} if auc is not None else {"status": "failed", "error": "no"})
+            for i, auc in enumerate(values)
+        ]
+        method_config = (
+            {"_target_": RANDOM} if method == "random" else {"_target_": "pipeline.x.Moxi"}
+        )
+        parts.append((rows, make_provenance(method, method, methods={method: method_config})))
+    return write_parts(tmp_path / "run", *parts)
+
+
+def find_best_methods(run, **options) -> list[best_method.BestMethod]:
+    aggregate = aggregate_curves(run, registry.AggregationOptions(**SETTINGS | options))
+    return best_method.find_best_methods(aggregate.comparisons)
+
+
+def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
+    spread = np.linspace(0.1, 0.9, 20)
+    run = write_run(tmp_path, {"a": list(spread), "b": list(spread - 0.02), "c": list(spread / 2)})
+    (best,) = find_best_methods(run)
+    assert (best.title, best.n, best.tied_rivals) == (
+        "a",
+        20,
+        [],
+    )
+    assert best.probability_best >= 0.999
+    nearest, far = best.rivals
+    assert nearest.title == "b" and nearest.n_worse == far.n_worse == 20
+    assert (nearest.low, nearest.difference, nearest.high) == pytest.approx((0.02,) * 3)
+    assert best.marks == {"a": "best"}
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    html = study.build_section(0).html
+    assert "<b>a</b> is better than b and c" in html and "0.020 [0.020, 0.020]" in html
+    assert html.count('<tr class="best"><td') == 1 and "≈</span>" not in html
+
+
+def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
+    rng = np.random.default_rng(0)
+    noise = rng.normal(0, 0.1, (2, 30))
+    run = write_run(tmp_path, {"a": list(0.5 + noise[0]), "b": list(0.5 + noise[1])})
+    (best,) = find_best_methods(run)
+    (rival,) = best.tied_rivals
+    assert rival.low <= 0 <= rival.high and best.marks[rival.title] == "tie"
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    html = study.build_section(0).html
+    assert "cannot be told apart from" in html and html.count("≈</span>") == 1
+    assert (
+        f"About {best_method.round_to_two_digits(rival.more_images):,} more images would settle it."
+        in html
+    )
+
+
+def test_too_few_images_promise_no_number_that_would_settle_it(tmp_path):
+    (best,) = find_best_methods(write_run(tmp_path, {"a": [0.8, 0.7, 0.9], "b": [0.3, 0.4, 0.2]}))
+    assert "3 images are too few" in best.text and "settle" not in best.text
+
+
+def test_win_over_control_is_reported_when_methods_tie(tmp_path):
+    """Three equally good methods are far ahead of a random order on eight images."""
+    rng = np.random.default_rng(1)
+    aucs = {m: list(0.85 + rng.normal(0, 0.03, 8)) for m in ("moxi", "fast", "gradcam")}
+    run = write_run(tmp_path, aucs | {"random": list(0.4 + rng.normal(0, 0.2, 8))})
+    (best,) = find_best_methods(run)
+    assert "is better than random, but cannot be told apart from" in best.outcome
+
+
+def test_lowest_deletion_auc_is_best(tmp_path):
+    (best,) = find_best_methods(write_run(tmp_path, {"a": [0.5] * 4, "b": [0.2] * 4}, "deletion"))
+    assert best.title == "b" and best.rivals[0].difference == pytest.approx(0.3)
+
+
+def test_methods_are_compared_on_the_images_that_both_have(tmp_path):
+    (best,) = find_best_methods(write_run(tmp_path, {"a": [0.4] * 4, "b": [0.1, 0.1, 0.1, None]}))
+    assert best.n == best.rivals[0].n == 3 and best.mean == pytest.approx(0.4)
+
+
+def test_report_and_table_agree_for_any_reference(tmp_path):
+    rng = np.random.default_rng(1)
+    aucs = {m: list(rng.normal(0.5 - 0.02 * i, 0.1, 9)) for i, m in enumerate("abc")}
+    run = write_run(tmp_path, aucs)
+    (best,) = find_best_methods(run)
+    assert (best,) == tuple(find_best_methods(run, against="c"))
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    html, rival = study.build_section(0).html, best.rivals[0]
+    assert f"{rival.difference:.3f} [{rival.low:.3f}, {rival.high:.3f}]" in html
+    bounds = sorted((-rival.low, -rival.high))
+    assert f"{-rival.difference:+.3f} [{bounds[0]:+.3f}, {bounds[1]:+.3f}]" in study.terminal_text
+
+
+def test_single_method_has_no_verdict(tmp_path):
+    run = write_run(tmp_path, {"a": [0.5, 0.6]})
+    assert find_best_methods(run) == []
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    assert "Best method" not in study.build_section(0).html
+
+
+def test_equal_means_are_reported_without_a_lead(tmp_path):
+    run = write_run(tmp_path, {"a": [1.0] * 8, "b": [1.0] * 8, "c": [0.5] * 8})
+    (best,) = find_best_methods(run)
+    assert best.text == "insertion, 8 images: a is no better than b on these images"
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    assert "the next best" not in study.build_section(0).html
+    assert "-0.000" not in study.terminal_text
+
+
+def test_method_that_always_fails_does_not_block_the_verdict(tmp_path):
+    run = write_run(tmp_path, {"a": [0.5] * 8, "b": [0.4] * 8, "c": [None] * 8})
+    (best,) = find_best_methods(run)
+    assert (best.title, best.outcome, best.n) == ("a", "is better than b", 8)
+
+
+def test_interval_of_a_proportion_is_clipped_at_one(tmp_path):
+    hits = [1.0] * 7 + [0.0]
+    rows = [
+        make_curve_row(f"{i}", "a", "a", measure="pointing", value=hit, auc_probability=None)
+        for i, hit in enumerate(hits)
+    ]
+    run = write_parts(tmp_path / "run", (rows, make_provenance("a", "a")))
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    assert 0 < study.rows[0]["value_low"] < 0.875 and study.rows[0]["value_high"] == 1
+
+
+def test_tiny_significant_difference_gets_enough_decimals(tmp_path):
+    spread = np.linspace(0.1, 0.9, 20)
+    run = write_run(tmp_path, {"a": list(spread), "b": list(spread - 2e-5)})
+    (best,) = find_best_methods(run)
+    assert best.text.endswith(
+        "a is better than b; ahead of b, the next best, by 0.00002 [0.00002, 0.00002]"
+    )

@@ -1,0 +1,166 @@
+"""The gallery's tiles: the heatmaps and regions of an order, and which tiles include them."""
+
+import numpy as np
+import pytest
+from PIL import Image
+
+from pipeline.curves.report.gallery_tiles import compute_value_heatmap, find_best_prefix
+from pipeline.studies.base import registry
+from tests.support.files import encode, write_tar
+from tests.support.report_data import decode_numbers, list_items
+from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
+
+SUBSET = {
+    "_target_": "pipeline.methods.subset.Subset",
+    "score": {"_target_": "pipeline.scores.target.Target"},
+    "search": {"_target_": "pipeline.searches.greedy.Greedy"},
+}
+SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
+
+
+@pytest.fixture
+def build_tiles(tmp_path):
+    """A function that stores rows of one image and returns their gallery tiles."""
+
+    def build(*rows: dict, method_config: dict = SUBSET) -> list[dict]:
+        noise = np.random.default_rng(0).integers(0, 255, (8, 8, 3), dtype=np.uint8)
+        write_tar(tmp_path / "s.tar", {"a.png": encode(Image.fromarray(noise), "PNG")})
+        data = {
+            "_target_": "pipeline.data.shards.Shards",
+            "name": "toy",
+            "shards": f"{tmp_path}/s.tar",
+            "class_names": "imagenet",
+        }
+        parts = []
+        for fingerprint in dict.fromkeys(row["fingerprint"] for row in rows):
+            metadata = make_provenance(
+                fingerprint, "search", dataset=data, methods={"search": method_config}
+            )
+            part_rows = [row for row in rows if row["fingerprint"] == fingerprint]
+            parts.append((part_rows, metadata | {"preprocessing": PREPROCESSING}))
+        run = write_parts(tmp_path / "run", *parts)
+        (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+        return list_items(study.build_section(1))
+
+    return build
+
+
+def list_regions(tiles: list[dict]) -> list[dict]:
+    """Return the best region of each tile that has one."""
+    return [tile["region"] for tile in tiles if tile["region"]]
+
+
+def test_order_shared_by_both_objectives_has_one_heatmap_and_region(build_tiles):
+    rows = [
+        make_curve_row("a", "f", "search", objective=objective)
+        for objective in ("insertion", "deletion")
+    ]
+    tiles = build_tiles(*rows)
+    assert [tile["objective"] for tile in tiles] == ["insertion", "deletion"]
+    assert [tile["values"] is not None for tile in tiles] == [True, False]
+    assert len(list_regions(tiles)) == 1
+    assert tiles[0]["both"]
+    assert not list_regions(tiles)[0]["cured"]
+
+
+def test_different_orders_each_have_a_heatmap(build_tiles):
+    orders = {"insertion": [0, 1, 2, 3], "deletion": [3, 1, 2, 0]}
+    rows = [
+        make_curve_row("a", "f", "search", objective=objective, order=order)
+        for objective, order in orders.items()
+    ]
+    tiles = build_tiles(*rows)
+    assert all(tile["values"] for tile in tiles)
+    assert [decode_numbers(tile["order"]).tolist() for tile in tiles] == list(orders.values())
+
+
+def test_heatmap_and_region_come_from_the_search_masking(build_tiles):
+    row = make_curve_row("a", "f", "search", order_fingerprint="o", probability=[0, 1, 0, 0, 0.5])
+    blur_columns = {"fingerprint": "e", "curve_masking": "blur", "probability": [0, 0, 0, 0, 1]}
+    tiles = build_tiles(row | blur_columns, row)
+    assert sum(tile["values"] is not None for tile in tiles) == 1
+    (region,) = list_regions(tiles)
+    assert region["caption"] == "25% of the pixels: probability 1.000, 0.500 for the whole image"
+
+
+@pytest.mark.parametrize(
+    "class_path", ["pipeline.methods.random.Random", "pipeline.methods.gone.Gone"]
+)
+def test_tile_without_a_search_has_no_values_or_region(build_tiles, class_path):
+    (tile,) = build_tiles(
+        make_curve_row("a", "f", "search"), method_config={"_target_": class_path}
+    )
+    assert tile["objective"] == "insertion" and tile["values"] is tile["region"] is None
+
+
+def test_encoded_curve_matches_its_row(build_tiles):
+    row = make_curve_row("a", "f", "search", log_odds=[-400.0, -1.25, 0.0, 1.25, 400.0])
+    (tile,) = build_tiles(row)
+    assert decode_numbers(tile["fraction"]) / 65535 == pytest.approx(row["fraction"], abs=1e-5)
+    assert decode_numbers(tile["probability"]) / 65535 == pytest.approx(
+        row["probability"], abs=1e-5
+    )
+    odds = decode_numbers(tile["log_odds"], "<i2") / 100
+    assert odds.tolist() == [-327.67, -1.25, 0.0, 1.25, 327.67]
+    assert tile["top1"] == "00111" and tile["n"] == 4 and tile["flip"] == 2
+
+
+def test_region_that_corrects_a_mistake_is_captioned(build_tiles):
+    row = make_curve_row("a", "f", "search", prediction=971, target=892, label=892)
+    row |= {"probability": [0.0, 0.4, 0.5, 0.6, 0.1], "top1": [False, True, True, False, False]}
+    (region,) = list_regions(build_tiles(row))
+    assert region["cured"] and region["k"] == 2
+    caption = "without the dark regions (50% of the pixels) the prediction is wall clock (892)"
+    assert region["caption"] == f"{caption}: probability 0.500, 0.100 for the whole image"
+
+
+def test_uncorrected_mistake_shows_the_most_probable_region(build_tiles):
+    row = make_curve_row("a", "f", "search", prediction=971, target=892, top1=[False] * 5)
+    (region,) = list_regions(build_tiles(row | {"probability": [0.0, 0.4, 0.5, 0.6, 0.1]}))
+    assert not region["cured"] and region["k"] == 3
+    caption = "75% of the pixels, but the target is never the prediction: "
+    caption += "probability 0.600, 0.100 for the whole image"
+    assert region["caption"] == caption
+
+
+def test_pair_interactions_are_scaled_by_the_largest(build_tiles):
+    (tile,) = build_tiles(make_curve_row("a", "f", "search", pairs=[0.0, -2.0, 2.0, 1.0, 0.0, 0.0]))
+    assert tile["pairs"]["largest"] == 2.0
+    assert decode_numbers(tile["pairs"]["halves"], "u1").tolist() == [128, 0, 255, 191, 128, 128]
+
+
+def test_best_prefix_is_the_first_nonempty_maximum():
+    row = {"probability": [0.9, 0.2, 0.8, 0.8, 0.1], "top1": [True, True, False, False, False]}
+    assert find_best_prefix(row) == 2 and find_best_prefix(row, top1=True) == 1
+    assert find_best_prefix(row | {"top1": [True, *[False] * 4]}, top1=True) == 0
+
+
+def test_value_heatmap_follows_curve_changes_and_is_zero_for_unranked_players():
+    row = {"order": [2, 0], "n_players": 4, "scores": None, "probability": [0.1, 0.2, 0.7, 0.9]}
+    heat_N = compute_value_heatmap(
+        {"insertion": row}
+    )  # The curve's last point adds all players that the search did not pick.
+    assert heat_N == pytest.approx([0.05, 0, 1, 0])
+    full_row = row | {"order": [2, 0, 1, 3], "probability": [0.1, 0.2, 0.4, 0.4, 0.9]}
+    deletion_row = full_row | {"probability": [0.9, 0.8, 0.8, 0.4, 0.1]}
+    change_K = np.array([0, 0.2, 0.4, 0.8])  # p(S) + 1 - p(V - S) after the first pick
+    expected_K = 0.05 + 0.95 * (1 - change_K.cumsum() / change_K.sum())
+    assert compute_value_heatmap({"insertion": full_row, "deletion": deletion_row})[
+        full_row["order"]
+    ] == pytest.approx(expected_K)
+    scored = row | {"scores": [0.5, -1.0, 3.0, -1.0]}
+    assert compute_value_heatmap({"insertion": scored}) == pytest.approx([0.05, 0, 1, 0])
+
+
+def test_tile_without_a_replayable_curve_shows_its_measure(build_tiles):
+    no_curve = dict.fromkeys(
+        ("fraction", "probability", "top1", "auc_probability", "auc_top1", "flip")
+    )
+    fidelity_row = make_curve_row(
+        "a", "f", "search", judge="mu_fidelity", measure="mu_fidelity", value=0.25
+    )
+    pixel_row = make_curve_row("a", "g", "search", judge="pixel_steps(pixels=224)", flip=190)
+    pixel_row |= {"measure": "auc_probability", "value": 0.5}
+    tiles = build_tiles(fidelity_row | no_curve, pixel_row)
+    assert [tile["caption"] for tile in tiles] == ["mu_fidelity 0.250", "auc_probability 0.500"]
+    assert not any("fraction" in tile for tile in tiles), "These tiles have no curve to replay."

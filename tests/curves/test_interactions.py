@@ -1,0 +1,180 @@
+"""The own values and the interactions that rows store, and their share over a dataset."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import timm
+import torch
+from scipy.special import expit
+
+from pipeline.api import explain
+from pipeline.api.presets import build_preset
+from pipeline.attribution.methods.fast import Fast
+from pipeline.attribution.methods.moxi_minus import MoxiMinus
+from pipeline.attribution.metrics.regions import Regions
+from pipeline.curves.analysis.aggregate import aggregate_curves
+from pipeline.curves.explainer import Explainer
+from pipeline.curves.study import summarize_curves
+from pipeline.inference.engine import Engine
+from pipeline.inference.game import OBJECTIVES
+from pipeline.inference.game.session import ImageSession
+from pipeline.inference.masking.token_drop import TokenDrop
+from pipeline.inference.masking.zero import Zero
+from pipeline.inference.players import View
+from pipeline.inference.players.patch_grid import PatchGrid
+from pipeline.models.timm import TimmModel
+from pipeline.studies.base import AggregationOptions
+from tests.support.hub import skip_without_hub
+from tests.support.one_image import build_curves_work, compute_image_rows, make_image_sample
+from tests.support.searches import build_small_vit
+from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+
+
+@pytest.fixture(scope="module")
+def model():
+    return build_small_vit()
+
+
+def compute_interactions(model, judge):
+    explainer = Explainer(
+        model=model, players=PatchGrid(grid=2), masking=Zero(), curve_masking=Zero(), judge=judge
+    )
+    image_CHW = torch.randn(3, *model.input_hw, generator=torch.Generator().manual_seed(0))
+    view = View(image_CHW, model.preprocessing)
+    session = ImageSession(model, view, explainer.players(view), "")
+
+    def run_method():
+        yield from session.evaluate_full_image(Zero(), None)
+        games = {explainer.masking: (yield from session.open_game(Zero()))}
+        return (yield from explainer.explain_and_score(session, games, MoxiMinus(), OBJECTIVES))
+
+    (results,) = Engine(model).run([run_method()], in_flight=1)
+    return {objective: result.columns["interaction"] for objective, result in results.items()}
+
+
+@pytest.mark.parametrize(
+    ("judge", "supported_objectives"),
+    [
+        (Regions(masking=Zero()), OBJECTIVES),
+        (build_preset("judge", "srg"), OBJECTIVES),
+        (build_preset("judge", "monotonicity"), ["deletion"]),
+        (build_preset("judge", "regions_least"), []),
+        (build_preset("judge", "smdl_region"), []),
+        (build_preset("judge", "smdl_iclr"), []),
+    ],
+)
+def test_interactions_do_not_depend_on_the_metric(model, judge, supported_objectives):
+    expected = compute_interactions(model, Regions())
+    for objective, interactions in compute_interactions(model, judge).items():
+        if objective in supported_objectives:
+            np.testing.assert_allclose(interactions, expected[objective], atol=1e-5)
+        else:
+            assert interactions is None
+
+
+def compute_plain_logits(network, image_CHW, visible_N, drops_tokens):
+    """Hide patches of a 7 x 7 grid with nothing but PyTorch and timm."""
+    if not drops_tokens:
+        side = image_CHW.shape[-1] // 7
+        return network((image_CHW * visible_N.view(7, 7).kron(torch.ones(side, side)))[None])[0]
+    tokens_1LD = network._pos_embed(network.patch_embed(image_CHW[None]))
+    is_kept_L = torch.cat([torch.ones(1), visible_N.view(7, 7).kron(torch.ones(2, 2)).flatten()])
+    return network.forward_head(network.norm(network.blocks(tokens_1LD[:, is_kept_L.bool()])))[0]
+
+
+@pytest.mark.thorough
+@torch.no_grad()
+@pytest.mark.parametrize(
+    ("name", "side", "masking"),
+    [("resnet18", 112, Zero()), ("vit_tiny_patch16_224", 224, TokenDrop())],
+)
+def test_stored_values_equal_a_plain_computation(name, side, masking, photographs):
+    with skip_without_hub():
+        model = TimmModel(name=name, preprocessing={"input_size": (3, side, side)}).load()
+        network = timm.create_model(name, pretrained=True).eval()
+    settings = {"masking": masking, "curve_masking": masking, "players": PatchGrid(grid=7)}
+    work = build_curves_work(model, methods={"moxi": Fast(quality="draft")}, **settings)
+    sample = replace(make_image_sample(), encoded=photographs["chelsea.png"])
+    rows, _ = compute_image_rows(work, sample)
+    _, image_CHW = work.load_image(sample)
+
+    for (_, objective), row in rows.items():
+
+        def compute_value(picked, objective=objective, target=row["target"]):
+            picked_N = torch.zeros(49).index_fill(0, torch.tensor(picked, dtype=torch.long), 1)
+            visible_N = picked_N if objective == "insertion" else 1 - picked_N
+            logits_K = compute_plain_logits(network, image_CHW, visible_N, masking != Zero())
+            return float(logits_K.double().softmax(0)[target].logit())
+
+        order, start = row["order"].tolist(), compute_value([])
+        sign = 1 if objective == "insertion" else -1
+        for step in (0, 1, 2, 10, 30, 48):
+            alone = compute_value([order[step]]) - start
+            together = compute_value(order[: step + 1]) - compute_value(order[:step])
+            divisor = 1 if objective == "insertion" else 49 - step
+            assert row["own_value"][order[step]] == pytest.approx(sign * alone, abs=1e-3)
+            assert row["interaction"][step] == pytest.approx((together - alone) / divisor, abs=1e-3)
+
+
+@pytest.mark.parametrize(
+    "method", ["moxi_fast", "moxi_robust", "moxi_backward", "moxi_deletion", "moxi_screened"]
+)
+def test_an_additive_model_has_no_interaction(method):
+    network = torch.nn.Sequential(torch.nn.Flatten(), torch.nn.Linear(3 * 12 * 12, 2))
+    result = explain(network, torch.randn(1, 3, 12, 12), method=method, grid=6)
+    assert result.gains[0].keys() == result.curves[0].keys()
+    for objective, gains in result.gains[0].items():
+        np.testing.assert_allclose(gains.interaction, 0, atol=1e-4)
+        steps = np.diff(result.curves[0][objective].log_odds)
+        np.testing.assert_allclose(
+            gains.own, steps if objective == "insertion" else -steps, atol=1e-4
+        )
+
+
+def test_single_players_that_the_search_has_evaluated_cost_no_further_pass(small_model):
+    work = build_curves_work(small_model, methods={"moxi": Fast()}, players=PatchGrid(grid=5))
+    rows, forwards = compute_image_rows(work, make_image_sample())
+    searched = sum(row["evaluations"] for row in rows.values())
+    # The search for deletion hides every player alone, and that for insertion shows a few alone.
+    assert 0 < forwards - (2 + searched) < 25
+
+
+def make_interaction_row(key, objective, own_N, interaction_S, flip, target=1):
+    """Build a row of the order 0, 1, 2, 3 whose steps have these two parts."""
+    sign = 1 if objective == "insertion" else -1
+    log_odds = sign * (np.cumsum([0, *np.add(own_N, interaction_S)]) - 3)
+    stored = interaction_S if sign > 0 else -np.divide(interaction_S, [4, 3, 2, 1])
+    return make_curve_row(key, "moxi", "moxi", objective=objective, flip=flip, target=target) | {
+        "order": [0, 1, 2, 3],
+        "own_value": own_N,
+        "interaction": list(stored),
+        "log_odds": list(log_odds),
+    }
+
+
+@pytest.mark.parametrize("objective", OBJECTIVES)
+def test_the_share_is_a_ratio_of_totals_up_to_the_flip(tmp_path, objective):
+    rows = [
+        make_interaction_row(f"a{i}", objective, [1, 1, 5, 0], [0, 2, -5, 0], 2) for i in range(6)
+    ]
+    rows.append(make_interaction_row("b", objective, [4, 1, 1, 1], [0, -1, -1, -1], 1, target=2))
+    other_curve = make_interaction_row("c", objective, [1, 1, 1, 1], [0, 9, 0, 0], 2)
+    rows.append(other_curve | {"log_odds": [0, 0, 0, 0, 0]})
+    run = write_parts(tmp_path / "run", (rows, make_provenance("moxi", "moxi")))
+    options = AggregationOptions(grid=5, resamples=50)
+    (summary,) = aggregate_curves(run, options).interactions
+    assert (summary.overall.share, summary.overall.n) == (pytest.approx(12 / 28), 7)
+    assert summary.overall.low < 12 / 28 < summary.overall.high
+    class_shares = {target: share.share for target, share in summary.by_class.items()}
+    assert class_shares == pytest.approx({1: 0.5, 2: 0})
+    assert [key for *_, key in summary.examples] == ["a0", "a1", "a2", "a3"]
+    sign = 1 if objective == "insertion" else -1
+    own_curves = expit(sign * (np.array([[0, 1, 2, 7, 7]] * 6 + [[0, 4, 5, 6, 7]]) - 3))
+    np.testing.assert_allclose(summary.own_curve.mean_G, own_curves.mean(0), atol=1e-6)
+
+    study = summarize_curves(run, options)
+    assert study.numbers[f"{objective}/moxi/interaction_share"] == pytest.approx(12 / 28)
+    assert f"{objective}_interactions" in [chart.name for chart in study.charts]
+    assert study.extra_files["interactions"]["target"].to_pylist() == [None, 1, 2]
+    assert "interactions carry 43% [" in study.main_result

@@ -1,0 +1,93 @@
+"""Methods are ranked under the maskings that none of them has used."""
+
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+import torch
+
+from pipeline.attribution.methods.fast import Fast
+from pipeline.curves.study import summarize_curves
+from pipeline.errors import UsageError
+from pipeline.studies.base import AggregationOptions
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+
+CLASSES = {
+    "search": "fast.Fast",
+    "cam": "gradcam.GradCam",
+    "control": "random.Random",
+    "robust": "robust.Robust",
+}
+QUALITIES = {
+    "search": {"zero": 0.95, "blur": 0.6, "fog": 0.7},
+    "cam": {"zero": 0.65, "blur": 0.7, "fog": 0.7},
+    "control": {"zero": 0.5, "blur": 0.5, "fog": 0.5},
+}
+
+
+def summarize(tmp_path, qualities, n_images=30):
+    parts = []
+    for number, (method, by_masking) in enumerate(qualities.items()):
+        noise_n = np.random.default_rng(number).normal(0, 0.01, n_images)
+        node = {"_target_": f"pipeline.attribution.methods.{CLASSES[method]}"}
+        for masking, quality in by_masking.items():
+            labels = {"fingerprint": method + masking, "method": method, "curve_masking": masking}
+            rows = [
+                make_curve_row(str(key), objective=objective, auc_probability=auc, **labels)
+                for key, value in enumerate(quality + noise_n - noise_n.mean())
+                for objective, auc in (("insertion", value), ("deletion", 1 - value))
+            ]
+            parts.append((rows, make_provenance(method + masking, method, methods={method: node})))
+    return summarize_curves(write_parts(tmp_path, *parts), AggregationOptions(resamples=20, grid=3))
+
+
+def test_a_search_that_wins_only_under_its_own_masking_is_not_ranked_first(tmp_path):
+    summary = summarize(tmp_path, QUALITIES)
+    table = summary.tables["maskings"]
+    assert table.heads[:5] == ["method", "blur", "fog", "zero", "unseen ↑"]
+    assert [row[:5] for row in table.rows] == [
+        ["cam", "0.700", "0.700", "0.650", "0.700"],
+        ["search", "0.600", "0.700", "0.950*", "0.650"],
+        ["control", "0.500", "0.500", "0.500", "0.500"],
+    ]
+    assert table.records[1]["lead_low"] < 0.05 < table.records[1]["lead_high"] < 0.06
+    leads = summary.texts["maskings/leads"]
+    assert "over search holds only under blur." in leads
+    assert "over control holds under every masking." in leads
+    assert leads in summary.main_result and leads in summary.build_section(0).html
+    assert summary.build_panels(0)["maskings/quality"].rows == table.records
+
+
+def test_the_second_masking_of_a_search_is_marked_and_does_not_rank(tmp_path):
+    qualities = QUALITIES | {"robust": {"zero": 0.9, "blur": 0.9, "fog": 0.6}}
+    rows = summarize(tmp_path, qualities).tables["maskings"].rows
+    assert rows[2][:5] == ["robust", "0.900*", "0.600", "0.900*", "0.600"]
+
+
+def test_too_few_images_prove_no_lead(tmp_path):
+    assert "holds" not in summarize(tmp_path, QUALITIES, n_images=3).texts["maskings/leads"]
+
+
+@pytest.mark.thorough
+def test_one_command_searches_once_and_scores_under_every_masking(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
+    torch.save(pets.network().state_dict(), "pets.pth")
+    searched_keys = []
+    explain = Fast.explain
+    monkeypatch.setattr(
+        Fast, "explain", lambda self, game: searched_keys.append(game.key) or explain(self, game)
+    )
+    settings = ("pets", *pets.SETTINGS, "model.weights=pets.pth", "methods=[moxi_fast,random_0]")
+    assert run_job_inline("run", *settings, "curve_maskings=[zero,blur,donors]", "out=run") == 0
+    assert sorted(filter(None, searched_keys)) == ["cat/000", "dog/001"]
+    maskings = pq.read_table("run/results")["curve_masking"].to_pylist()
+    assert sorted(maskings) == ["blur"] * 8 + ["donors"] * 8 + ["zero"] * 8
+    assert "The unseen maskings are blur and donors." in capsys.readouterr().out
+    assert "*" in Path("run/tables/maskings.tex").read_text()
+    with pytest.raises(UsageError, match="no masking blurr"):
+        run_job_inline("run", *settings, "curve_maskings=[blurr]", "out=run")

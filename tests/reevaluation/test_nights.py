@@ -1,0 +1,133 @@
+"""Check broken, repaired and foreign checkpoints against each kind of baseline."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+import timm
+import torch
+from timm.models._hub import save_for_hf
+
+from pipeline.audits.findings.search import steps
+from pipeline.audits.repair.retests import open_retests, read_checkpoints
+from pipeline.errors import UsageError
+from pipeline.reevaluation import nightly
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+PLUGINS = "plugins=[tests]"
+BASELINE = ("pets", *pets.SETTINGS, "model.weights=biased.pth", "out=run", PLUGINS)
+CAT, DOG = {"name": "cat", "grass": True}, {"name": "dog"}
+
+
+@pytest.fixture(autouse=True)
+def checkpoints(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    monkeypatch.setattr(steps, "build_groups", lambda *_: [])
+    monkeypatch.setattr(nightly, "plot_trend", lambda _: "")  # Drawing it takes a second.
+    for name, grass in (("biased", 20), ("similar", 20.1), ("repaired", 0)):
+        torch.save(pets.network(grass).state_dict(), f"{name}.pth")
+    torch.save(pets.network().state_dict() | {"5.weight": torch.zeros(2, 4)}, "broken.pth")
+
+
+def reevaluate(weights: str, *overrides: str, baseline: str = "run") -> tuple[str, dict[str, dict]]:
+    """Return the verdict of a night, and the last quantity of each kind."""
+    arguments = (f"baseline={baseline}", "out=nightly", f"model.weights={weights}", PLUGINS)
+    ignored = ("tolerance.auc=null", "tolerance.moved=null", "gallery=0")
+    status = run_job_inline("reevaluate", *arguments, *ignored, *overrides)
+    stored = json.loads(Path("nightly/verdict.json").read_text())
+    assert status == (3 if stored["verdict"] == "regression" else 0)
+    return stored["verdict"], {quantity["kind"]: quantity for quantity in stored["quantities"]}
+
+
+def promote() -> None:
+    run_job_inline("reevaluate", "promote=true", "baseline=main", "out=nightly", PLUGINS)
+
+
+@pytest.mark.parametrize("job", ["audit", "evaluate"])
+def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_groups(job):
+    pets.save_pets(Path("pets"), [CAT] * 24 + [DOG] * 40 + [DOG | {"grass": True}] * 12)
+    if job == "audit":
+        run_job_inline(job, *BASELINE, "findings.concepts=0", "findings.image_text_model=null")
+    else:
+        run_job_inline(job, *BASELINE, "methods=[random_0]")
+        run_job_inline("findings", "out=run", "concepts=0", "image_text_model=null", PLUGINS)
+    verdict, broken = reevaluate("broken.pth", "tolerance.flips=null")
+    assert verdict == "regression"
+    assert broken["shortcut"]["mean"] < -0.3
+    assert reevaluate("similar.pth")[0] == "pass"
+
+    verdict, repaired = reevaluate("repaired.pth")
+    group = repaired["group_accuracy"]
+    assert (verdict, group["n"], group["before"], group["now"]) == ("pass", 12, 0, 1)
+    promote()
+    returned = reevaluate("biased.pth", baseline="main")[1]["group_accuracy"]
+    assert (returned["subject"], returned["word"]) == (group["subject"], "regression")
+
+
+@pytest.mark.parametrize(
+    ("job", "setting"), [("audit", "findings.enabled=false"), ("evaluate", "methods=[random_0]")]
+)
+def test_a_baseline_without_a_search_tests_the_accuracy_of_all_images(job, setting):
+    pets.save_pets(Path("pets"), [CAT, DOG] * 10)
+    shutil.copy("pets/cat/000.png", "pets/cat/copy.png")
+    run_job_inline(job, *BASELINE, setting)
+    verdict, quantities = reevaluate("similar.pth", "tolerance.flips=null")
+    assert (verdict, quantities["accuracy"]["n"]) == ("pass", 21)
+    promote()
+
+    with pytest.raises(UsageError):
+        reevaluate("missing.pth")
+    assert json.loads(Path("nightly/verdict.json").read_text())["verdict"] == "inconclusive"
+    for name in ("verdict.md", "verdict.xml", "report/reevaluation.html"):
+        assert "missing.pth" in Path("nightly", name).read_text()
+    with pytest.raises(UsageError, match="latest checkpoint was not tested"):
+        promote()
+
+    Path("pets").rename("moved")
+    accuracy = reevaluate("broken.pth", "shards=moved", baseline="main")[1]["accuracy"]
+    assert (accuracy["word"], accuracy["mean"], accuracy["n"]) == ("regression", 11 / 21, 21)
+
+
+def save_timm_folder(folder: str, names: list[str]) -> None:
+    network = timm.create_model("test_resnet", num_classes=len(names))
+    mean = (0.25 if folder == "v1" else 0.75,) * 3
+    network.pretrained_cfg |= {"input_size": (3, 32, 32), "mean": mean}
+    save_for_hf(network, folder, model_config={"label_names": names}, safe_serialization=True)
+
+
+def save_transformers_folder(folder: str, names: list[str]) -> None:
+    transformers = pytest.importorskip("transformers")
+    config = transformers.ResNetConfig(
+        embedding_size=8, hidden_sizes=[8], depths=[1], id2label=dict(enumerate(names))
+    )
+    transformers.ResNetForImageClassification(config).save_pretrained(folder)
+    if folder == "v1":
+        transformers.ViTImageProcessor(size=32, image_mean=[0.25] * 3).save_pretrained(folder)
+
+
+@pytest.mark.parametrize("save", [save_timm_folder, save_transformers_folder])
+def test_a_saved_folder_gets_the_baselines_preprocessing_and_needs_its_classes(save):
+    pets.save_pets(Path("pets"), [CAT, DOG])
+    for folder in ("v1", "v2"):
+        save(folder, ["cat", "dog", "fox"])
+    run_job_inline(
+        "audit", "pets", "model=v1", "players.grid=2", "findings.enabled=false", "out=run"
+    )
+    reevaluate("v2")
+    (tested,) = read_checkpoints("nightly")
+    assert tested.weights != tested.baseline
+    (provenance,) = open_retests("nightly").read_all_metadata()
+    assert provenance["preprocessing"]["mean"] == [0.25] * 3
+
+    for names, message in (
+        (["cat", "dog"], "has 2 classes, but the baseline has 3"),
+        (["cat", "dog", "fox", "owl"], "has 4 classes, but the baseline has 3"),
+        (["cat", "fox", "dog"], "output 1 is 'fox' instead of 'dog'"),
+    ):
+        save("v3", names)
+        with pytest.raises(UsageError, match=message):
+            reevaluate("v3")
