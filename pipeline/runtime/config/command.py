@@ -32,6 +32,7 @@ from . import history
 from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
 from .help_text import format_help
+from .hydra_settings import check_hydra_settings
 from .hydra_versions import VERSION_BASE_OPTIONS
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR
@@ -96,11 +97,14 @@ class Command:
         except (Exception, KeyboardInterrupt) as error:
             _exit_with_message(error)
 
-    def _compose_settings(self, overrides: Sequence[str], *, here: bool = True) -> dict[str, Any]:
+    def _compose_settings(
+        self, overrides: Sequence[str], *, here: bool = True, is_sweep: bool = False
+    ) -> dict[str, Any]:
         """Compose and validate the settings, including the `sweep` group."""
         config = compose_config(
             self.name, self.schema, overrides, old_defaults="auto" if here else "never"
         )
+        check_hydra_settings(config, is_sweep=is_sweep)
         return resolve_settings(config, self.schema, here=here)
 
     def _dispatch(self, arguments: Sequence[str]) -> None:
@@ -138,9 +142,10 @@ class Command:
             print(_format_config(config, flags), end="")
             return
         _configure_logging(config, overrides)
+        check_hydra_settings(config, is_sweep=is_sweep)
         # HOME may be redirected only after the settings are read, in which `~` is the real home.
         if is_sweep:
-            sweep = parse_sweep(overrides, self._compose_settings)
+            sweep = parse_sweep(overrides, partial(self._compose_settings, is_sweep=True))
             ensure_writable_cache_dirs()
             sys.exit(self._run_sweep(sweep))
         settings = resolve_settings(config, self.schema)

@@ -10,6 +10,7 @@ from hydra.errors import HydraException
 
 from ...errors import UsageError
 from ..sweep import Axis, Combination, Sweep
+from .hydra_settings import reject_hydra_plugins
 from .override_values import split_at_commas
 from .yaml_files import hydra_context
 
@@ -23,6 +24,7 @@ def parse_sweep(overrides: Sequence[str], compose: ComposeSettings) -> Sweep:
     A cell of a sweep is one combination of the swept values. A cell whose settings are invalid
     carries its error instead of raising it.
     """
+    reject_hydra_plugins(overrides)
     with hydra_context() as loader:  # Hydra's `glob(...)` needs the loader to list the presets.
         parser = OverridesParser.create(config_loader=loader)
         parsed = [(override, _parse_axis(override, parser)) for override in overrides]
