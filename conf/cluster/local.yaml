@@ -4,6 +4,9 @@ actors: null  # The number of workers. null starts one per GPU, or else one per 
 threads: 2  # The PyTorch threads of each CPU worker.
 gpus_per_actor: 1.0  # The GPUs of each worker. With 0.5, two workers share a GPU. With 0, no GPU is used.
 cpu_actors: 0  # The number of CPU workers to start in addition to the GPU workers.
+nodes: null  # The number of worker nodes to which an autoscaling cluster should grow. null plans for its present nodes.
+node_cpus: null  # The CPU cores of each of these nodes. null takes those of the largest present node.
+node_gpus: null  # The GPUs of each of these nodes. null takes those of the largest present node.
 placement_timeout_s: 600  # The seconds to wait for the first worker before the run fails.
 image_deadline_s: 3600  # An image that uses more seconds of a worker's time counts as hung, and the worker is replaced.
 tries: 3  # An image is given up after it has crashed this many workers.

@@ -85,6 +85,8 @@ def plan_actor_layout(
 
     No actor spans two nodes, and a fraction of a GPU never spans two GPUs. GPUs are ignored with
     `gpus_per_actor=0`, for an ONNX file, and in an embedded Ray if PyTorch cannot use them.
+    An autoscaler adds nodes only for actors that do not fit, so the actors are planned for the
+    nodes that the cluster is meant to have.
 
     Args:
         cluster: The cluster settings.
@@ -103,6 +105,9 @@ def plan_actor_layout(
         total = ray.cluster_resources()
         nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
     nodes = nodes or [total]
+    if intended_nodes := list_intended_nodes(cluster, nodes):
+        nodes, total = intended_nodes, sum_resources(intended_nodes)
+        cluster = {**cluster, "threads": min(cluster["threads"], int(nodes[0]["CPU"]))}
     if not (total.get("GPU", 0.0) and cluster["gpus_per_actor"]):
         return _plan_without_gpus(cluster, total, nodes)
     if model and str(model.get("_target_")).endswith(".OnnxFile"):
@@ -118,6 +123,34 @@ def plan_actor_layout(
         layout = _plan_without_gpus(cluster, total, nodes)
         return replace(layout, gpu_problem=describe_missing_gpu())
     return replace(_plan_with_gpus(cluster, total, nodes), gpu_name=describe_device(device))
+
+
+def list_intended_nodes(cluster: ClusterSettings, present: Sequence[Resources]) -> list[Resources]:
+    """Return the nodes to which a joined cluster should grow, according to `cluster.nodes`.
+
+    The list is empty if the settings describe no nodes, or if the cluster is larger already.
+    """
+    n_nodes, cpus, gpus = cluster.get("nodes"), cluster.get("node_cpus"), cluster.get("node_gpus")
+    if cluster["address"] is None or not (n_nodes or cpus or gpus):
+        return []
+    largest_gpus, largest_cpus = max(map(_get_size, present), default=(0.0, 0.0))
+    node = {
+        "CPU": cpus or largest_cpus or cluster["threads"],  # A head may offer no core.
+        "GPU": largest_gpus if gpus is None else gpus,
+    }
+    intended: list[Resources] = [node] * (n_nodes or 1)
+    resource = "GPU" if node["GPU"] and cluster["gpus_per_actor"] != 0 else "CPU"
+    return intended if sum_resources(intended)[resource] >= sum_resources(present)[resource] else []
+
+
+def sum_resources(nodes: Sequence[Resources]) -> Resources:
+    """Add up the CPU cores and the GPUs of nodes."""
+    return {name: sum(node.get(name, 0.0) for node in nodes) for name in ("CPU", "GPU")}
+
+
+def _get_size(node: Resources) -> tuple[float, float]:
+    """Return a node's GPUs and cores, by which nodes are compared."""
+    return node.get("GPU", 0.0), node.get("CPU", 0.0)
 
 
 def _plan_with_gpus(

@@ -14,6 +14,9 @@ class ClusterSettings(TypedDict):
     threads: int
     gpus_per_actor: float
     cpu_actors: int
+    nodes: int | None
+    node_cpus: int | None
+    node_gpus: int | None
     placement_timeout_s: float
     image_deadline_s: float
     tries: int

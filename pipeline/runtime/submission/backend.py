@@ -130,3 +130,10 @@ def get_cluster_settings(settings: Mapping[str, Any]) -> ClusterSettings | None:
     """
     cluster = settings.get("cluster")
     return cast(ClusterSettings, cluster) if isinstance(cluster, Mapping) else None
+
+
+def build_cluster_overrides(cluster: ClusterSettings, **values: object) -> list[str]:
+    """Return overrides for those of the given `cluster` settings that the user has not set."""
+    return [
+        f"cluster.{name}={value}" for name, value in values.items() if cluster.get(name) is None
+    ]

@@ -10,7 +10,7 @@ from typing import Any, ClassVar
 from ...core.compat.old_members import serve_old_members
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
-from .backend import Job, Log, State, get_cluster_settings
+from .backend import Job, Log, State, build_cluster_overrides, get_cluster_settings
 from .kubectl import (
     compute_pod_grace_s,
     fetch_object,
@@ -73,26 +73,26 @@ class KubeRay:
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """Return the overrides with which the job uses the Ray cluster that KubeRay starts.
 
-        They are `cluster.address=auto`, and the `cluster.actors` that fill `max_workers` pods. Each
-        is left out if the user has set it. The list is empty for a job without workers.
+        They describe the pods, most of which do not exist yet when the job plans its workers.
+
+        Raises:
+            UsageError: If a worker needs more GPUs than a pod has.
         """
         cluster = get_cluster_settings(settings)
         if cluster is None:
             return []
-        overrides = []
-        if cluster["address"] is None:
-            overrides.append("cluster.address=auto")
-        if cluster["actors"] is None:
-            # No actor spans two pods, and a fraction of a GPU never spans two GPUs.
-            gpus_per_actor = cluster["gpus_per_actor"]
-            if not (self.gpus and gpus_per_actor):
-                actors_per_pod = self.cpus // cluster["threads"]
-            elif gpus_per_actor < 1:
-                actors_per_pod = self.gpus * int(1 / gpus_per_actor + 1e-9)
-            else:
-                actors_per_pod = int(self.gpus / gpus_per_actor)
-            overrides.append(f"cluster.actors={max(1, actors_per_pod * self.max_workers)}")
-        return overrides
+        if 0 < self.gpus < cluster["gpus_per_actor"]:
+            raise UsageError(
+                f"cluster.gpus_per_actor={cluster['gpus_per_actor']:g}: A worker cannot span "
+                f"several pods. Lower this setting, or raise submit.gpus={self.gpus}."
+            )
+        return build_cluster_overrides(
+            cluster,
+            address="auto",
+            nodes=self.max_workers,
+            node_cpus=self.cpus,
+            node_gpus=self.gpus,
+        )
 
     def preview(self, job: Job, id: str) -> str:
         """Return the RayJob manifest."""

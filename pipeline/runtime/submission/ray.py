@@ -1,6 +1,7 @@
 """The backend for the job server of a running Ray cluster."""
 
 import json
+import math
 import platform
 import shlex
 from collections.abc import Mapping, Sequence
@@ -15,7 +16,7 @@ from ...core.system.error_messages import format_one_line
 from ...core.system.retry import call_with_retries
 from ...errors import UsageError
 from ..run.settings import ClusterSettings
-from .backend import Job, Log, State, get_cluster_settings
+from .backend import Job, Log, State, build_cluster_overrides, get_cluster_settings
 from .job_server import JobServer
 from .package import Package, build_package, find_unpackaged_files
 
@@ -51,12 +52,24 @@ class RayJobs:
         JobServer(self.address)  # This validates the address.
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return `cluster.address=auto`, so that the driver joins the cluster on which it runs.
+        """Return the overrides with which the driver joins the cluster on which it runs.
 
-        The list is empty if the job has no workers or already has a `cluster.address`.
+        Without `cluster.nodes`, a growing cluster is asked for enough nodes to hold `gpus`, or else
+        `cluster.actors`.
         """
         cluster = get_cluster_settings(settings)
-        return ["cluster.address=auto"] if cluster and cluster["address"] is None else []
+        if cluster is None:
+            return []
+        growth = {}
+        if self.growing and self.gpus:
+            least_gpus = max(
+                1, cluster["gpus_per_actor"], self.gpus / (cluster["nodes"] or math.inf)
+            )
+            node_gpus = cluster["node_gpus"] or math.ceil(least_gpus)
+            growth = {"nodes": math.ceil(self.gpus / node_gpus), "node_gpus": node_gpus}
+        elif self.growing and cluster["actors"]:
+            growth = {"nodes": cluster["actors"]}
+        return build_cluster_overrides(cluster, address="auto", **growth)
 
     def preview(self, job: Job, id: str) -> str:
         """Return a summary of the package and the HTTP request, with secrets redacted."""
@@ -183,18 +196,26 @@ class RayJobs:
         The first list describes the resources that are missing, and the second holds harmless
         notes. Both may be empty.
         """
+        from ..run.placement import list_intended_nodes, sum_resources  # Importing Ray is slow.
+
         response = self._server.request_json("GET", "/api/v0/nodes?limit=10000")
         nodes = [
             node.get("resources_total") or {}
             for node in response["data"]["result"]["result"]
             if node["state"] == "ALIVE"
         ]
-        total = {name: sum(node.get(name, 0.0) for node in nodes) for name in ("CPU", "GPU")}
+        if cluster is not None:
+            nodes = list_intended_nodes(cluster, nodes) or nodes
+        total = sum_resources(nodes)
         if total["GPU"] < self.gpus:
             return [f"The cluster has {total['GPU']:g} GPUs, but submit.gpus={self.gpus}."], []
         if cluster is None:
             return [], []
         notes = [] if total["GPU"] else ["The cluster has no GPU, so the workers will use CPUs."]
+        if self.growing and not cluster.get("nodes"):
+            notes.append("To make the cluster grow, add cluster.nodes=<how many> to the job.")
+        if self.growing and not total["GPU"] and cluster.get("node_gpus") is None:
+            notes.append("If new nodes have GPUs, add cluster.node_gpus=<how many> to the job.")
         return _describe_unplaceable_workers(nodes, total, cluster), notes
 
 

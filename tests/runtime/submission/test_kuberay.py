@@ -283,17 +283,6 @@ def test_the_submitter_and_the_autoscaler_are_as_restricted_as_the_head():
         assert container["securityContext"] == restricted
 
 
-@pytest.mark.parametrize(
-    ("gpus", "gpus_per_actor", "actors"), [(1, 0.3, 12), (2, 0.4, 16), (3, 2.0, 4), (1, 0.0, 8)]
-)
-def test_only_workers_that_fit_on_four_pods_are_requested(gpus, gpus_per_actor, actors):
-    cluster = {"address": "auto", "actors": None, "threads": 2, "gpus_per_actor": gpus_per_actor}
-    overrides = build_preset_backend("kuberay", f"submit.gpus={gpus}").get_extra_overrides(
-        {"cluster": cluster}
-    )
-    assert overrides == [f"cluster.actors={actors}"]
-
-
 MONDAY, TUESDAY = "2026-03-02T03:00:00Z", "2026-03-03T03:00:00Z"
 
 

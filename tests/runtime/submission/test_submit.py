@@ -197,10 +197,8 @@ def test_a_sweep_is_checked_by_its_first_cell():
         compose_job([*command[:4], "players=no,patch7"], build_preset_backend("ray"))
 
 
-def test_kuberay_requests_actors_for_its_maximum_size():
-    kuberay = build_preset_backend("kuberay", "submit.max_workers=3", "submit.gpus=2")
-    composed = compose_job(["evaluate", *DEMO, "cluster.gpus_per_actor=0.5"], kuberay)
-    assert composed.overrides[-2:] == ["cluster.address=auto", "cluster.actors=12"]
+def test_a_job_without_workers_gets_no_cluster_settings():
+    kuberay = build_preset_backend("kuberay")
     without_workers = compose_job(["aggregate", "out=s3://bucket/run"], kuberay)
     assert without_workers.overrides == ["out=s3://bucket/run"]
 
