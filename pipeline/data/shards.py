@@ -7,6 +7,7 @@ import os
 from collections import Counter, deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -462,6 +463,24 @@ class Shards:
         """Return the dataset's own class index of each sample of `index`, or -1 if it has none."""
         labels = [self._read_labels(index, positions) for index, positions in self.select_samples()]
         return np.concatenate([np.empty(0, np.int64), *labels])
+
+    def read_listed_labels(self) -> np.ndarray:
+        """Return each label as an index into `names`, as `read` does, without reading any image.
+
+        Classes that `class_names` lacks are numbered after its last class. No label gives -1.
+        """
+        label_n = self.read_labels()
+        if (mapping := self._class_mapping) is not None:
+            n_listed = len(self.names() or ())
+            listed = [(mapping[own] or (n_listed + own,))[0] for own in range(len(mapping))]
+            return np.array([*listed, -1])[label_n.clip(max=len(listed))]
+        if self._label_member == "cls" and (label_n < 0).any():
+            for number, ref in enumerate(self.index()):
+                if label_n[number] < 0 and "cls" in ref.members:  # A tar's index holds no names.
+                    with suppress(ValueError):  # Reading the sample reports a malformed label.
+                        member = read_sample_members(ref, ["cls"])["cls"]
+                        label_n[number] = parse_label(member, "cls", self._label_names)
+        return (label_n - 1).clip(-1) if self.counts_labels_from_one else label_n
 
     def read(
         self, ref: SampleRef, members: Sequence[str] = (), unhashed_members: Sequence[str] = ()
