@@ -134,7 +134,7 @@ def drive(folder: Path) -> None:
     from pixel_quorum.audits.verdict.terminal import format_screen
     from pixel_quorum.studies.base import AggregationOptions
 
-    from jobs import audit
+    from pipeline.audits.reporting import write_report
 
     settings, started_at = build_settings(folder), time.monotonic()
 
@@ -154,7 +154,7 @@ def drive(folder: Path) -> None:
     ]
     options = FindingsOptions(detector=None, image_text_model=None)
     steps.compute_findings(settings, IdleSession(), options, timed)
-    audit.write_report(settings, {"findings": None})
+    write_report(settings, {"findings": None})
     note("the verdict and the report")
 
 

@@ -19,8 +19,7 @@ from pixel_quorum.core.components.limits import at_least, inside, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
-
-from .evaluate import EvaluateConfig, report_row_counts
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 if TYPE_CHECKING:
     from pixel_quorum.runtime.run.outcome import Outcome
@@ -52,6 +51,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import RunDir, Storage
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.runtime.completion import report_row_counts
 
     from .reproductions.digits import hit_rates
     from .reproductions.digits.images import DigitImageSource, DigitPainter

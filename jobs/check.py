@@ -20,8 +20,7 @@ from typing import Any
 from pixel_quorum.core.components.limits import at_least, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
-
-from .evaluate import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 
 @dataclass

@@ -27,8 +27,6 @@ from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
-from .pack import show_progress
-
 ALL_FORMATS = dict.fromkeys(name for formats in EXPORT_FORMATS.values() for name in formats)
 
 
@@ -50,6 +48,7 @@ class ExportConfig:
 @entry_point("export", ExportConfig)
 def main(settings: dict[str, Any]) -> None:
     """Export the maps, and print their number, size and destination."""
+    from pixel_quorum.core.system.progress_bars import show_progress
     from pixel_quorum.curves.export import export
 
     config = read_options(ExportConfig, settings)

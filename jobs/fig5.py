@@ -16,8 +16,7 @@ from typing import Any
 
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point, record_command
-
-from .evaluate import RETRY_HINT, EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 
 @entry_point("fig5", EvaluateConfig)
@@ -29,6 +28,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.runtime.completion import RETRY_HINT
     from pixel_quorum.runtime.run.session import run_study
 
     from .reproductions.composites import Composites

@@ -11,10 +11,7 @@ If the command is interrupted, run it again to finish. It always produces the sa
         source.truth=ILSVRC2012_validation_ground_truth.txt source.synsets=meta.mat
 """
 
-import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from shlex import quote
 from typing import Any
@@ -29,8 +26,6 @@ from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
 MAX_LISTED_FILES = 5
 """The number of skipped or unreadable files that are printed by name."""
-PROGRESS_INTERVAL_S = 10.0
-"""The time between two progress lines when the output is not a terminal."""
 
 
 @dataclass
@@ -52,6 +47,7 @@ class PackConfig:
 def main(settings: dict[str, Any]) -> None:
     """Inspect all images, write the tars that are missing, and print a summary."""
     from pixel_quorum.core.storage import Storage
+    from pixel_quorum.core.system.progress_bars import show_progress
     from pixel_quorum.data.description import describe_reader
     from pixel_quorum.data.packing import pack_shards, plan_packing
     from pixel_quorum.data.summary import summarize_packing
@@ -106,39 +102,6 @@ def _print_summary(manifest: Mapping[str, Any], out: str) -> None:
     )
     shards_setting = quote(f"dataset.shards={out}")
     print(f"next: pixel-quorum run dataset.name={manifest['name']} {shards_setting} ...")
-
-
-@contextmanager
-def show_progress(
-    description: str, total: int | None = None, unit: str = "images"
-) -> Iterator[Callable[[int], None]]:
-    """Show a progress bar on a terminal, or else print a progress line from time to time.
-
-    Call the yielded function with the number of items finished since the previous call.
-    """
-    from pixel_quorum.core.system.progress_bars import open_progress_bar
-
-    started_at = time.monotonic()
-    printed_at = started_at
-    n_done = 0
-
-    def advance(n_items: int) -> None:
-        """Count finished items, and print a line if there is no bar and a line is due."""
-        nonlocal n_done, printed_at
-        n_done += n_items
-        bar.update(n_items)
-        now = time.monotonic()
-        if not bar.disable or now - printed_at < PROGRESS_INTERVAL_S:
-            return
-        printed_at = now
-        line = f"{description} {n_done:,} {unit}"
-        if total:
-            remaining_s = (total - n_done) * (now - started_at) / n_done
-            line += f" of {total:,}, {bar.format_interval(remaining_s)} to go"
-        print(line, file=sys.stderr, flush=True)
-
-    with open_progress_bar(desc=description, total=total, unit=f" {unit}") as bar:
-        yield advance
 
 
 if __name__ == "__main__":

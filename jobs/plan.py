@@ -18,8 +18,7 @@ from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.core.system.error_messages import end_sentence
 from pixel_quorum.core.system.failures import format_failure_reasons
 from pixel_quorum.runtime.config import entry_point
-
-from .evaluate import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 if TYPE_CHECKING:
     from pixel_quorum.curves.plan import MethodCost

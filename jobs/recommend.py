@@ -23,8 +23,7 @@ from pixel_quorum.core.components.limits import between, inside, one_of, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
-
-from .evaluate import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 if TYPE_CHECKING:
     from pixel_quorum.curves.recommendation import Recommendation

@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Any
 from pixel_quorum.core.components.limits import above, at_least, inside, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point, record_command
-
-from .evaluate import EvaluateConfig, report_row_counts
+from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
 if TYPE_CHECKING:
     import numpy as np
@@ -62,6 +61,7 @@ def main(settings: dict[str, Any]) -> None:
     """Train, pack and evaluate whatever is missing, then print the table and draw the figure."""
     from pixel_quorum.core.storage import RunDir
     from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.runtime.completion import report_row_counts
     from pixel_quorum.runtime.run.session import run_study
 
     config = read_options(SetSumConfig, settings)

@@ -24,8 +24,6 @@ from pixel_quorum.runtime.config.schema import (
 )
 from pixel_quorum.runtime.sweep import Sweep
 
-from .evaluate import complete_study, complete_sweep
-
 
 @dataclass
 class UndesirableConfig:
@@ -52,6 +50,7 @@ class UndesirableConfig:
 
 def run_sweep(sweep: Sweep) -> int:
     """Compute the missing masks of every run of a sweep, and return the exit status."""
+    from pixel_quorum.runtime.completion import complete_sweep
     from pixel_quorum.studies.undesirable.rows import MASKS
 
     return complete_sweep("undesirable", MASKS, sweep, dict)
@@ -60,6 +59,8 @@ def run_sweep(sweep: Sweep) -> int:
 @entry_point("undesirable", UndesirableConfig, sweep=run_sweep)
 def main(settings: dict[str, Any]) -> None:
     """Compute the masks that the run directory does not hold yet."""
+    from pixel_quorum.runtime.completion import complete_study
+
     complete_study("undesirable", settings)
 
 

@@ -1,6 +1,11 @@
 """The audit of a fine-tuned model, and its repair.
 
+Start with `run`, which has the sequence of an audit.
+
 Modules:
+    sweep: Auditing several checkpoints, and choosing one.
+    reporting: What an audit prints and reports between its steps.
+    conclusion: Adding the verdict to an aggregation.
     export: Writing findings as files.
     repair: Refitting the last layer, and repeating the tests of findings on new weights.
     verdict: The accuracy and the failure groups in the rows of `findings`, and the verdict's words.

@@ -1,8 +1,9 @@
 """The main evaluation: explain each image with several methods and score each explanation.
 
-Start with `work`, which takes one image from its bytes to its rows.
+Start with `run`, which has the sequence from the shards to W&B.
 
 Modules:
+    announcer: Prints the plan of a run.
     work: The computation for one image.
     explainer: Searches an order, scores it, and computes its interactions.
     rows: The schema of the result table.

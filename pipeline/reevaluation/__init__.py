@@ -2,6 +2,7 @@
 
 The verdict is "pass", "regression" or "inconclusive".
 
+- `run` has the sequence of the command.
 - `baselines` stores and loads the named runs that checkpoints are compared with.
 - `checkpoint_model` gives the checkpoint the baseline's preprocessing, and checks its classes.
 - `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.

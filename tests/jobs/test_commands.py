@@ -15,6 +15,7 @@ from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.runtime.config import history
+from pipeline.runtime.verification.default_directory import check_run_directory
 from tests.support.processes import ROOT, JobProcess, run_job
 
 
@@ -42,14 +43,14 @@ def test_default_run_directory_refuses_another_folder_of_the_same_name(tmp_path,
 
     Path("runs/pets").mkdir(parents=True)
     Path("runs/pets/config.yaml").write_text(yaml.safe_dump(compose_settings("a/pets")))
-    run.check_run_directory(compose_settings("a/pets/"))
-    run.check_run_directory(compose_settings("a/pets/*.jpg"))
+    check_run_directory(compose_settings("a/pets/"))
+    check_run_directory(compose_settings("a/pets/*.jpg"))
     with pytest.raises(
         UsageError, match=r"runs/pets already has results for .*/a/pets\. Add out=runs/"
     ):
-        run.check_run_directory(compose_settings("b/pets"))
+        check_run_directory(compose_settings("b/pets"))
     monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "run", "out=runs/pets"])
-    run.check_run_directory(compose_settings("b/pets"))
+    check_run_directory(compose_settings("b/pets"))
 
 
 @pytest.mark.thorough
@@ -67,7 +68,7 @@ def test_long_run_reports_a_preview_first(tmp_path, shared_ray):
         "players.grid=2",
     ]
     arguments += ["model=timm", "model.name=test_efficientnet", "model.weights=random"]
-    process = JobProcess("run", *arguments, patched={"jobs.run.PREVIEW_THRESHOLD_S": -1})
+    process = JobProcess("run", *arguments, patched={"pipeline.curves.run.PREVIEW_THRESHOLD_S": -1})
     output = process.wait()
     assert process.returncode == 0, output
     early, last = re.findall(

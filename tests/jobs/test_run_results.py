@@ -17,6 +17,7 @@ from pipeline.analysis.report.method_styles import MethodStyles
 from pipeline.attribution.methods.fast import Fast
 from pipeline.core.storage import Storage
 from pipeline.core.system.csv_text import parse_csv
+from pipeline.curves.announcer import RunAnnouncer
 from pipeline.errors import UsageError
 from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.zero import Zero
@@ -133,5 +134,5 @@ def test_a_vision_transformer_under_a_flat_fill_is_told_of_token_drop(
     settings = {"masking": masking, "curve_masking": masking, "players": PatchGrid(grid=grid)}
     work = build_curves_work(build_small_vit(), methods={"moxi": Fast()}, **settings)
     worklist = SimpleNamespace(work=work, counts=ScanCounts(), is_scanned=True)
-    run.RunAnnouncer(SimpleNamespace(name="pets"), is_local=False)(worklist)
+    RunAnnouncer(SimpleNamespace(name="pets"), is_local=False)(worklist)
     assert ("masking=token_drop" in capsys.readouterr().out) == is_named

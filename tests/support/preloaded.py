@@ -14,7 +14,7 @@ JOB_MODULES = """
     pytest tests.support.processes jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
     pipeline.runtime.run.session pipeline.runtime.run.driver pipeline.runtime.tracking.progress
     pipeline.runtime.sweep.running pipeline.runtime.sweep.comparison
-    pipeline.reevaluation.nightly
+    pipeline.reevaluation.run pipeline.audits.run pipeline.runtime.aggregation
     pipeline.curves.report.section pipeline.studies.undesirable.section
     pipeline.analysis.report.page pipeline.analysis.statistics.decision
     jobs.audit jobs.findings jobs.run jobs.verify jinja2 pipeline.runtime.verification

@@ -102,4 +102,9 @@ def _build_map_tables(aggregate: AuditAggregate) -> dict[str, Table]:
     return {"evidence_maps": Table(headings, rows)} if rows else {}
 
 
-STUDY = Study(kind=AUDIT, aggregate=summarize_audit, is_more_better=is_larger_better)
+STUDY = Study(
+    kind=AUDIT,
+    aggregate=summarize_audit,
+    is_more_better=is_larger_better,
+    concluded_by="audits.conclusion",
+)

@@ -82,4 +82,9 @@ def _format_terminal_text(stored: StoredFindings, all_tables: Mapping[str, Table
     return "\n\n".join(paragraphs)
 
 
-STUDY = Study(kind=EVIDENCE, aggregate=summarise_findings, is_more_better=is_larger_better)
+STUDY = Study(
+    kind=EVIDENCE,
+    aggregate=summarise_findings,
+    is_more_better=is_larger_better,
+    concluded_by="audits.conclusion",
+)

@@ -2,13 +2,17 @@
 
 import os
 import sys
-from collections.abc import Iterable
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, TextIO
 
 from tqdm import tqdm
 
 DEFAULT_COLUMNS = 80
 DEFAULT_ROWS = 24
+PROGRESS_INTERVAL_S = 10.0
+"""The time between two progress lines when the output is not a terminal."""
 
 
 def open_progress_bar(
@@ -29,3 +33,34 @@ def open_progress_bar(
     else:
         options |= {"ncols": (columns or DEFAULT_COLUMNS) - 1, "nrows": rows or DEFAULT_ROWS}
     return tqdm(items, file=stream, disable=None, **options)
+
+
+@contextmanager
+def show_progress(
+    description: str, total: int | None = None, unit: str = "images"
+) -> Iterator[Callable[[int], None]]:
+    """Show a progress bar on a terminal, or else print a progress line from time to time.
+
+    Call the yielded function with the number of items finished since the previous call.
+    """
+    started_at = time.monotonic()
+    printed_at = started_at
+    n_done = 0
+
+    def advance(n_items: int) -> None:
+        """Count finished items, and print a line if there is no bar and a line is due."""
+        nonlocal n_done, printed_at
+        n_done += n_items
+        bar.update(n_items)
+        now = time.monotonic()
+        if not bar.disable or now - printed_at < PROGRESS_INTERVAL_S:
+            return
+        printed_at = now
+        line = f"{description} {n_done:,} {unit}"
+        if total:
+            remaining_s = (total - n_done) * (now - started_at) / n_done
+            line += f" of {total:,}, {bar.format_interval(remaining_s)} to go"
+        print(line, file=sys.stderr, flush=True)
+
+    with open_progress_bar(desc=description, total=total, unit=f" {unit}") as bar:
+        yield advance

@@ -2,7 +2,8 @@
 
 A good order in which to read the modules:
 
-1. `session`: one run from start to end.
+1. `session`: one run from start to end. Its runs share a `locked_directory`, a `driver_model` and a
+   `session_display`.
 2. `worklist`: which rows are missing.
 3. `schedule`: which actor gets which images.
 4. `driver` and `actors`: the event loop that carries out the schedule on Ray.

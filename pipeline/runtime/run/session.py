@@ -1,8 +1,5 @@
 """One run from its lock to its last row, and the state that consecutive runs share."""
 
-import gc
-import json
-import math
 import sys
 import threading
 import time
@@ -14,14 +11,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...core.components.options import read_options
-from ...core.storage import RowScope, RunDir, ScopeEntry
-from ...core.storage.scope import LAST_SCOPE_FILE
-from ...core.system.counts import format_count
-from ...core.system.credentials import redact_secrets
+from ...core.storage import RowScope, RunDir
 from ...data import build_dataset
-from ...data.summary import SUMMARY_FILE, summarize_dataset
 from ...errors import RunError
 from ...studies.base import registry
+from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .fingerprint_cache import (
     CachedFingerprints,
@@ -29,21 +23,21 @@ from .fingerprint_cache import (
     load_cached_fingerprints,
     save_cached_fingerprints,
 )
-from .lock import Lock
+from .locked_directory import LockedDirectory, Settings, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
-from .progress import Progress
+from .preview import Preview
 from .resume import drop_completed_rows, drop_outdated_rows
 from .row_counts import RowCounts, RowRequest, count_rows
+from .session_display import SessionDisplay, describe_missing_rows
 from .settings import ClusterSettings
 from .staleness import record_removed_shards
 from .stamps import ShardStamps
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
-from .worker_cache import WorkerCache, build_model_key
+from .worker_cache import WorkerCache
 from .worklist import ShardSelection, Worklist, prepare_worklist, select_samples
 
 if TYPE_CHECKING:
-    from ...data.shards import Shards
     from ...models import Model
     from ...studies.base.work import Work
     from .actors import ActorPool
@@ -54,29 +48,6 @@ SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
 RAY_HEAD_START_S = 3.0
 """The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
-STAGE_NAMES = {"audit": "Evidence", "evaluate": "Evaluation", "undesirable": "Masks"}
-"""What the progress display calls the work of a study, if not by the study's own name."""
-
-Settings = Mapping[str, Any]
-SettingsRecorder = Callable[[Sequence[Settings], bool], None]
-"""Stores validated settings in their run directory, as `config.record_command` does.
-
-It receives the settings of all runs into that directory so far, and whether it was called before.
-"""
-
-
-class Preview(NamedTuple):
-    """A small run on some of the images that precedes the main run.
-
-    Attributes:
-        settings: The settings that select those images.
-        images: The number of images of the main run.
-        on_done: Called between the preview and the main run.
-    """
-
-    settings: Settings
-    images: int
-    on_done: Callable[[], None]
 
 
 @dataclass(frozen=True)
@@ -174,7 +145,7 @@ class RunSession(ExitStack):
 
     Attributes:
         outcomes: The outcomes of the runs that computed anything or ended early.
-        scope: The rows that the runs have requested in the directory that is locked.
+        model: The driver's copy of the current model.
         first_images: The shard and key of the images that runs compute before all others.
     """
 
@@ -195,7 +166,6 @@ class RunSession(ExitStack):
         self.study = study
         self.stop = stop
         self.record = record
-        self.pending_cells = cells
         self.on_worklist = on_worklist
         self.images = images
         self.on_scope = on_scope
@@ -207,30 +177,17 @@ class RunSession(ExitStack):
         self._row_kind = registry.load_row_kind(study)
         self._requests_by_out: dict[str, list[RowRequest]] = {}
 
-        # The state that belongs to the locked run directory.
-        self._directory_stack = self.enter_context(ExitStack())
+        self.model = DriverModel()
+        self._display = SessionDisplay(cells)
         self._locked_out = ""
-        self._lock: Lock
-        self.scope = RowScope()
-        self._recorded_settings: list[Settings] = []
-        self._dataset_summaries: dict[str, str] = {}
-        self._progress: Progress | None = None
-        self._progress_stack = ExitStack()
-        self._unit = "images"
-        self._stage = ""
-        self._printed_at = -math.inf
-        self._has_announced_step = False
-        self._status_before_run = Status(images=0)
-        self._status = Status(images=0)
-
-        # The state that belongs to the current model.
+        self._locked: LockedDirectory
+        self._directory_stack = self.enter_context(ExitStack())
         self._workers = self.enter_context(WorkerCache())
-        self._model: Model | None = None
-        self._model_key = ""
-        self._checked_setups: set[str] = set()
-        self._announced_ranking = ""
-        self._announced_devices = ""
-        self._recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
+
+    @property
+    def scope(self) -> RowScope:
+        """The rows that the runs have requested in the directory that is locked."""
+        return self._locked.scope if self._locked_out else RowScope()
 
     def complete(self, settings: Settings, name: str = "") -> Outcome:
         """Do one run: compute the requested rows that the run directory does not hold yet.
@@ -244,8 +201,7 @@ class RunSession(ExitStack):
             RunError: If the work cannot continue, or a stop was requested before it began.
         """
         self._raise_if_stopped()
-        self.pending_cells = max(0, self.pending_cells - 1)
-        self._status_before_run = self._status
+        self._display.begin_run()
         options = read_options(_RunOptions, settings)
         run = _Run(settings, options, RunDir(options.out, self._row_kind), name)
 
@@ -262,38 +218,21 @@ class RunSession(ExitStack):
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
-        work = registry.build_work(self.study, settings, model=self._load_model(settings))
+        work = registry.build_work(self.study, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
             dataset_settings = {**settings["dataset"], "class_level": level}
             run = run._replace(settings={**settings, "dataset": dataset_settings})
         work.check_settings()
         selections = select_samples(work, settings["dataset"])
-        self.check_labels(settings, work)
+        self.model.check_labels(settings, work)
         self.lock_run_directory(run.settings)
-        self._announce_dataset(run, work.data)
+        self._locked.announce_dataset(run.settings, work.data, is_helper=not self.record_scope)
         run, work = self._settle_ranking(run, work)
         outcome = self._complete_work(run, work, selections)
         if outcome.failure is None:
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
-
-    def check_labels(self, settings: Settings, work: "Work") -> list[str]:
-        """Check each model against each dataset once, and return the new warnings.
-
-        Steps have no `label_check`, and skip it.
-
-        Raises:
-            UsageError: If another class order or preprocessing fits the labels far better.
-        """
-        from ...preflight.label_check import check_before_run
-
-        setup = repr([self._model_key, {**settings["dataset"], "slice": None, "limit": None}])
-        if "label_check" not in settings or setup in self._checked_setups:
-            return []
-        warnings = check_before_run(settings, work.model, work.data)
-        self._checked_setups.add(setup)
-        return warnings
 
     def complete_step(self, settings: Settings, unit: str = "images", stage: str = "") -> Outcome:
         """Do one step of a longer command, with a progress display that counts only this step.
@@ -301,18 +240,10 @@ class RunSession(ExitStack):
         `unit` is a plural such as `classes`, and `stage` replaces the study's name in the display.
         An early end or too many failed rows raise `RunError`. A few failed rows are only printed.
         """
-        self._unit, self._stage = unit, stage
-        try:
-            with self._progress_stack:
-                outcome = self.complete(settings)
-                if outcome.failure is not None:
-                    raise outcome.failure
-        finally:
-            self._unit, self._stage = "images", ""
-            if self._progress is not None:
-                self._printed_at = self._progress.printed_at
-            self._progress = None
-            self._status = Status(images=0)
+        with self._display.show_step(unit, stage):
+            outcome = self.complete(settings)
+            if outcome.failure is not None:
+                raise outcome.failure
         if outcome.failure_summary:
             _log(outcome.failure_summary)
         return outcome
@@ -346,7 +277,7 @@ class RunSession(ExitStack):
             has_parts = bool(RunDir(options.out, self._row_kind).list_parts())
         if options.uses_embedded_ray and not has_parts:
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
-        return self._load_model(settings)
+        return self.model.load(settings)
 
     @contextmanager
     def switch_to_helper_study(self, study: str) -> Iterator[None]:
@@ -370,11 +301,11 @@ class RunSession(ExitStack):
         """Forget the runs of the previous study. The lock and the announced datasets are kept."""
         self.study = study
         self._row_kind = registry.load_row_kind(study)
-        self.scope = RowScope()
         self.outcomes = []
-        self._recorded_settings = []
         self._requests_by_out = {}
-        self._recomputed_fingerprints = {}
+        self.model.recomputed_fingerprints = {}
+        if self._locked_out:
+            self._locked.forget_runs()
 
     def lock_run_directory(self, settings: Settings, *, record_settings: bool = True) -> None:
         """Acquire the lock of a run's directory, and release the lock of any other directory.
@@ -384,18 +315,17 @@ class RunSession(ExitStack):
         options = read_options(_RunOptions, settings)
         directory = RunDir(options.out, self._row_kind)
         if options.out != self._locked_out:
-            self._release_run_directory()
-            lock = Lock(directory, wait_s=options.lock.wait_s, log=_log)
-            self._lock = self._directory_stack.enter_context(lock)
+            self._directory_stack.close()
+            self._locked_out = ""
+            self._locked = self._directory_stack.enter_context(
+                LockedDirectory(
+                    directory, options.lock.wait_s, is_last_command=self._describes_directory
+                )
+            )
             self._locked_out = options.out
-            self._directory_stack.callback(self._save_scope, directory)
-            self._directory_stack.push(self._progress_stack)
+            self._directory_stack.enter_context(self._display.count_afresh())
         if record_settings:
-            if self.record_scope and not self._recorded_settings:
-                # If this process is killed, the previous command must not pass for the last one.
-                directory.remove(directory.path(LAST_SCOPE_FILE))
-            self.record([*self._recorded_settings, settings], bool(self._recorded_settings))
-            self._recorded_settings.append(settings)
+            self._locked.record_settings(settings, self.record, is_helper=not self.record_scope)
 
     def compute_total_outcome(self) -> Outcome:
         """Return the combined outcome of all runs so far, counting a shared row only once."""
@@ -411,19 +341,6 @@ class RunSession(ExitStack):
         if outcome.error is not None:
             raise outcome.error
         return outcome
-
-    def _release_run_directory(self) -> None:
-        """End the progress display, release the lock, and reset the directory's state."""
-        if not self._locked_out:
-            return
-        self._directory_stack.close()
-        self._locked_out = ""
-        self.scope = RowScope()
-        self._recorded_settings = []
-        self._dataset_summaries = {}
-        self._progress = None
-        self._status_before_run = Status(images=0)
-        self._status = Status(images=0)
 
     def _conclude_if_already_complete(
         self, run: _Run, cached: CachedFingerprints
@@ -445,7 +362,7 @@ class RunSession(ExitStack):
         if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
             return None
         self.lock_run_directory(run.settings)
-        self._announce_dataset(run, data)
+        self._locked.announce_dataset(run.settings, data, is_helper=not self.record_scope)
         self._announce_nothing_to_compute(run, counts.present)
         with translate_write_errors(run.directory.out):
             record_removed_shards(run.directory, data, run.settings["dataset"])
@@ -456,21 +373,6 @@ class RunSession(ExitStack):
             fingerprints=cached.fingerprints,
             max_failed=run.options.max_failed,
         )
-
-    def _load_model(self, settings: Settings) -> "Model":
-        """Return the driver's CPU copy of the model, reusing the previous run's if it is equal."""
-        model_key = build_model_key(settings)
-        if self._model is None or self._model_key != model_key:
-            from ...studies.base.work import load_configured_model
-
-            if self._model is not None:  # The old model is freed before the new one is loaded.
-                self._model = None
-                gc.collect()
-            self._recomputed_fingerprints = {}
-            self._announced_ranking = ""
-            self._model = load_configured_model(settings, "cpu")
-            self._model_key = model_key
-        return self._model
 
     def _settle_ranking(self, run: _Run, work: "Work") -> "tuple[_Run, Work]":
         """Return the run and its work with `engine.ranking` replaced by the chosen precision."""
@@ -484,9 +386,9 @@ class RunSession(ExitStack):
 
         with translate_write_errors(run.directory.out):
             choice = settle_ranking(run.directory, run.settings, work, get_layout, self.images)
-        if choice.message and choice.precision != self._announced_ranking:
+        if choice.message and choice.precision != self.model.announced_ranking:
             _log(choice.message)
-            self._announced_ranking = choice.precision
+            self.model.announced_ranking = choice.precision
         if choice.precision == "fp32" and not run.settings["engine"].get("ranking"):
             return run, work
         engine_settings = {**run.settings["engine"], "ranking": choice.precision}
@@ -559,21 +461,15 @@ class RunSession(ExitStack):
         started_at = time.monotonic()
         if self.on_worklist:
             self.on_worklist(worklist)
-        elif self._should_announce_rows():
-            _announce_work(run.options.out, worklist, self._unit)
+        else:
+            self._display.announce_rows(
+                describe_missing_rows(run.options.out, worklist, self._display.unit)
+            )
         release_freed_memory()  # The checks have run the model, which only the workers do from now.
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
-        if (devices := pool.layout.describe()) != self._announced_devices:
-            print(devices, file=sys.stderr, flush=True)
-            self._announced_devices = devices
-        if self._progress is None:
-            stage = self._stage or STAGE_NAMES.get(self.study, self.study.capitalize())
-            progress = Progress(run.options.out, self._unit, stage=stage)
-            if self._stage:  # The steps of a command share the interval between two lines.
-                progress.is_step, progress.printed_at = True, self._printed_at
-            self._progress = self._progress_stack.enter_context(progress)
+        self._display.open_progress(run.options.out, self.study, pool.layout.describe())
 
         stop = early_stopping or self.stop
         take_spans = Worklist.take_spans
@@ -582,9 +478,11 @@ class RunSession(ExitStack):
         if early_stopping is not None:
             early_stopping.start()
             take_spans = early_stopping.take_shuffled_spans
-        show_progress = partial(self._show_progress, cell_name=run.cell_name)
+        show_progress = partial(
+            self._display.show_progress, cell_name=run.cell_name, total_images=self.images
+        )
         driver = Driver(
-            run.settings, worklist, pool, show_progress, self._lock.check, stop, take_spans
+            run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
         )
         driver.evaluate()
 
@@ -594,8 +492,8 @@ class RunSession(ExitStack):
             n_done = counts.images - counts.missing_images + driver.schedule.done
             error = RunError(
                 f"The run was stopped by {stop.reason}. {n_done} of "
-                f"{max(counts.images, self.images)} {self._unit} are done and saved. Run the "
-                "same command again to compute the rest."
+                f"{max(counts.images, self.images)} {self._display.unit} are done and saved. "
+                "Run the same command again to compute the rest."
             )
         return Outcome(
             computed_images=driver.schedule.done,
@@ -667,7 +565,7 @@ class RunSession(ExitStack):
 
     def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
         """Remove the stored rows that this run's rows replace, and print their number if not 0."""
-        cache = self._recomputed_fingerprints
+        cache = self.model.recomputed_fingerprints
         if n_dropped := drop_outdated_rows(run.directory, run.settings, work, cache):
             _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
 
@@ -676,58 +574,17 @@ class RunSession(ExitStack):
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
         self._requests_by_out.setdefault(run.directory.out, []).append((work, selections))
-        scope = _build_scope(self._recorded_settings[-1], work, selections)
-        self.scope |= scope
+        scope = self._locked.add_request(work, selections)
         if self.on_scope:
             self.on_scope(scope)
         return scope
 
-    def _save_scope(self, directory: RunDir) -> None:
-        """Record the requested rows as those of the last command, before the lock is released."""
-        if self.record_scope and self.scope.entries:
-            try:
-                self.scope.save_as_last(directory)
-            except OSError as error:  # It must not hide the error that may have ended the run.
-                _log(f"{directory.out}: {LAST_SCOPE_FILE} could not be written ({error}).")
-
-    def _announce_dataset(self, run: _Run, data: "Shards") -> None:
-        """Print how a dataset was read unless an earlier run has, and store that for the report."""
-        key = repr({**run.settings["dataset"], "slice": None, "keys": None})
-        # The later runs of a session without a scope only choose other samples of the same data.
-        if key in self._dataset_summaries or (self._dataset_summaries and not self.record_scope):
-            return
-        # A step with an input file has its samples chosen by the command, not by the user.
-        is_own_selection = bool(run.settings.get("step_file"))
-        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not is_own_selection)
-        _log(self._dataset_summaries[key])
-        text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
-        path = run.directory.path(SUMMARY_FILE)
-        with translate_write_errors(run.directory.out):
-            if self._describes_directory or not run.directory.fs.exists(path):
-                run.directory.write(path, text.encode())
-
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
         """Print that all rows are stored, and count the run as finished in the progress display."""
-        if self._should_announce_rows():
-            _log(f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute")
-        self._show_progress(Status(images=0), run.cell_name)
-
-    def _should_announce_rows(self) -> bool:
-        """Return whether to print how many rows are already stored. Only the first step does."""
-        if not self._stage:
-            return True
-        is_first, self._has_announced_step = not self._has_announced_step, True
-        return is_first
-
-    def _show_progress(self, status: Status, cell_name: str) -> None:
-        """Display the progress of the current run together with that of the earlier runs."""
-        if cell_name or self.pending_cells or self._status_before_run.images:
-            status = status.add_previous(
-                self._status_before_run, cell_name, pending_cells=self.pending_cells
-            )
-        self._status = status
-        if self._progress is not None:
-            self._progress(status.scale_to(self.images))
+        self._display.announce_rows(
+            f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute"
+        )
+        self._display.show_progress(Status(images=0), run.cell_name, self.images)
 
     def _raise_if_stopped(self) -> None:
         """Raise `RunError` if a stop was requested before the workers have begun."""
@@ -749,34 +606,6 @@ def _describe_work(work: "Work") -> CachedFingerprints:
         model_name=work.model.name,
         class_names=describe_class_names(work),
     )
-
-
-def _build_scope(
-    settings: Settings, work: CachedFingerprints, selections: Sequence[ShardSelection]
-) -> RowScope:
-    """Return the scope of one run: the rows of its work for its selected samples."""
-    provenance = {
-        "config": redact_secrets(json.loads(json.dumps(settings))),
-        "fingerprints": dict(work.fingerprints),
-        "wanted": [list(row) for row in work.expected_rows],
-        "class_names": work.class_names,
-    }
-    keys = {index.shard: index.keys.take(positions) for index, positions in selections}
-    return RowScope((ScopeEntry(provenance=provenance, model=work.model_name, keys_by_shard=keys),))
-
-
-def _announce_work(out: str, worklist: Worklist, unit: str) -> None:
-    """Print how many rows are stored and how many will be computed."""
-    counts = worklist.counts
-    n_new_rows = counts.missing_rows - counts.incomplete_rows
-    stored = f"{counts.rows - n_new_rows} of {counts.rows} rows are there"
-    rows = format_count(n_new_rows, "rows")
-    missing = f"computing {rows} of {format_count(counts.missing_images, unit)}"
-    if counts.incomplete_rows:
-        missing = f"computing {rows}, and" if n_new_rows else "nothing to compute but"
-        missing += f" the interactions of {format_count(counts.incomplete_rows, 'stored rows')}"
-    note = "" if worklist.is_scanned else " (shards are still being indexed)"
-    _log(f"{out}: {stored}; {missing}{note}")
 
 
 def _log(message: str) -> None:

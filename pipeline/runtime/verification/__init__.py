@@ -7,6 +7,7 @@ fingerprints are taken from the result files.
 - `survey` reads each result file completely and counts its rows.
 - `expectations` derives the rows that should exist.
 - `row_check` compares the existing rows with the expected rows.
+- `default_directory` checks before a run that the stored rows belong to the same images.
 """
 
 from .expectations import read_last_accepted_settings

@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from ...core.storage import RunDir
+from ...core.storage import RunDir, Storage
 from ...core.system.error_messages import format_one_line
 from ...data import get_dataset_fingerprint_settings
 from ...errors import UsageError
@@ -26,10 +26,16 @@ DatasetRequest = tuple[Settings, set[RowKey]]
 
 
 def read_last_accepted_settings(run: RunDir) -> list[Settings]:
-    """Read the settings of the latest command from `<out>/config.yaml`.
+    """Return the settings of the latest command that request the run's kind of rows."""
+    return [
+        settings
+        for settings in read_recorded_settings(run)
+        if get_study_name(settings) == run.kind.study
+    ]
 
-    A sweep has one entry for each of its cells. The list is empty if the file does not exist or has
-    no settings for the run's kind of rows.
+
+def read_recorded_settings(run: Storage) -> list[Settings]:
+    """Read `<out>/config.yaml`, which has an entry for each cell of a sweep, if the file exists.
 
     Raises:
         UsageError: If the file does not contain settings.
@@ -40,8 +46,7 @@ def read_last_accepted_settings(run: RunDir) -> list[Settings]:
         return [
             document
             for document in documents
-            if get_study_name(document) == run.kind.study
-            and list_method_names(document)
+            if (get_study_name(document) not in ("evaluate", "undesirable") or document["methods"])
             and document["dataset"]
         ]
     except FileNotFoundError:

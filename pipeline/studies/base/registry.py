@@ -11,7 +11,7 @@ Our studies are named after their commands. The name of any other study is the i
 module in a plugin, which serves as both `rows` and `build`.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from importlib import import_module
 from types import ModuleType
@@ -22,7 +22,7 @@ from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
 from ...core.storage.row_kind import STORED_STUDY_NAMES
 from ...errors import UsageError
 from .options import AggregationOptions
-from .summary import StudySummary
+from .summary import Conclusion, StudySummary
 
 if TYPE_CHECKING:
     from ...models import Model
@@ -54,11 +54,13 @@ class Study:
             and returns whether higher values of the column are better in the rows of that facet
             and method. A facet or method of None means all of them. The result is None if those
             rows do not all have the same direction.
+        concluded_by: The module whose function `conclude` combines this study with others.
     """
 
     kind: RowKind
     aggregate: Callable[[RunDir, AggregationOptions], StudySummary]
     is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
+    concluded_by: str | None = None
 
 
 def build_work(
@@ -146,7 +148,7 @@ def summarize_run(
             else open_rows(out, kind, settings.get("rows", "current"))
         )
 
-    runs = [open_study(kind) for kind in load_row_kinds() if kind.study in scopes]
+    runs = [open_study(load_row_kind(name)) for name in STUDY_NAMES if name in scopes]
     summaries = [
         load_study(run.kind.study).aggregate(run, options) for run in runs if run.count_rows()
     ]
@@ -156,6 +158,14 @@ def summarize_run(
         problem = problem or f"This directory has no rows. Run {commands} first."
         raise UsageError(f"out={out}: {problem}")
     return summaries
+
+
+def conclude_studies(summaries: Sequence[StudySummary], options: AggregationOptions) -> Conclusion:
+    """Return what the studies of a run show together, such as the verdict of an audit."""
+    for summary in summaries:
+        if module_name := load_study(summary.run.kind.study).concluded_by:
+            return import_module(f"...{module_name}", __package__).conclude(summaries, options)
+    return Conclusion()
 
 
 def find_study_package(study: str) -> str | None:

@@ -123,3 +123,10 @@ class StudySummary:
     def anonymous_numbers(self) -> dict[str, float]:
         """The `numbers` that a private tracker may log."""
         return {name: x for name, x in self.numbers.items() if name not in self.named_numbers}
+
+
+class Conclusion(NamedTuple):
+    """What several studies show together, and warnings about it. It precedes their summaries."""
+
+    summary: StudySummary | None = None
+    notes: Sequence[str] = ()

@@ -91,7 +91,7 @@ def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(
 ):
     arguments = [*audit_arguments, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
     output = JobProcess(
-        "audit", *arguments, patched={"jobs.audit.write_report": kill_process}
+        "audit", *arguments, patched={"pipeline.audits.reporting.write_report": kill_process}
     ).wait()
     assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, output
     assert "images are already done" in run_job("audit", *arguments).stdout

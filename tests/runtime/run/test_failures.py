@@ -5,8 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from jobs import aggregate, evaluate
+from jobs import aggregate
 from pipeline.errors import RunError
+from pipeline.runtime.completion import complete_study
 from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.row_counts import RowCounts
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -21,11 +22,11 @@ def finish(monkeypatch):
     def complete(outcome, max_failed=0.05):
         limited_outcome = replace(outcome, max_failed=max_failed)
         monkeypatch.setattr(
-            "pipeline.runtime.run.session.run_study", lambda study, settings, **_: limited_outcome
+            "pipeline.runtime.completion.run_study", lambda study, settings, **_: limited_outcome
         )
         tracking = {"mode": "disabled"}
         settings = {"out": "run", "max_failed": max_failed, "tracking": tracking}
-        evaluate.complete_study("evaluate", settings)
+        complete_study("evaluate", settings)
 
     return complete
 

@@ -3,36 +3,39 @@
 import posixpath
 import re
 from collections import Counter
-from collections.abc import Callable
-from typing import Any
 
-from pixel_quorum.analysis.report.page import write_report
-from pixel_quorum.audits.findings.rows import EVIDENCE
-from pixel_quorum.audits.verdict.checkpoint_choice import Candidate, choose_checkpoint
-from pixel_quorum.audits.verdict.decision import EXIT_STATUSES
-from pixel_quorum.audits.verdict.results import Verdict
-from pixel_quorum.core.components import compute_fingerprint
-from pixel_quorum.core.storage import RunDir
-from pixel_quorum.core.system.credentials import redact_secrets
-from pixel_quorum.errors import RunError
-from pixel_quorum.runtime import tracking
-from pixel_quorum.runtime.sweep import Combination, Sweep
-from pixel_quorum.runtime.sweep.grid import iterate_combinations
-from pixel_quorum.runtime.tracking.metadata import get_directory_name
-
-from . import aggregate
+from ..analysis.report.page import write_report
+from ..core.components import compute_fingerprint
+from ..core.storage import RunDir
+from ..core.system.credentials import redact_secrets
+from ..errors import RunError
+from ..runtime import tracking
+from ..runtime.aggregation import save_study_files
+from ..runtime.sweep import Combination, Sweep
+from ..runtime.sweep.grid import iterate_combinations, run_in_turn
+from ..runtime.tracking.metadata import get_directory_name
+from .findings.rows import EVIDENCE
+from .run import audit_model, get_exit_status
+from .verdict.checkpoint_choice import Candidate, choose_checkpoint
+from .verdict.decision import EXIT_STATUSES
 
 CHECKPOINTS_FOLDER = "checkpoints"
 MAX_NAME_LENGTH = 40
 
 
-def compare_audits(
-    sweep: Sweep, audit: Callable[[dict[str, Any], str | None], Verdict | None]
-) -> int:
+def sweep_audits(sweep: Sweep) -> int:
+    """Audit each cell in turn, and compare the cells if they differ only in their model."""
+    if {axis.option.lstrip("+").partition(".")[0] for axis in sweep.axes} == {"model"}:
+        return compare_audits(sweep)
+    statuses: set[int] = set()
+    run_in_turn(sweep, lambda cell: statuses.add(get_exit_status(cell, audit_model(cell))))
+    return min(statuses - {0}, default=0)
+
+
+def compare_audits(sweep: Sweep) -> int:
     """Give each cell a run directory, and write the comparison into the first cell's `out`.
 
-    `audit` takes the settings, and the run directory of the previous cell. The result is the exit
-    status that the requirements give for the chosen checkpoint.
+    The result is the exit status that the requirements give for the chosen checkpoint.
     """
     cells = list(map(sweep.compose, iterate_combinations(sweep.axes)))
     for cell in cells:
@@ -49,7 +52,7 @@ def compare_audits(
         if cells_by_out[own_out] > 1:
             own_out = _build_directory(own_out, _name_directory(cell))
         print(f"\n{name}:", flush=True)
-        verdict = audit({**cell.settings, **shared, "out": own_out}, earlier)
+        verdict = audit_model({**cell.settings, **shared, "out": own_out}, earlier)
         if verdict is None:
             raise RunError(f"{name} has no verdict. Remove this checkpoint from the sweep.")
         candidates.append(Candidate.from_verdict(name, verdict))
@@ -58,7 +61,7 @@ def compare_audits(
 
     run, confidence = RunDir(out, EVIDENCE), first["findings"]["confidence"]
     summary = choose_checkpoint(candidates, run, confidence)
-    aggregate.save_study_files(run, summary, [])
+    save_study_files(run, summary, [])
     sections = [summary.build_section()]
     report_path = write_report(run, sections, confidence=confidence, title="Checkpoints")
     tracking.log_aggregation(shared, [summary])

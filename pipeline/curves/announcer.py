@@ -1,0 +1,94 @@
+"""Print the plan of a run and its expected duration."""
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ..core.system.counts import format_count, format_subject
+from ..data.shards import Shards
+from ..runtime.run.progress import format_duration_range
+from ..runtime.run.worklist import ScanCounts, Worklist
+
+if TYPE_CHECKING:
+    from ..models import Model
+
+MAX_TIMED_PARAMETERS = 200_000_000
+"""A larger model is not timed, because that is too slow on the driver's CPU."""
+TOKEN_DROP_HINT = (
+    "This model is a Vision Transformer. masking=token_drop removes the hidden patches instead of "
+    "filling them, as MoXI's paper does, and is faster."
+)
+
+
+@dataclass
+class RunAnnouncer:
+    """Prints the plan of a run and its expected duration.
+
+    It is the `on_worklist` callback of the run, and does nothing after its first call.
+
+    Attributes:
+        data: The whole dataset.
+        is_local: Whether the workers run on this machine. Only then can the duration be estimated.
+        total_images: The number of all images, if the first worklist is only a preview.
+        estimated_s: The estimated duration of the whole run, or 0 if there is no estimate.
+        has_announced: Whether it has been called.
+    """
+
+    data: Shards
+    is_local: bool = True
+    total_images: int | None = None
+    estimated_s: float = 0.0
+    has_announced: bool = False
+
+    def __call__(self, worklist: Worklist) -> None:
+        """Print the plan of the run on the first call, and do nothing on later calls.
+
+        For a local run without a GPU, a classifier with at most `MAX_TIMED_PARAMETERS` parameters
+        is also timed, which sets `estimated_s`.
+        """
+        from ..core.system.devices import choose_device
+
+        if self.has_announced:
+            return
+        self.has_announced = True
+        work: Any = worklist.work
+        self._print_plan(worklist)
+        n_parameters = sum(parameter.numel() for parameter in work.model.module.parameters())
+        is_classifier = work.answer is None
+        if not is_classifier or n_parameters > MAX_TIMED_PARAMETERS:
+            return
+        if self.is_local and choose_device() == "cpu":
+            self._print_duration(work.model, worklist.counts)
+
+    def _print_plan(self, worklist: Worklist) -> None:
+        """Print the dataset, the model, the methods, and how many images are already done."""
+        from ..attribution.methods.fast import FLAT_MASKINGS
+        from ..inference.masking.token_drop import can_drop_tokens
+
+        work: Any = worklist.work
+        counts = worklist.counts
+        n_images = self.total_images or counts.images
+        images = (
+            format_count(n_images, "images")
+            if worklist.is_scanned
+            else f"{n_images} or more images"
+        )
+        print(f"{self.data.name}: {images}, {work.model.name}")
+        plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
+        if n_done := counts.images - counts.missing_images:
+            plan += f" {format_subject(n_done, 'images', 'are')} already done."
+        if counts.incomplete_rows:
+            plan += f" {format_count(counts.incomplete_rows, 'stored rows')} only get interactions."
+        print(plan, flush=True)
+        if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
+            print(TOKEN_DROP_HINT, flush=True)
+
+    def _print_duration(self, model: "Model", counts: ScanCounts) -> None:
+        """Time the model on this CPU, and set and print the estimated duration of the whole run."""
+        from ..preflight import measure_seconds_per_forward
+
+        worklist_fraction = counts.images / (self.total_images or counts.images)
+        total_forwards = counts.forwards / worklist_fraction
+        self.estimated_s = total_forwards * measure_seconds_per_forward(model)
+        # The workers may be faster than this process, or slower if other programs use the machine.
+        duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
+        print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")

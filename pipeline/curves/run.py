@@ -1,0 +1,165 @@
+"""The sequence of the main job, from shards through workers and rows to curves and W&B.
+
+1. `build_dataset` lists and indexes the shards.
+2. `compute_missing_rows` hands the images without rows to Ray workers. There, `work.py` turns each
+   image into rows, with the orders and interactions of `explainer.py`, and they become Parquet.
+3. `write_report` lets `study.py` aggregate the rows to curves, which go to the report and to W&B.
+
+PyTorch is imported late, so that Ray can start meanwhile.
+"""
+
+import itertools
+import operator
+from collections.abc import Mapping, Sequence
+from functools import reduce
+from typing import Any
+
+from ..core.compat.old_settings import upgrade_settings
+from ..core.components import suggest_names
+from ..core.storage import RowScope, RunDir
+from ..data import build_dataset
+from ..errors import RunError, UnusableMethodError, UsageError
+from ..runtime.completion import complete_study, compute_missing_rows, print_failed_rows
+from ..runtime.config import history
+from ..runtime.config.composition import list_presets, load_preset
+from ..runtime.run.outcome import Outcome
+from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
+from ..runtime.verification.default_directory import check_run_directory
+from .announcer import RunAnnouncer
+from .rows import CURVES
+
+PREVIEW_THRESHOLD_S = 120.0
+"""A preview report is written only if the whole run is expected to take longer than this."""
+OWN_SETTINGS = ("curve_maskings", "display_names")
+"""The settings that are not stored with the rows, because `evaluate` lacks them."""
+OPTIONAL_METHOD = "gradcam"
+"""The default method that does not suit every model. It is left out unless the user asks for it."""
+
+
+def run_main_job(settings: Mapping[str, Any]) -> None:
+    """Do the work of `pixel-quorum run`."""
+    try:
+        compute_and_report(settings)
+    except UnusableMethodError as error:
+        compute_and_report(drop_optional_method(settings, error))
+
+
+def compute_and_report(settings: Mapping[str, Any]) -> None:
+    """Compute the missing rows of all methods in the settings, and report the requested rows.
+
+    If too many rows fail, the successful rows are reported before the `RunError` is raised.
+    """
+    evaluation, *further_runs = list_evaluations(settings)
+    check_run_directory(settings)
+
+    # 1. Indexing the first shard reports a mistake in the dataset before the model is loaded. A
+    # folder of images is a single shard.
+    data = build_dataset(evaluation)
+    n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
+    print("Checking a few images ...", flush=True)
+    announcer = RunAnnouncer(data, is_local=settings["cluster"]["address"] is None)
+    scopes: list[RowScope] = []
+
+    def write_preview_report() -> None:
+        """Write a report of the preview images if the whole run is long."""
+        if announcer.estimated_s > PREVIEW_THRESHOLD_S:
+            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[-1], is_tracked=False)
+
+    preview = None
+    is_new = not RunDir(settings["out"], CURVES).list_parts()
+    if is_new and (preview_settings := build_preview_settings(evaluation, n_images)):
+        preview = Preview(preview_settings, n_images, write_preview_report)
+        announcer.total_images = n_images
+
+    # 2. The workers compute and store the rows.
+    try:
+        outcome = compute_missing_rows(
+            "evaluate", evaluation, announcer, preview, scopes.append, further_runs
+        )
+    except RunError:
+        scope = reduce(operator.or_, scopes) if scopes else None
+        if scope and scope.open(settings["out"], CURVES).count_rows():
+            write_report(settings, PARTIAL_REPORT_PREFIX, scope)
+        raise
+    if outcome.failure is None:
+        print_failed_rows(outcome)
+
+    # 3. The rows become curves, a report and a W&B run.
+    counts = outcome.row_counts
+    if outcome.failure is None or counts.failures.total() < counts.present:
+        write_report(settings, scope=outcome.scope)
+    if outcome.failure is not None:
+        raise outcome.failure
+
+
+def write_report(
+    settings: Mapping[str, Any],
+    prefix: str = "",
+    scope: RowScope | None = None,
+    *,
+    is_tracked: bool = True,
+) -> None:
+    """Aggregate the rows of a run into the HTML report, and print its main result and its path.
+
+    Without a `scope`, the report covers all current curves.
+    """
+    from ..runtime import aggregation
+
+    settings = aggregation.build_report_settings(settings, is_tracked=is_tracked)
+    _, report_path, (summary,) = aggregation.aggregate_and_report(settings, {"evaluate": scope})
+    lines = [f"\n{summary.main_result}\n", prefix + summary.texts.get("answer", "")]
+    print(*filter(None, lines), sep="\n")
+    aggregation.print_tracking_location(settings)
+    print(f"report: {report_path}", flush=True)
+
+
+def compute_curves(settings: Mapping[str, Any]) -> Outcome:
+    """Do the work of `pixel-quorum evaluate`, which stores the rows and writes no report."""
+    return complete_study("evaluate", resolve_orders(settings))
+
+
+def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the settings of `evaluate` for a run, and then for each of its `curve_maskings`."""
+    maskings = load_maskings(settings.get("curve_maskings", ()), settings)
+    evaluation = resolve_orders(
+        {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
+    )
+    return [evaluation, *(evaluation | {"curve_masking": masking} for masking in maskings)]
+
+
+def resolve_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Look up the run that the setting `orders` names, if there is one."""
+    if not settings.get("orders"):
+        return dict(settings)
+    from .stored_orders import resolve_stored_orders
+
+    return resolve_stored_orders(settings)
+
+
+def load_maskings(names: Sequence[str], settings: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return the settings of each preset of `masking` under which the run is not scored anyway."""
+    presets = list_presets("masking")
+    for name in names:
+        if name not in presets:
+            raise UsageError(
+                f"curve_maskings: There is no masking {name}. {suggest_names(name, presets)}"
+            )
+    maskings = [upgrade_settings(load_preset("masking", name)) for name in dict.fromkeys(names)]
+    return [masking for masking in maskings if masking != settings["curve_masking"]]
+
+
+def drop_optional_method(settings: Mapping[str, Any], error: UnusableMethodError) -> dict[str, Any]:
+    """Leave out the unusable method with a warning, or raise `error` if the user needs it."""
+    methods = {name: node for name, node in settings["methods"].items() if name != error.method}
+    is_chosen = any(word.lstrip("+").startswith("methods") for word in history.CURRENT_COMMAND)
+    if error.method != OPTIONAL_METHOD or is_chosen or not methods:
+        raise error
+    print(f"warning: {OPTIONAL_METHOD} is left out. {error}", flush=True)
+    return {**settings, "methods": methods}
+
+
+def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
+    """Select a preview, unless the run reads tar shards or takes its images in a random order."""
+    dataset = settings["dataset"]
+    is_shuffled = dataset.get("seed") is not None or settings["until"]["method"]
+    return None if is_shuffled or "path" not in dataset else select_preview(settings, images)

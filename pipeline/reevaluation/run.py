@@ -1,0 +1,240 @@
+"""The sequence of `pixel-quorum reevaluate`, for a baseline of either job."""
+
+import dataclasses
+from collections.abc import Mapping
+from contextlib import ExitStack
+from dataclasses import asdict, is_dataclass
+from pathlib import Path
+from typing import Any
+
+from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
+from ..audits.verdict.prediction_import import import_predictions
+from ..core.components import limits
+from ..core.components.options import read_options
+from ..core.storage import RunDir, Storage, open_rows
+from ..curves.report.image_figure import build_panels
+from ..curves.rows import CURVES
+from ..curves.run import compute_curves
+from ..data.moving import relocate_dataset
+from ..errors import UsageError
+from ..models.prediction_table import is_prediction_table
+from ..runtime import tracking
+from ..runtime.config.job_schemas import AUTO, EvaluateConfig, ReevaluateConfig
+from ..runtime.run.errors import translate_write_errors
+from ..runtime.run.session import RunSession
+from ..runtime.run.stopping import listen_for_stop
+from .baselines import (
+    Baseline,
+    build_baseline,
+    build_findings_baseline,
+    format_image_list,
+    load_baseline,
+    load_baseline_settings,
+    write_pointer,
+)
+from .checkpoint_model import match_baseline, override_model
+from .nightly import (
+    NightInputs,
+    NightlyOptions,
+    check_latest_night_was_tested,
+    compare_with_baseline,
+    compare_with_findings_baseline,
+    select_latest_checkpoint,
+    withdraw_previous_verdict,
+)
+from .predictions import Predictions
+from .result import NightlyResult
+from .verdicts import DecisionRule
+
+EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
+"""The settings of the evaluation that come from this command instead of from the baseline."""
+IMAGE_LIST_FILE = "pinned.txt"
+AUTO_FLIPS = 0.05
+
+
+def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
+    """Compute a checkpoint's missing rows, compare them with the baseline, and print the result."""
+    config = read_options(ReevaluateConfig, settings)
+    with ExitStack() as stack:
+        with translate_write_errors(config.out):
+            stack.enter_context(withdraw_previous_verdict(_build_nightly_options(config)))
+        tracking.check_tracker_available(settings)
+        baseline = load_baseline(
+            config.baselines, config.baseline, CURVES, config.where, config.plugins
+        )
+        compare = _compare_curves if baseline.fingerprints else _compare_findings
+        result, is_new = compare(settings, baseline)
+    if is_new:
+        lines = [*result.format_summary(), *result.changes]
+        tracking.log_verdict(settings, result.to_dict(), lines)
+    print(result.to_text())
+    print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
+    return result
+
+
+def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[NightlyResult, bool]:
+    """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
+    config = read_options(ReevaluateConfig, settings)
+    evaluation = build_evaluation_settings(settings, baseline)
+    before = Predictions.read(RunDir(baseline.run, CURVES), baseline.fingerprints.values())
+    evaluation["model"], notes = match_baseline(
+        evaluation, before, config.model, config.label_check
+    )
+    tests_shortcuts = config.tolerance.shortcuts is not None
+    try:
+        reference = Reference.load(baseline.run, baseline.weights, config.plugins)
+    except UsageError:
+        if tests_shortcuts:
+            raise
+        reference = None
+        notes.append("The baseline's findings cannot be read, so failure groups may be missing.")
+    outcome = compute_curves(evaluation)
+    retest = None
+    if tests_shortcuts and reference and reference.list_findings():
+        retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
+    dataset = evaluation["dataset"]
+    night = NightInputs(
+        before=before, dataset=dataset, reference=reference, retest=retest, notes=notes
+    )
+    return compare_with_baseline(
+        _build_nightly_options(config),
+        baseline,
+        dict(outcome.fingerprints),
+        CURVES,
+        build_panels,
+        outcome.scope,
+        night,
+    )
+
+
+def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[NightlyResult, bool]:
+    """Compare the shortcuts and the predictions with those of a baseline that has no curves."""
+    config = read_options(ReevaluateConfig, settings)
+    reference = Reference.load(baseline.run, baseline.weights, config.plugins)
+    if reference is None:
+        raise UsageError(
+            f"baseline={baseline.name}: {baseline.run} no longer has the findings of "
+            f"{baseline.model}. Restore that directory, or promote another run."
+        )
+    before = Predictions.from_reference(reference)
+    stored_settings = reference.sources[-1].settings
+    dataset = relocate_dataset(stored_settings["dataset"], config.shards)
+    model = override_model(reference.checkpoint.settings, config.model)
+    table_notes = []
+    if is_prediction_table(model):
+        model, _, table_notes = import_predictions({**settings, "dataset": dataset, "model": model})
+    model, notes = match_baseline(
+        {**stored_settings, "dataset": dataset, "model": model},
+        before,
+        config.model,
+        config.label_check,
+    )
+    if table_notes:  # An image without a prediction is reported as not compared.
+        settings = {**settings, "max_failed": 1.0}
+    retest = _retest(settings, reference, model, with_predictions=True)
+    night = NightInputs(
+        before=before,
+        dataset=dataset,
+        reference=reference,
+        retest=retest,
+        notes=[*table_notes, *notes],
+    )
+    return compare_with_findings_baseline(_build_nightly_options(config), baseline, night)
+
+
+def _retest(
+    settings: dict[str, Any],
+    reference: Reference,
+    model_settings: Mapping[str, Any],
+    *,
+    with_predictions: bool,
+) -> Checkpoint | None:
+    """Let the workers repeat the tests of the baseline's findings on the checkpoint."""
+    with (
+        listen_for_stop(settings) as stop,
+        RunSession("repair", stop, record=lambda *_: None, record_scope=False) as session,
+    ):
+        return retest_checkpoint(
+            reference, session, settings, model_settings, with_predictions=with_predictions
+        )
+
+
+def promote_baseline(settings: dict[str, Any]) -> None:
+    """Make the name `baseline` point to the rows in `out`, and print the new pointer.
+
+    `where` selects the rows, which must have a single configuration. Without it, the checkpoint
+    that was re-evaluated last in `out` is promoted, or else the whole run.
+    """
+    config = read_options(ReevaluateConfig, settings)
+    run = open_rows(config.out, CURVES)
+    if not (config.where and run.list_parts()):
+        check_latest_night_was_tested(config.out)
+    baseline = None
+    if not run.list_parts():
+        baseline = build_findings_baseline(config.out, config.baseline, config.plugins)
+    if baseline is None:
+        where = config.where or select_latest_checkpoint(run)
+        baseline = build_baseline(run, where, config.baseline)
+        # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
+        load_baseline_settings(baseline, CURVES, config.plugins)
+    is_plain_path = run.is_local and "://" not in run.out
+    run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
+    path = write_pointer(config.baselines, baseline, run_location)
+    print(
+        f"{path}: The baseline {baseline.name} is now {baseline.model} ({baseline.weights}) in "
+        f"{run_location}, with {baseline.images} images."
+    )
+
+
+def build_evaluation_settings(settings: dict[str, Any], baseline: Baseline) -> dict[str, Any]:
+    """Derive the settings that evaluate the new checkpoint in the same way as the baseline.
+
+    This also writes the list of the baseline's images to `<out>/pinned.txt`.
+    """
+    config = read_options(ReevaluateConfig, settings)
+    # The defaults fill in the settings that the baseline's release did not have yet.
+    evaluation = {entry.name: _get_default(entry) for entry in dataclasses.fields(EvaluateConfig)}
+    evaluation |= load_baseline_settings(baseline, CURVES, config.plugins)
+    evaluation |= {name: settings[name] for name in EXECUTION_SETTINGS}
+    evaluation["label_check"] = "skip"  # `match_baseline` runs the check.
+    evaluation["model"] = override_model(evaluation["model"], config.model)
+
+    run = Storage(config.out)
+    run.write(run.path(IMAGE_LIST_FILE), format_image_list(baseline, CURVES).encode())
+    dataset = relocate_dataset(evaluation["dataset"], config.shards)
+    dataset |= {"keys": f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}", "limit": None, "seed": None}
+    evaluation["dataset"] = dataset
+    limits.check_limits(evaluation, schema=EvaluateConfig)
+    return evaluation
+
+
+def _get_default(schema_field: Any) -> Any:
+    """Return the default of a dataclass field, with a nested dataclass as a dictionary."""
+    has_plain_default = schema_field.default is not dataclasses.MISSING
+    value = schema_field.default if has_plain_default else schema_field.default_factory()
+    return asdict(value) if is_dataclass(value) and not isinstance(value, type) else value
+
+
+def _build_nightly_options(config: ReevaluateConfig) -> NightlyOptions:
+    """Select the settings that the comparison with the baseline needs."""
+    rule = DecisionRule(
+        confidence=config.confidence,
+        resamples=config.resamples,
+        seed=config.seed,
+        power=config.power,
+    )
+    has_auto_flips = config.tolerance.flips == AUTO
+    return NightlyOptions(
+        out=config.out,
+        history=config.history,
+        tolerance=asdict(config.tolerance) | ({"flips": AUTO_FLIPS} if has_auto_flips else {}),
+        counts_labelled_flips=not has_auto_flips,
+        rule=rule,
+        strict=config.strict,
+        top=config.top,
+        box_field=config.boxes.field,
+        box_form=config.boxes.form,
+        gallery=config.gallery,
+        plugins=config.plugins,
+        threshold=config.threshold,
+    )

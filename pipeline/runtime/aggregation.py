@@ -1,0 +1,171 @@
+"""From stored rows to the summary files, the HTML report and the tracker, for every study."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from shlex import quote
+from typing import Any
+
+from ..analysis import statistics
+from ..analysis.report import Section, page
+from ..analysis.report.tables import Table
+from ..core.components.options import read_options
+from ..core.storage import RowScope, RunView, Storage
+from ..studies.base import AggregationOptions, StudySummary, registry
+from . import tracking
+from .config.job_schemas import AggregateConfig
+from .run.stamps import ShardStamps
+from .sweep import CellRecord, comparison, load_cell_records
+from .sweep.comparison import CellScores
+
+SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
+"""The settings that a command which computes rows passes on to their aggregation."""
+
+
+def aggregate_and_report(
+    settings: dict[str, Any], scopes: Mapping[str, RowScope | None] | None = None
+) -> tuple[str, str, Sequence[StudySummary]]:
+    """Summarise the studies of a run, write the result files and the report, and track them.
+
+    Tracking comes last, so that all files exist even if the tracker fails.
+
+    Args:
+        settings: The validated settings, with the fields of `AggregateConfig`.
+        scopes: The rows to cover, as `summarize_run` takes them. By default, the setting `rows`
+            chooses among the rows of all studies.
+
+    Returns:
+        The text for the terminal, the path of the report, and the summary of each study. The
+        verdict of an audit or a search comes first among them.
+
+    Raises:
+        UsageError: If the run has no matching rows, or if the tracker cannot be used.
+    """
+    config = read_options(AggregateConfig, settings)
+    tracking.check_tracker_available(settings)
+    run = Storage(config.out)
+    summaries = registry.summarize_run(settings, scopes)
+    sweep_cells = load_cell_records(run) if scopes is None else []
+    for summary in summaries:
+        save_study_files(run, summary, sweep_cells)
+    notes = _list_notes(summaries)
+    conclusion = registry.conclude_studies(summaries, read_options(AggregationOptions, settings))
+    notes += conclusion.notes
+    if conclusion.summary is not None:
+        save_study_files(run, conclusion.summary, [])
+        summaries = [conclusion.summary, *summaries]
+    paragraphs = [summary.terminal_text for summary in summaries]
+    sections = _build_study_sections(summaries, config.gallery)
+
+    scores = [score for summary in summaries for score in summary.cell_scores]
+    scored_cells = comparison.match_scores_to_cells(sweep_cells, scores)
+    if scored_cells:
+        paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
+        sections.insert(0, comparison.build_sweep_section(scored_cells))
+
+    table_names = [name for summary in summaries for name in summary.tables]
+    _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
+
+    report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
+
+    tracking.log_aggregation(settings, summaries)
+    for cell in scored_cells:
+        numbers = {title: score.value for title, score in cell.scores.items()}
+        tracking.log_sweep_cell(settings, cell.options, numbers)
+    return "\n".join(["\n\n".join(paragraphs), *notes]), report_path, summaries
+
+
+def build_report_settings(
+    settings: Mapping[str, Any], *, is_tracked: bool = True
+) -> dict[str, Any]:
+    """Return the settings of `aggregate` with which another command reports its own rows."""
+    shared = {name: settings[name] for name in SHARED_SETTINGS if name in settings}
+    if not is_tracked:
+        shared["tracking"] = {**settings["tracking"], "mode": "disabled"}
+    return asdict(AggregateConfig()) | shared
+
+
+def print_tracking_location(settings: Mapping[str, Any]) -> None:
+    """Say where the offline W&B runs are and how to upload them, if there are any."""
+    storage = Storage(settings["out"])
+    if settings["tracking"]["mode"] == "offline" and storage.list_names("wandb"):
+        command = f"pixel-quorum sync {quote(f'out={storage.out}')}"
+        print(f"W&B: logged offline in {storage.location('wandb')}. To upload it, run: {command}")
+
+
+def save_study_files(
+    run: Storage, summary: StudySummary, sweep_cells: Sequence[CellRecord]
+) -> None:
+    """Write a study's summary, with a column for each swept setting, and its other tables.
+
+    A Parquet table of an earlier aggregation is deleted if this summary has no such table.
+    """
+    rows = comparison.add_sweep_columns(summary.rows, sweep_cells)
+    statistics.save_summary(run, summary.name, rows, summary.optional_columns)
+    for name, arrow_table in summary.extra_files.items():
+        statistics.replace_table(run, name, arrow_table)
+    for name, table in summary.tables.items():
+        _save_table(run, name, table)
+
+
+def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
+    """Return the warnings about failed, outdated and missing rows."""
+    failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
+    views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
+    outdated_lines = [view.describe_outdated_rows() for view in views]
+    lines = [*failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
+    return [line for line in lines if line]
+
+
+def _save_sweep_table(run: Storage, scored_cells: Sequence[CellScores]) -> Table:
+    """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/.
+
+    A cell is one run of a sweep, with one value for each swept setting.
+    """
+    table = comparison.build_sweep_table(scored_cells)
+    statistics.save_summary(run, "sweep", table.records)
+    _save_table(run, "sweep", table)
+    return table
+
+
+def _save_table(run: Storage, name: str, table: Table) -> None:
+    """Write a table to `<out>/tables` in each of its file formats."""
+    for extension, content in table.to_all_formats().items():
+        run.write(run.path(f"tables/{name}.{extension}"), content.encode())
+
+
+def _compare_data_versions(summaries: Sequence[StudySummary]) -> list[str]:
+    """Return a warning for each study that saw another version of the data than the first study."""
+    first, *others = (summary.run for summary in summaries)
+    return [
+        f"The files of the dataset have changed between `{first.kind.job}` and `{run.kind.job}`. "
+        "Run the earlier command again, so that both describe the same images."
+        for run in others
+        if ShardStamps(run).differs_from(ShardStamps(first))
+    ]
+
+
+def _remove_other_tables(run: Storage, names: Sequence[str]) -> None:
+    """Delete the tables that an earlier aggregation left in `<out>/tables`, except `names`.
+
+    They describe other rows. Only a table that exists in all of our formats is taken to be ours.
+    """
+    extensions = list(Table([], []).to_all_formats())
+    files = set(run.list_names("tables"))
+    for name in {file.rpartition(".")[0] for file in files} - set(names):
+        table_files = [f"{name}.{extension}" for extension in extensions]
+        if files.issuperset(table_files):
+            for file in table_files:
+                run.remove(run.path("tables", file))
+
+
+def _build_study_sections(
+    summaries: Sequence[StudySummary], n_gallery_images: int
+) -> list[Section]:
+    """Build each study's section of the HTML report.
+
+    A gallery also includes the images that any section links to, unless `n_gallery_images` is 0.
+    """
+    linked_images = []
+    if n_gallery_images:
+        linked_images = [image for summary in summaries for image in summary.linked_images]
+    return [summary.build_section(n_gallery_images, linked_images) for summary in summaries]

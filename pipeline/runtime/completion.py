@@ -1,0 +1,125 @@
+"""Compute the missing rows of any study for a command, track the run, and print its outcome."""
+
+from collections.abc import Callable, Mapping, Sequence
+from shlex import quote
+from typing import TYPE_CHECKING, Any
+
+from ..core.storage import RowKind, RowScope
+from ..core.system.error_messages import end_sentence
+from . import tracking
+from .config import record_command
+from .run.outcome import Outcome
+from .run.preview import Preview
+from .run.session import run_study
+from .run.worklist import Worklist
+from .sweep import Sweep
+
+if TYPE_CHECKING:
+    from .sweep.running import PrepareSettings
+
+RETRY_HINT = "Add retry=failed to compute the failed rows again."
+
+
+def complete_study(study: str, settings: dict[str, Any]) -> Outcome:
+    """Compute the missing rows of a study, and print the row counts and the next command to run."""
+    outcome = compute_missing_rows(study, settings)
+    report_row_counts(outcome)
+    _print_next_command(settings["out"])
+    return outcome
+
+
+def compute_missing_rows(
+    study: str,
+    settings: dict[str, Any],
+    on_worklist: Callable[[Worklist], None] | None = None,
+    preview: Preview | None = None,
+    on_scope: Callable[[RowScope], None] | None = None,
+    further_runs: Sequence[Mapping[str, Any]] = (),
+) -> Outcome:
+    """Compute the missing rows of a study, print a summary, and log the run to the tracker.
+
+    Args:
+        study: The name of the study, such as `evaluate`.
+        settings: The complete settings of the run.
+        on_worklist: Announces the work before it starts, in place of the default message.
+        preview: Some of the images to compute before all others.
+        on_scope: Called with the requested rows of the preview and of the run when each ends, even
+            if it ends with an error.
+        further_runs: The settings of runs that follow in the same directory, with the same workers.
+
+    Returns:
+        The outcome. The caller must check its `failure`, because too many failed rows do not raise.
+
+    Raises:
+        UsageError: If the settings cannot work.
+        RunError: If the run ends before all rows are stored.
+    """
+    with tracking.track_evaluation(settings) as log_outcome:
+        outcome = run_study(
+            study,
+            settings,
+            record=record_command,
+            on_worklist=on_worklist,
+            preview=preview,
+            on_scope=on_scope,
+            further_runs=further_runs,
+        )
+        if outcome.computed_images:
+            print(outcome.format_summary())
+        elif outcome.remarks:
+            print(*outcome.remarks, sep="\n")
+        log_outcome(outcome)
+    return outcome
+
+
+def report_row_counts(outcome: Outcome) -> None:
+    """Print how many rows are stored and how many have failed, and raise if the run has failed.
+
+    The counts include the rows of earlier runs.
+    """
+    print(outcome.row_counts)
+    if outcome.failure is not None:
+        raise outcome.failure
+    print_failed_rows(outcome)
+
+
+def print_failed_rows(outcome: Outcome) -> None:
+    """Print the errors of the failed rows and how to retry them, if any rows have failed."""
+    if outcome.failure_summary:
+        print(f"{end_sentence(outcome.failure_summary)} {RETRY_HINT}")
+
+
+def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: "PrepareSettings") -> int:
+    """Run the cells of a sweep, and print a table with the result of each cell.
+
+    A cell is one run of a sweep, with one value for each swept setting.
+
+    `prepare` is applied to the settings of each cell. The returned exit status is 0 if every cell
+    succeeded, 2 if every cell had a usage error, and 1 otherwise.
+    """
+    from .sweep.running import run_sweep
+
+    def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Verify that the tracker of one run of the sweep is usable, and prepare its settings."""
+        tracking.check_tracker_available(settings)
+        return prepare(settings)
+
+    results = run_sweep(study, kind, sweep, check_and_prepare, record_command)
+    total = results.total
+    if total.computed_images:
+        print(total.format_summary())
+        first_settings = next(result.cell.settings for result in results.cells if result.outcome)
+        with tracking.track_evaluation(first_settings) as log_outcome:
+            log_outcome(total)
+    if results.cells:
+        print(f"\n{results.format_table()}\n\n{total.row_counts}")
+    print_failed_rows(total)
+    successful_cells = [result.cell for result in results.cells if result.failure is None]
+    for out in dict.fromkeys(cell.settings["out"] for cell in successful_cells):
+        _print_next_command(out)
+    return results.exit_status
+
+
+def _print_next_command(out: str) -> None:
+    """Print the command that summarises a run directory."""
+    print(f"next: pixel-quorum aggregate {quote(f'out={out}')}")

@@ -1,0 +1,148 @@
+"""The complete settings of the commands that other commands or the library build on."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+from hydra.core.config_store import ConfigStore
+from omegaconf import MISSING
+
+from ...core.components.limits import (
+    QUANTITIES,
+    ROW_CHOICES,
+    Limit,
+    above,
+    at_least,
+    between,
+    inside,
+    one_of,
+    setting,
+)
+from .schema import (
+    LABEL_CHECK_MODE,
+    WRITABLE_DIRECTORY,
+    ClusterConfig,
+    EngineConfig,
+    LockConfig,
+    TrackingConfig,
+    UntilConfig,
+)
+
+AUTO = "auto"
+FRACTION_OR_AUTO = Limit(
+    f"{AUTO}, or a number between 0 and 1",
+    lambda value: value == AUTO or (isinstance(value, float) and 0 < value < 1),
+)
+
+
+@dataclass
+class EvaluateConfig:
+    """The settings of `evaluate` and `run`, which conf/evaluate.yaml explains."""
+
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
+    dataset: Any = MISSING
+    model: Any = MISSING
+    answer: Any = None
+    players: Any = MISSING
+    masking: Any = MISSING
+    curve_masking: Any = MISSING
+    judge: Any = MISSING
+    methods: dict[str, Any] = field(default_factory=dict)
+    orders: Any = None
+    target: str = "prediction"
+    engine: EngineConfig = field(default_factory=EngineConfig)
+    cluster: ClusterConfig = field(default_factory=ClusterConfig)
+    label_check: str = setting("stop", LABEL_CHECK_MODE)
+    retry: str = setting("none", one_of("none", "failed"))
+    max_failed: float = setting(0.05, between(0, 1))
+    until: UntilConfig = field(default_factory=UntilConfig)
+    lock: LockConfig = field(default_factory=LockConfig)
+    tracking: TrackingConfig = field(default_factory=TrackingConfig)
+    published: dict[str, Any] = field(default_factory=dict)
+    table: Any = None
+    plugins: list[str] = field(default_factory=list)
+    sweep: Any = None
+
+
+# conf/evaluate.yaml names this schema, also where the file of another command includes it.
+ConfigStore.instance().store("evaluate", EvaluateConfig, group="schema", package="_global_")
+
+
+@dataclass
+class AggregateConfig:
+    """The settings of `pixel-quorum aggregate`. conf/aggregate.yaml explains each of them."""
+
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
+    subset: str = "all"
+    quantity: str = setting("value", one_of(*QUANTITIES))
+    against: str | None = None
+    margin: float = setting(0.0, at_least(0))
+    cluster: str | None = None
+    by: str | None = None
+    cheap: str | None = None
+    exact: str | None = None
+    grid: int = setting(101, at_least(2))
+    resamples: int = setting(2000, at_least(1))
+    confidence: float = setting(0.95, inside(0, 1))
+    seed: int = setting(0, at_least(0))
+    gallery: int = setting(24, at_least(0))
+    tracking: TrackingConfig = field(default_factory=TrackingConfig)
+    plugins: list[str] = field(default_factory=list)
+    rows: str = setting("current", one_of(*ROW_CHOICES))
+    display_names: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass
+class ToleranceConfig:
+    """The tolerated mean deterioration of each quantity. `conf/reevaluate.yaml` explains them."""
+
+    auc: float | None = setting(0.02, above(0))
+    orders: float | None = setting(0.2, above(0))
+    flips: float | str | None = setting(AUTO, FRACTION_OR_AUTO)
+    moved: float | None = setting(0.05, above(0))
+    shortcuts: float | None = setting(0.03, above(0))
+    accuracy: float | None = setting(0.02, inside(0, 1))
+    group_accuracy: float | None = setting(0.1, inside(0, 1))
+
+
+@dataclass
+class BoxesConfig:
+    """Where to find the bounding boxes of a sample's object.
+
+    Attributes:
+        field: The field of the sample's JSON that holds the boxes, or None to ignore boxes.
+        form: "xyxy" for (left, top, right, bottom), or "xywh" for (left, top, width, height).
+    """
+
+    field: str | None = "boxes"
+    form: str = setting("xyxy", one_of("xyxy", "xywh"))
+
+
+@dataclass
+class ReevaluateConfig:
+    """The settings of `pixel-quorum reevaluate`. `conf/reevaluate.yaml` explains each field."""
+
+    out: str = setting(MISSING, WRITABLE_DIRECTORY)
+    baseline: str = MISSING
+    baselines: str = setting("baselines", WRITABLE_DIRECTORY)
+    promote: bool = False
+    where: dict[str, Any] = field(default_factory=dict)
+    model: dict[str, Any] = field(default_factory=dict)
+    threshold: float | None = setting(None, inside(0, 1))
+    shards: Any = None
+    tolerance: ToleranceConfig = field(default_factory=ToleranceConfig)
+    boxes: BoxesConfig = field(default_factory=BoxesConfig)
+    strict: bool = False
+    confidence: float = setting(0.95, inside(0, 1))
+    power: float = setting(0.8, inside(0, 1))
+    resamples: int = setting(2000, at_least(1))
+    seed: int = setting(0, at_least(0))
+    top: float = setting(0.1, between(0, 1))
+    gallery: int = setting(12, at_least(0))
+    history: str = MISSING
+    label_check: str = setting("stop", LABEL_CHECK_MODE)
+    retry: str = setting("none", one_of("none", "failed"))
+    max_failed: float = setting(0.05, between(0, 1))
+    cluster: ClusterConfig = field(default_factory=ClusterConfig)
+    lock: LockConfig = field(default_factory=LockConfig)
+    tracking: TrackingConfig = field(default_factory=TrackingConfig)
+    plugins: list[str] = field(default_factory=list)

@@ -1,0 +1,59 @@
+"""The driver's own copy of the model, with which it checks settings and computes fingerprints."""
+
+import gc
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+from .worker_cache import build_model_key
+
+if TYPE_CHECKING:
+    from ...models import Model
+    from ...studies.base.work import Work
+
+
+class DriverModel:
+    """Keeps the model on the CPU, and what is known about it, until a run needs another model.
+
+    Attributes:
+        announced_ranking: The precision of the fast copy that was last announced for this model.
+        recomputed_fingerprints: The cache of `drop_outdated_rows` for this model.
+    """
+
+    def __init__(self) -> None:
+        self.announced_ranking = ""
+        self.recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
+        self._model: Model | None = None
+        self._key = ""
+        self._checked_setups: set[str] = set()
+
+    def load(self, settings: Mapping[str, Any]) -> "Model":
+        """Return the model of a run, reusing the previous run's if it is equal."""
+        key = build_model_key(settings)
+        if self._model is None or self._key != key:
+            from ...studies.base.work import load_configured_model
+
+            if self._model is not None:  # The old model is freed before the new one is loaded.
+                self._model = None
+                gc.collect()
+            self.recomputed_fingerprints = {}
+            self.announced_ranking = ""
+            self._model = load_configured_model(settings, "cpu")
+            self._key = key
+        return self._model
+
+    def check_labels(self, settings: Mapping[str, Any], work: "Work") -> list[str]:
+        """Check each model against each dataset once, and return the new warnings.
+
+        Steps have no `label_check`, and skip it.
+
+        Raises:
+            UsageError: If another class order or preprocessing fits the labels far better.
+        """
+        from ...preflight.label_check import check_before_run
+
+        setup = repr([self._key, {**settings["dataset"], "slice": None, "limit": None}])
+        if "label_check" not in settings or setup in self._checked_setups:
+            return []
+        warnings = check_before_run(settings, work.model, work.data)
+        self._checked_setups.add(setup)
+        return warnings

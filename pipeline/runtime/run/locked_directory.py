@@ -1,0 +1,105 @@
+"""A run directory while a session holds its lock, and what the session records in it."""
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+from ...core.storage import RowScope, RunDir, ScopeEntry
+from ...core.storage.scope import LAST_SCOPE_FILE
+from ...core.system.credentials import redact_secrets
+from ...data.shards import Shards
+from ...data.summary import SUMMARY_FILE, summarize_dataset
+from .errors import translate_write_errors
+from .fingerprint_cache import CachedFingerprints
+from .lock import Lock
+from .worklist import ShardSelection
+
+Settings = Mapping[str, Any]
+SettingsRecorder = Callable[[Sequence[Settings], bool], None]
+"""Stores validated settings in their run directory, as `config.record_command` does.
+
+It receives the settings of all runs into that directory so far, and whether it was called before.
+"""
+
+
+class LockedDirectory(ExitStack):
+    """Holds the lock from its construction until the context is left.
+
+    Args:
+        directory: The run directory.
+        wait_s: How long to wait for the lock.
+        is_last_command: Whether the session becomes the command that `rows=last` shows.
+
+    Attributes:
+        scope: The rows that the runs have requested here.
+    """
+
+    def __init__(self, directory: RunDir, wait_s: float, *, is_last_command: bool):
+        super().__init__()
+        self.out = directory.out
+        self.scope = RowScope()
+        self._directory = directory
+        self._is_last_command = is_last_command
+        self._recorded_settings: list[Settings] = []
+        self._dataset_summaries: dict[str, str] = {}
+        self.lock = self.enter_context(
+            Lock(directory, wait_s=wait_s, log=partial(print, flush=True))
+        )
+        self.callback(self._save_scope)
+
+    def record_settings(
+        self, settings: Settings, record: SettingsRecorder, *, is_helper: bool
+    ) -> None:
+        """Record the settings of a run after those of the earlier runs."""
+        if not (is_helper or self._recorded_settings):
+            # If this process is killed, the previous command must not pass for the last one.
+            self._directory.remove(self._directory.path(LAST_SCOPE_FILE))
+        record([*self._recorded_settings, settings], bool(self._recorded_settings))
+        self._recorded_settings.append(settings)
+
+    def announce_dataset(self, settings: Settings, data: Shards, *, is_helper: bool) -> None:
+        """Print how a dataset was read unless an earlier run has, and store that for the report."""
+        key = repr({**settings["dataset"], "slice": None, "keys": None})
+        # The later runs of a helper only choose other samples of the same data.
+        if key in self._dataset_summaries or (self._dataset_summaries and is_helper):
+            return
+        # A step with an input file has its samples chosen by the command, not by the user.
+        is_own_selection = bool(settings.get("step_file"))
+        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not is_own_selection)
+        print(self._dataset_summaries[key], flush=True)
+        text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
+        path = self._directory.path(SUMMARY_FILE)
+        with translate_write_errors(self.out):
+            if self._is_last_command or not self._directory.fs.exists(path):
+                self._directory.write(path, text.encode())
+
+    def add_request(
+        self, work: CachedFingerprints, selections: Sequence[ShardSelection]
+    ) -> RowScope:
+        """Add the rows of the run that was recorded last to `scope`, and return its own scope."""
+        provenance = {
+            "config": redact_secrets(json.loads(json.dumps(self._recorded_settings[-1]))),
+            "fingerprints": dict(work.fingerprints),
+            "wanted": [list(row) for row in work.expected_rows],
+            "class_names": work.class_names,
+        }
+        keys = {index.shard: index.keys.take(positions) for index, positions in selections}
+        entry = ScopeEntry(provenance=provenance, model=work.model_name, keys_by_shard=keys)
+        scope = RowScope((entry,))
+        self.scope |= scope
+        return scope
+
+    def forget_runs(self) -> None:
+        """Forget the settings and the requests so far, because another study follows."""
+        self.scope = RowScope()
+        self._recorded_settings = []
+
+    def _save_scope(self) -> None:
+        """Record the requested rows as those of the last command, before the lock is released."""
+        if self._is_last_command and self.scope.entries:
+            try:
+                self.scope.save_as_last(self._directory)
+            except OSError as error:  # It must not hide the error that may have ended the run.
+                print(f"{self.out}: {LAST_SCOPE_FILE} could not be written ({error}).", flush=True)

@@ -1,0 +1,102 @@
+"""What a session prints about its runs: their stored rows, their devices and their progress."""
+
+import math
+import sys
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+
+from ...core.system.counts import format_count
+from .progress import Progress
+from .status import Status
+from .worklist import Worklist
+
+STAGE_NAMES = {"audit": "Evidence", "evaluate": "Evaluation", "undesirable": "Masks"}
+"""What the progress display calls the work of a study, if not by the study's own name."""
+
+
+class SessionDisplay:
+    """Shows consecutive runs in one progress display, except for steps, which get their own.
+
+    Attributes:
+        unit: What the current run counts, in the plural.
+    """
+
+    def __init__(self, cells: int):
+        self.unit = "images"
+        self._stage = ""
+        self._pending_cells = cells
+        self._progress: Progress | None = None
+        self._progress_stack = ExitStack()
+        self._printed_at = -math.inf
+        self._status = self._status_before_run = Status(images=0)
+        self._has_announced_step = False
+        self._announced_devices = ""
+
+    @contextmanager
+    def count_afresh(self) -> Iterator[None]:
+        """End the progress display after a block, so that the next run counts from zero."""
+        try:
+            with self._progress_stack:
+                yield
+        finally:
+            if self._progress is not None:
+                self._printed_at = self._progress.printed_at
+            self._progress = None
+            self._status = self._status_before_run = Status(images=0)
+
+    @contextmanager
+    def show_step(self, unit: str, stage: str) -> Iterator[None]:
+        """Show the run inside a block as one step of a longer command."""
+        self.unit, self._stage = unit, stage
+        try:
+            with self.count_afresh():
+                yield
+        finally:
+            self.unit, self._stage = "images", ""
+
+    def begin_run(self) -> None:
+        """Count everything so far as the progress of earlier runs."""
+        self._pending_cells = max(0, self._pending_cells - 1)
+        self._status_before_run = self._status
+
+    def announce_rows(self, message: str) -> None:
+        """Print a message on the stored rows. Of a command's steps, only the first does."""
+        if not (self._stage and self._has_announced_step):
+            print(message, flush=True)
+        self._has_announced_step |= bool(self._stage)
+
+    def open_progress(self, out: str, study: str, devices: str) -> None:
+        """Name the workers' devices if they have changed, and start the display if necessary."""
+        if devices != self._announced_devices:
+            print(devices, file=sys.stderr, flush=True)
+            self._announced_devices = devices
+        if self._progress is None:
+            stage = self._stage or STAGE_NAMES.get(study, study.capitalize())
+            progress = Progress(out, self.unit, stage=stage)
+            if self._stage:  # The steps of a command share the interval between two lines.
+                progress.is_step, progress.printed_at = True, self._printed_at
+            self._progress = self._progress_stack.enter_context(progress)
+
+    def show_progress(self, status: Status, cell_name: str, total_images: int) -> None:
+        """Display the progress of the current run together with that of the earlier runs."""
+        if cell_name or self._pending_cells or self._status_before_run.images:
+            status = status.add_previous(
+                self._status_before_run, cell_name, pending_cells=self._pending_cells
+            )
+        self._status = status
+        if self._progress is not None:
+            self._progress(status.scale_to(total_images))
+
+
+def describe_missing_rows(out: str, worklist: Worklist, unit: str) -> str:
+    """Say how many rows are stored and how many will be computed."""
+    counts = worklist.counts
+    n_new_rows = counts.missing_rows - counts.incomplete_rows
+    stored = f"{counts.rows - n_new_rows} of {counts.rows} rows are there"
+    rows = format_count(n_new_rows, "rows")
+    missing = f"computing {rows} of {format_count(counts.missing_images, unit)}"
+    if counts.incomplete_rows:
+        missing = f"computing {rows}, and" if n_new_rows else "nothing to compute but"
+        missing += f" the interactions of {format_count(counts.incomplete_rows, 'stored rows')}"
+    note = "" if worklist.is_scanned else " (shards are still being indexed)"
+    return f"{out}: {stored}; {missing}{note}"
