@@ -5,13 +5,14 @@ All intervals go by units, and docs/reference/rules.md gives their methods.
 """
 
 import math
-from collections.abc import Callable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
 from scipy.special import expit
 
-from .classifications import Classifications
+from .classifications import BinaryTask, Classifications
 from .intervals import Interval, estimate_proportion
 from .units import estimate_design_effect, estimate_rate
 
@@ -66,14 +67,18 @@ def measure_metrics(
     by_class = {
         label: measure_class_metrics(images, label, confidence) for label in images.list_classes()
     }
-    present = [metrics for metrics in by_class.values() if "recall" in metrics]
     # As in scikit-learn, a class that is never predicted counts with a precision of 0.
-    present = [{"precision": Interval(0, 0, 1)} | metrics for metrics in present]
+    present = {
+        label: {"precision": Interval(0, 0, 1)} | metrics
+        for label, metrics in by_class.items()
+        if "recall" in metrics
+    }
     overall = {
         name: Interval(*np.mean(values, axis=0).tolist())
         for name in METRIC_TITLES
-        if (values := [metrics[name] for metrics in present if name in metrics])
+        if (values := [metrics[name] for metrics in present.values() if name in metrics])
     }
+    overall |= _average_rates(images, present)
     truth_n = images.label_n if images.truth_nK is None else images.truth_nK == 1
     overall |= _measure_accuracy(images.is_right_n, truth_n, images.unit_n, confidence)
     if images.is_multi_label:
@@ -95,14 +100,43 @@ def estimate_balanced_accuracy(
     """Return the mean recall. Its interval combines those of the classes (Zou and Donner, 2008)."""
     _, class_n, size_K = np.unique(label_n, return_inverse=True, return_counts=True)
     members = np.split(np.argsort(class_n, kind="stable"), size_K.cumsum()[:-1])
-    rate_K, low_K, high_K = np.transpose(
-        [estimate_rate(is_right_n[indices], unit_n[indices], confidence) for indices in members]
-    )
+    recalls = [estimate_rate(is_right_n[x], unit_n[x], confidence) for x in members]
+    rate_K = np.array([recall.value for recall in recalls])
     # The recalls vary together if units have images of several classes.
     deviation_n = (is_right_n - rate_K[class_n]) / size_K[class_n]
     cell_n = np.unique(unit_n * len(size_K) + class_n, return_inverse=True)[1]
     together, apart = (np.linalg.norm(np.bincount(x_n, deviation_n)) for x_n in (unit_n, cell_n))
-    factor = (max(1.0, float(together / apart)) if apart else 1.0) / len(size_K)
+    return _combine_intervals(recalls, float(together / apart) if apart else 1.0)
+
+
+def _average_rates(images: Classifications, by_class: Mapping[int, Metrics]) -> Metrics:
+    """Return the mean precision, recall and F1, with intervals as for the balanced accuracy."""
+    unit_n = np.unique(images.unit_n, return_inverse=True)[1]
+    summed_deviations = defaultdict[str, np.ndarray](lambda: np.zeros(len(unit_n)))
+    summed_variances = defaultdict[str, float](float)
+    for label in by_class:
+        task = images.build_task(label)
+        is_right_m, unit_m = task.is_true_m == task.is_predicted_m, unit_n[task.is_known_n]
+        for name, mask_m in _mark_counted(task).items():
+            rate = is_right_m[mask_m].mean()
+            slope = 2 / (1 + rate) ** 2 if name == "f1" else 1
+            unit_u, index_c = np.unique(unit_m[mask_m], return_inverse=True)
+            deviation_u = np.bincount(index_c, is_right_m[mask_m] - rate) * slope / len(index_c)
+            summed_deviations[name][unit_u] += deviation_u
+            summed_variances[name] += float(deviation_u @ deviation_u)
+    means = {}
+    for name, variance in summed_variances.items():
+        widening = math.sqrt(2) if name == "f1" else 1.0  # A mistake lowers the F1 of two classes.
+        if variance:
+            widening = float(np.linalg.norm(summed_deviations[name])) / math.sqrt(variance)
+        means[name] = _combine_intervals([x[name] for x in by_class.values()], widening)
+    return means
+
+
+def _combine_intervals(intervals: Sequence[Interval], widening: float) -> Interval:
+    """Return the mean of rates whose sum varies `widening` times as much as if independent."""
+    rate_K, low_K, high_K = np.transpose(intervals)
+    factor = max(1.0, widening) / len(rate_K)
     below, above = (factor * float(np.linalg.norm(rate_K - x_K)) for x_K in (low_K, high_K))
     mean = float(rate_K.mean())
     return Interval(mean, max(0.0, mean - below), min(1.0, mean + above))
@@ -110,13 +144,12 @@ def estimate_balanced_accuracy(
 
 def measure_class_metrics(images: Classifications, label: int, confidence: float) -> Metrics:
     """Return the metrics of one class against the rest."""
-    _, is_true_m, is_predicted_m, log_odds_m, unit_m = images.build_task(label)
+    task = images.build_task(label)
+    _, is_true_m, is_predicted_m, log_odds_m, unit_m = task
     is_right_m = is_true_m == is_predicted_m
-    counted = {"precision": is_predicted_m, "recall": is_true_m, "f1": is_predicted_m | is_true_m}
     metrics = {
         name: estimate_rate(is_right_m[mask_m], unit_m[mask_m], confidence)
-        for name, mask_m in counted.items()
-        if mask_m.any()
+        for name, mask_m in _mark_counted(task).items()
     }
     if "f1" in metrics:  # The rate is the Jaccard index, of which F1 is a rising function.
         metrics["f1"] = Interval(*(2 * index / (1 + index) for index in metrics["f1"]))
@@ -130,6 +163,13 @@ def measure_class_metrics(images: Classifications, label: int, confidence: float
         if 0 < is_true_m.sum() < len(is_true_m):
             metrics |= _measure_ranking(is_true_m, log_odds_m, unit_m, confidence)
     return metrics
+
+
+def _mark_counted(task: BinaryTask) -> dict[str, np.ndarray]:
+    """Return the images in the denominator of each rate of a class, if there are any."""
+    _, is_true_m, is_predicted_m, *_ = task
+    masks = {"precision": is_predicted_m, "recall": is_true_m, "f1": is_predicted_m | is_true_m}
+    return {name: mask_m for name, mask_m in masks.items() if mask_m.any()}
 
 
 def _measure_accuracy(

@@ -42,3 +42,17 @@ def test_the_interval_covers_the_error_rate_of_unequal_patients():
     samples = (rng.random(800) < rng.beta(0.5, 4.5, 40)[patients] for _ in range(300))
     intervals = [estimate_rate(is_wrong, patients, 0.95) for is_wrong in samples]
     assert np.mean([low <= 0.1 <= high for _, low, high in intervals]) >= 0.92
+
+
+@pytest.mark.parametrize(("n_classes", "size"), [(2, 200), (50, 30)])
+def test_the_intervals_of_means_are_as_wide_as_repeated_samples_vary(n_classes, size):
+    rng, labels = np.random.default_rng(0), np.repeat(np.arange(n_classes), size)
+    shape = (400, len(labels))
+    samples = (labels + (rng.random(shape) < 0.15) * rng.integers(1, n_classes, shape)) % n_classes
+    hits = (samples == labels).reshape(-1, n_classes, size).sum(2)
+    predicted = np.array([np.bincount(sample, minlength=n_classes) for sample in samples])
+    images = Classifications(label_n=labels, prediction_n=samples[0], unit_n=np.arange(len(labels)))
+    overall, _ = measure_metrics(images, 0.95)
+    for name, values in (("precision", hits / predicted), ("f1", 2 * hits / (predicted + size))):
+        low, high = np.quantile(values.mean(1), [0.025, 0.975])
+        assert overall[name].high - overall[name].low == pytest.approx(high - low, rel=0.2)
