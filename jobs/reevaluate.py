@@ -37,7 +37,7 @@ def main(settings: dict[str, Any]) -> None:
         promote_baseline(settings)
         return
     result = check_checkpoint(settings)
-    if config.strict and result.verdict == "inconclusive":
+    if result.strict and result.verdict == "inconclusive":
         sys.exit(STRICT_INCONCLUSIVE_EXIT_STATUS)
     sys.exit(EXIT_STATUS_BY_VERDICT[result.verdict])
 

@@ -108,7 +108,7 @@ class _Audit:
             from .evidence.build import build, choose_masking, keep_stored_definition
             from .verdict.steps import (
                 build_table_work,
-                check_class_count,
+                check_classes,
                 check_threshold,
             )
 
@@ -119,7 +119,7 @@ class _Audit:
                 work = build(settings, model=model)
         work.check_settings()
         check_threshold(settings["threshold"], model)
-        warnings += check_class_count(settings, work)
+        warnings += check_classes(settings, work)
         images = format_count(self._n_images, "images")
         if not self._is_counted:
             images = f"{self._n_images} or more images"
@@ -138,7 +138,7 @@ class _Audit:
         from .verdict.steps import AuditSteps, describe_setup
 
         located = reuse_earlier_audit(earlier, self.settings, work)
-        setup, identities = describe_setup(self.settings, self._parts, work.model, warnings)
+        setup, identities = describe_setup(self.settings, self._parts, work, warnings)
         steps = AuditSteps(
             session,
             self.settings,
@@ -245,13 +245,17 @@ def _import_table(
     from .verdict.prediction_import import import_predictions
 
     table = import_predictions(settings)
+    print(table.reading, flush=True)
     for warning in table.warnings:
         print(f"warning: {warning}", flush=True)
     settings = {**settings, "model": table.model}
     if table.images is not None:
-        settings = select_images(settings, table.images)
+        requested = select_images(settings, [*table.images, *table.missing])["dataset"]
+        settings, parts = select_images(settings, table.images), replace(parts, requested=requested)
     dataset, warnings = settings["dataset"], [*parts.warnings, *table.warnings]
-    return settings, replace(parts, computed=dataset, held_out=dataset, warnings=warnings)
+    return settings, replace(
+        parts, computed=dataset, held_out=dataset, warnings=warnings, table_reading=table.reading
+    )
 
 
 def _count_images(data: Shards) -> tuple[int, bool]:

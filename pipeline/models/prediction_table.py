@@ -59,7 +59,8 @@ class PredictionTable:
         if self.matched is None:
             raise UsageError(NEEDS_NETWORK)
         with fsspec.open(self.matched) as file:
-            record = json.loads(pq.read_schema(file).metadata[b"predictions"])
+            schema = pq.read_schema(file)
+        record = json.loads(schema.metadata[b"predictions"])
         return TableModel(
             module=nn.Identity(),
             preprocessing=build_resize_config(VIEW_SIZE),
@@ -70,6 +71,7 @@ class PredictionTable:
             class_names=record["class_names"],
             location=self.matched,
             n_outputs=record["n_classes"],
+            has_scores="logits" in schema.names,
             output_columns=record["output_columns"],
         )
 
@@ -86,11 +88,13 @@ class TableModel(Model):
     Attributes:
         location: The Parquet file with the `shard`, `key`, `prediction` and any `logits`.
         n_outputs: The number of classes.
+        has_scores: Whether the file has `logits`.
         output_columns: The columns of the user's table that come from the model.
     """
 
     location: str
     n_outputs: int
+    has_scores: bool
     output_columns: Sequence[str] = field(repr=False)
 
     def look_up(self, shard: str, key: str) -> tuple[int, Tensor | None]:
@@ -99,7 +103,7 @@ class TableModel(Model):
         if (row := rows.get((shard, key))) is None:
             raise ValueError("The table has no usable prediction for this image.")
         logits_K = None
-        if "logits" in table.column_names:
+        if self.has_scores:
             logits_K = torch.from_numpy(np.array(table["logits"][row].values))
         return table["prediction"][row].as_py(), logits_K
 

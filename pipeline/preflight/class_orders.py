@@ -1,11 +1,11 @@
 """Other assignments of a dataset's classes to a model's outputs than the configured one."""
 
-import re
 from collections.abc import Iterator
 
 import numpy as np
 from scipy.optimize import linear_sum_assignment
 
+from ..analysis.statistics.class_order import iter_usual_orders
 from ..data.classes.class_matching import ClassMapping
 from ..studies.base.work.class_matching import read_dataset_names
 from .classified_sample import ClassifiedSample
@@ -50,9 +50,8 @@ class ClassOrders:
 
     def list_usual(self) -> Iterator[ClassMapping]:
         """Yield the orders in which trainers sort names: as text, without case, and by number."""
-        for key in (str, str.casefold, _pad_numbers):
-            ranked = sorted((key(name), label) for label, name in self.names.items())
-            yield {label: (output,) for output, (_, label) in enumerate(ranked)}
+        for order in iter_usual_orders(self.names):
+            yield {label: (output,) for output, label in enumerate(order)}
 
     def fit(self, label_N: np.ndarray, probability_NK: np.ndarray) -> ClassMapping:
         """Return the order under which some images give their labels the highest probability."""
@@ -103,8 +102,3 @@ class ClassOrders:
         for label in self.names:
             outputs[label] = next(iter(order.get(label, self._sample.get_outputs(label))), -1)
         return f'Add "dataset.class_outputs=[{",".join(map(str, outputs))}]" to the settings.'
-
-
-def _pad_numbers(name: str) -> str:
-    """Return a key that sorts `grade2` before `grade10`, and ignores case."""
-    return re.sub(r"\d+", lambda number: number[0].zfill(20), name.casefold())

@@ -53,7 +53,7 @@ def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) ->
         UsageError: If another set-up is far better, unless the run continues stored rows.
     """
     result = check_labels(settings, model, data)
-    if result.stops and not _has_stored_rows(settings["out"], model, data):
+    if result.stops and not has_stored_rows(settings["out"], model, data):
         raise result.build_error()
     warnings = [*result.model_warnings, *result.report.warnings]
     for warning in warnings:
@@ -140,7 +140,7 @@ def _list_model_warnings(sample: ClassifiedSample, *, has_curves: bool) -> list[
     return report.warnings
 
 
-def _has_stored_rows(out: str, model: Model, data: Shards) -> bool:
+def has_stored_rows(out: str, model: Model, data: Shards) -> bool:
     """Return whether a run directory has rows of these weights, preprocessing and dataset."""
     preprocessing = json.loads(json.dumps(model.preprocessing))
     return any(

@@ -4,18 +4,21 @@ The loss of an image is 1 if only the baseline classifies it correctly, -1 if on
 does, and otherwise 0. Its mean over a set of images is the fall of their accuracy.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 import numpy as np
+import pyarrow as pa
 
 from ..analysis.statistics.class_metrics import METRIC_TITLES, MetricRecord
-from ..analysis.statistics.classifications import Classifications
+from ..analysis.statistics.classifications import UNKNOWN, Classifications, read_matrix
 from ..analysis.statistics.paired_classifications import PairedClassifications
 from ..analysis.statistics.paired_proportions import PairedOutcomes, compute_score
 from ..analysis.statistics.pseudo_values import compute_pseudo_values
-from ..analysis.statistics.units import estimate_design_effect
+from ..analysis.statistics.units import estimate_design_effect, list_image_names
+from ..analysis.statistics.worst_case import add_mistakes
 from ..audits.findings.effects.wording import quote_class_name
 from ..core.system.counts import format_count
 from .image_groups import ImageGroups
@@ -119,7 +122,7 @@ class PredictionTests:
         quantities = [
             *self._iter_flip_quantities(pairs, is_labelled_n, has_same_weights, has_improved),
             *self._iter_accuracy_quantities(subsets, has_same_weights),
-            *self._iter_metric_quantities(sides),
+            *self._list_metric_quantities(pairs, sides),
         ]
         notes = [] if subsets else ["The accuracy is not tested, because no image has a label."]
         if has_improved and self.tolerance["flips"] is not None:
@@ -177,6 +180,12 @@ class PredictionTests:
             for rows, threshold in zip(pairs.compared_rows, pairs.thresholds, strict=True)
         )
         return PairedClassifications(before, now)
+
+    def _read_whole_baseline(self, pairs: PairedPredictions) -> Classifications:
+        """Return what the baseline says about the compared images, and then about the others."""
+        rows = pa.concat_tables([pairs.compared_rows[0], pairs.missing_rows])
+        unit_n = self.groups.units.number_images(list_image_names(rows))
+        return Classifications.from_rows(rows, unit_n).apply_threshold(pairs.thresholds[0])
 
     def _tabulate_metrics(
         self, pairs: PairedPredictions, sides: PairedClassifications
@@ -257,6 +266,25 @@ class PredictionTests:
                     n_missing=subset.n_missing,
                 )
 
+    def _list_metric_quantities(
+        self, pairs: PairedPredictions, sides: PairedClassifications
+    ) -> list[Quantity]:
+        """Return the further metrics, each with its worst case if some images were not compared."""
+        quantities = list(self._iter_metric_quantities(sides))
+        if not quantities or not len(pairs.missing_rows):
+            return quantities
+        before = self._read_whole_baseline(pairs)
+        missing = before.select(np.arange(len(sides.after.label_n), len(before.label_n)))
+        if not (n_missing := int(missing.is_labelled_n.sum())):
+            return quantities
+        now = add_mistakes(sides.after, missing.label_n, missing.truth_nK, before.unit_n)
+        completed = self._iter_metric_quantities(PairedClassifications(before, now))
+        worst_cases = {quantity.subject: quantity for quantity in completed}
+        return [
+            replace(quantity, n_missing=n_missing, worst_case=worst_cases.get(quantity.subject))
+            for quantity in quantities
+        ]
+
     def _iter_metric_quantities(self, sides: PairedClassifications) -> Iterator[Quantity]:
         """Yield the loss of each further metric, overall and for each of several labels."""
         before, now = sides.select(sides.after.is_labelled_n)
@@ -297,7 +325,10 @@ class PredictionTests:
         """Yield all labelled images, each failure group, and each class or label."""
         is_compared_n, is_labelled_n = pairs.is_compared_n, pairs.is_labelled_n
         hit_2n = np.stack([pairs.was_right_n, pairs.is_right_n])
+        missing_truth_mK = read_matrix(pairs.missing_rows, "truth")
         if is_multi_label := all(side.is_multi_label for side in sides):
+            if missing_truth_mK is not None:
+                is_labelled_n[~is_compared_n] = (missing_truth_mK != UNKNOWN).any(1)
             is_labelled_n[is_compared_n] = sides.after.is_labelled_n
             hit_2n[:, is_compared_n] = [side.is_right_n for side in sides]
         unit_n = self.groups.units.number_images(pairs.names)
@@ -317,7 +348,7 @@ class PredictionTests:
             description, _ = self.groups.failure_groups[group_id]
             yield select(GROUP_ACCURACY, group_id, f"{description} ({group_id})", is_member_n)
         if is_multi_label:
-            yield from self._iter_label_subsets(sides)
+            yield from self._iter_label_subsets(sides, missing_truth_mK)
             return
         predicted = set(pairs.now_n.tolist())
         for label in np.unique(pairs.label_n[is_labelled_n]).tolist():
@@ -326,14 +357,24 @@ class PredictionTests:
             subset = select(CLASS_ACCURACY, name, title, pairs.label_n == label)
             yield subset._replace(is_abandoned=label not in predicted and subset.was_found)
 
-    def _iter_label_subsets(self, sides: PairedClassifications) -> Iterator[_Subset]:
+    def _iter_label_subsets(
+        self, sides: PairedClassifications, missing_truth_mK: np.ndarray | None
+    ) -> Iterator[_Subset]:
         """Yield the images with each label of a multi-label model, and the images without it."""
-        for label, has_label, outcomes in sides.iter_class_outcomes():
+        compared = {(label, has): outcomes for label, has, outcomes in sides.iter_class_outcomes()}
+        n_missing = Counter(
+            (label, bool(truth))
+            for truth_K in (() if missing_truth_mK is None else missing_truth_mK.tolist())
+            for label, truth in enumerate(truth_K)
+            if truth != UNKNOWN
+        )
+        no_outcomes = PairedOutcomes(np.empty(0, bool), np.empty(0, bool), np.empty(0, int))
+        for label, has_label in dict.fromkeys([*compared, *n_missing]):
+            outcomes = compared.get((label, has_label), no_outcomes)
             name, word = self.format_class(label), "with" if has_label else "without"
             title = f"The largest loss of a label, on images {word} {quote_class_name(name)}"
-            subset = _Subset(
-                CLASS_ACCURACY, name if has_label else f"without {name}", title, outcomes, 0
-            )
+            subject = name if has_label else f"without {name}"
+            subset = _Subset(CLASS_ACCURACY, subject, title, outcomes, n_missing[label, has_label])
             is_lost = has_label and not sides.after.build_task(label).is_predicted_m.any()
             yield subset._replace(is_abandoned=is_lost and subset.was_found)
 

@@ -82,6 +82,7 @@ class PairedPredictions:
         was_right_n: Whether the baseline predicts one of the image's labels.
         is_right_n: Whether the checkpoint does.
         compared_rows: The rows of the compared images, from the baseline and from the checkpoint.
+        missing_rows: The baseline's rows of the other images.
         thresholds: The decision thresholds, if any were given and both sides have scores.
     """
 
@@ -92,6 +93,7 @@ class PairedPredictions:
     was_right_n: np.ndarray
     is_right_n: np.ndarray
     compared_rows: tuple[pa.Table, pa.Table]
+    missing_rows: pa.Table
     thresholds: Thresholds
 
     @property
@@ -141,6 +143,7 @@ def pair_predictions(
         was_right_n=before_n == old_label_n,
         is_right_n=is_right_n,
         compared_rows=(before.take(position_m), now),
+        missing_rows=before.filter(~is_compared_n),
         thresholds=thresholds,
     )
 

@@ -3,7 +3,7 @@
 import dataclasses
 from collections.abc import Mapping
 from contextlib import ExitStack
-from dataclasses import asdict, is_dataclass
+from dataclasses import asdict, is_dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -122,7 +122,13 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[Nig
     model = override_model(reference.checkpoint.settings, config.model)
     table_notes = []
     if is_prediction_table(model):
-        model, _, table_notes = import_predictions({**settings, "dataset": dataset, "model": model})
+        table = import_predictions(
+            {**settings, "dataset": dataset, "model": model}, has_baseline=True
+        )
+        print(table.reading, flush=True)
+        model, table_notes = table.model, table.warnings
+        if table.images is not None:  # Leaving rows out must not give a regression the status 0.
+            config = replace(config, strict=True)
     model, notes = match_baseline(
         {**stored_settings, "dataset": dataset, "model": model},
         before,

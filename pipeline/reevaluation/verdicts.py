@@ -90,6 +90,8 @@ class Quantity:
         is_abandoned: Whether the checkpoint no longer predicts a class that the baseline has found.
         n_missing: The number of further images of the baseline that could not be compared. The
             quantity does not pass if a difference of 1 for these images would exceed the tolerance.
+        worst_case: For another metric, the same quantity with a mistake on each of these images.
+            It must pass too, which replaces that rule.
         unit_n: The unit of each image, or None if the images are independent.
     """
 
@@ -107,6 +109,7 @@ class Quantity:
     metric_values: tuple[float, float] | None = None
     is_abandoned: bool = False
     n_missing: int = 0
+    worst_case: "Quantity | None" = field(default=None, repr=False)
     unit_n: np.ndarray | None = field(default=None, repr=False)
 
     @property
@@ -270,7 +273,7 @@ def decide_quantity(
                 reason += "; too many images would be needed, because the mean equals the tolerance"
             else:
                 reason += f"; about {n_needed:,} images are needed for a verdict"
-    if verdict != REGRESSION and _depends_on_missing_images(quantity):
+    if verdict != REGRESSION and _depends_on_missing_images(quantity, rule):
         verdict, n_needed = INCONCLUSIVE, None
         reason = f"{format_count(quantity.n_missing, 'images')} could not be compared"
     before, now = quantity.metric_values or (None, None)
@@ -313,8 +316,10 @@ def _decide_loss(
     return INCONCLUSIVE, "the loss exceeds the tolerance, but may be chance"
 
 
-def _depends_on_missing_images(quantity: Quantity) -> bool:
+def _depends_on_missing_images(quantity: Quantity, rule: DecisionRule) -> bool:
     """Return whether the images that were not compared could put the mean beyond the tolerance."""
+    if quantity.worst_case is not None:
+        return decide_quantity(quantity.worst_case, rule).word != PASS
     n_missing, values_n = quantity.n_missing, quantity.values_n
     allowed = quantity.tolerance * (len(values_n) + n_missing)
     return n_missing > 0 and values_n.sum() + n_missing > allowed

@@ -1,5 +1,7 @@
 """A table of predictions gives the same outputs in every usual form, or a message."""
 
+from pathlib import Path
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -16,6 +18,7 @@ LABEL_N = np.arange(30) % 3
 LOGITS_NK = 2 * np.eye(3)[LABEL_N] + np.random.default_rng(0).normal(size=(30, 3))
 P_NK, PREDICTION_N = softmax(LOGITS_NK, 1), LOGITS_NK.argmax(1)
 PREDICTED_NAMES = [NAMES[x] for x in PREDICTION_N]
+RANK_NK, SORTED_NK = np.argsort(-P_NK), -np.sort(-P_NK)
 KEYS = [f"{NAMES[label]}/{number:03}" for number, label in enumerate(LABEL_N)]
 PATHS = [f"{key}.png" for key in KEYS]
 
@@ -32,7 +35,7 @@ def name_columns(pattern, values_NK, names=NAMES):
     return {pattern.format(name): column for name, column in zip(names, values_NK.T, strict=True)}
 
 
-def load(columns, name="table.csv", *, dataset="val", saving=(), model=(), **settings):
+def load(columns, name="table.csv", *, dataset="val", saving=(), model=(), data=(), **settings):
     """Save a table as pandas does, and return its model and the result of its import."""
     frame = pd.DataFrame(columns)
     frame.to_parquet(name) if name.endswith("parquet") else frame.to_csv(name, **dict(saving))
@@ -40,6 +43,7 @@ def load(columns, name="table.csv", *, dataset="val", saving=(), model=(), **set
         "dataset": {"_target_": f"{Images.__module__}.Images", "name": "val", "path": dataset},
         "model": {"_target_": f"{PredictionTable.__module__}.PredictionTable", "name": name},
     }
+    command["dataset"] |= dict(data)
     command["model"] |= dict(model)
     result = import_predictions({**command, "out": "run", "label_check": "stop"} | settings)
     return PredictionTable(name=name, matched=result.model["matched"]).load(), result
@@ -65,6 +69,10 @@ SCORES = {
     "highest": name_columns("logit_{}", LOGITS_NK) | {"logit_max": LOGITS_NK.max(1)},
     "stray": name_columns("{}_score", P_NK) | {"quality_score": LABEL_N / 3 + 0.3},
     "lists": {"probs": P_NK.tolist(), "label": LABEL_N},
+    "indices of the columns": name_columns("p_{}", P_NK[:, ::-1], NAMES[::-1])
+    | {"pred": 2 - PREDICTION_N},
+    "older labels": {"probs": P_NK.tolist(), "label": [1, *LABEL_N[1:]]},
+    "predicted labels": {"probs": P_NK.tolist(), "label": PREDICTED_NAMES},
     "arrays": {"logits": list(LOGITS_NK)},
     "percent": {f"P({x})": [f"{p:.4%}" for p in P_NK[:, k]] for k, x in enumerate(NAMES)},
     "tensors": {f"{x}_score": [f"tensor({p})" for p in P_NK[:, k]] for k, x in enumerate(NAMES)},
@@ -101,6 +109,13 @@ def test_a_spreadsheet_changes_no_score(saving):
         {"Predicted Class": [name.upper() for name in PREDICTED_NAMES], "score": P_NK.max(1)},
         {"y_pred": PREDICTION_N.astype(float), "confidence": P_NK.max(1)},
         {"label": PREDICTION_N},
+        {"index": PREDICTION_N, "logit": LOGITS_NK.max(1), "label": LABEL_N},
+        {"index": range(30), "label": PREDICTED_NAMES, "prob": P_NK.max(1)},
+        {"index": 2 - PREDICTION_N, "label": PREDICTED_NAMES, "prob": P_NK.max(1)},
+        {"index": list(RANK_NK), "prob": list(SORTED_NK)},
+        {"label": list(np.array(NAMES)[RANK_NK[:, :2]]), "prob": list(SORTED_NK[:, :2])},
+        {"label": PREDICTED_NAMES, "scores": SORTED_NK.tolist()},
+        name_columns("index_{}", RANK_NK, "012") | name_columns("prob_{}", SORTED_NK, "012"),
         {"label": PREDICTED_NAMES, "score": P_NK.max(1)},
         {"label": np.roll(LABEL_N, 1), "Predicted_Species": PREDICTED_NAMES},
         {"pred": [f"LABEL_{x}" for x in PREDICTION_N], "pred_name": PREDICTED_NAMES},
@@ -111,8 +126,9 @@ def test_a_spreadsheet_changes_no_score(saving):
         | name_columns("prob_{}", -np.sort(-P_NK), "123"),
     ],
 )
-def test_classes_are_read_as_names_or_numbers(columns):
-    assert look_up(load({"path": PATHS} | columns)[0]) == (PREDICTION_N.tolist(), None)
+@pytest.mark.parametrize("name", ["table.csv", "table.parquet"])
+def test_classes_are_read_as_names_or_numbers(columns, name):
+    assert look_up(load({"path": PATHS} | columns, name)[0]) == (PREDICTION_N.tolist(), None)
 
 
 @pytest.mark.parametrize(
@@ -171,16 +187,73 @@ def test_a_single_score_belongs_to_the_class_that_it_names(columns):
 
 
 @pytest.mark.parametrize(
-    "columns", [{"label": P_nK.argmax(1), "score": P_nK.max(1)}, {"pred": 2 * P_nK.argmax(1) - 1}]
+    "columns",
+    [
+        {"label": P_nK.argmax(1), "score": P_nK.max(1)},
+        {"pred": 2 * P_nK.argmax(1) - 1},
+        {"index": P_nK.argmax(1), "prob": P_nK.max(1)},
+        {"index": P_nK.argmax(1), "logit": LOGITS_NK[IS_BINARY_N, :2].max(1)},
+        {"label": P_nK.argmax(1), "score": [0.48, *P_nK.max(1)[1:]]},
+        {"pred": P_nK.argmax(1), "prob": 0.9},
+        {"pred": list(np.argsort(-P_nK)), "prob": list(-np.sort(-P_nK))},
+    ],
 )
 def test_two_classes_are_read_beside_a_confidence_or_as_signs(columns):
     predictions, logits = look_up_two_classes(columns)
     assert list(predictions) == P_nK.argmax(1).tolist() and logits[0] is None
 
 
-def test_a_single_score_without_a_known_threshold_is_refused():
-    with pytest.raises(UsageError, match="their threshold is unknown"):
-        look_up_two_classes({"score": 7 * P_nK[:, 1]})
+@pytest.mark.parametrize(
+    ("columns", "message"),
+    [
+        ({"score": 7 * P_nK[:, 1]}, "their threshold is unknown"),
+        ({"prob": P_nK.max(1)}, r"confidence in each row's own class.*model.scores=\[prob\]"),
+        ({"prob": P_nK[:, 1], "pred": P_nK[:, 1] > 0.9}, "model.prediction=pred.*threshold="),
+        ({"score": P_nK.max(1) / 3, "label": np.arange(20) // 10}, "agrees neither"),
+    ],
+)
+def test_a_single_score_with_two_readings_is_refused(columns, message):
+    with pytest.raises(UsageError, match=message):
+        look_up_two_classes(columns)
+
+
+@pytest.mark.parametrize("footer", [["Total", *P_NK.sum(0)], [None, "a", "b", "c"]])
+def test_a_row_without_an_image_changes_no_score(footer):
+    frame = pd.DataFrame({"path": PATHS} | SCORES["prefix"])
+    frame.loc[len(frame)] = footer
+    model, result = load(frame)
+    assert look_up(model)[1] == pytest.approx(P_NK, abs=1e-5)
+    assert result.reading == (
+        "The table is read with prob_ant, prob_bee, prob_wasp as the probabilities of the classes. "
+        "Its classes are 0 = ant, 1 = bee, 2 = wasp."
+    )
+
+
+def rename_folders(names):
+    """Give the classes other names, and return the new keys of the images."""
+    for old, new in zip(NAMES, names, strict=True):
+        Path("val", old).rename(Path("val", new))
+    return [f"{names[label]}/{number:03}" for number, label in enumerate(LABEL_N)]
+
+
+@pytest.mark.parametrize("names", [["ant", "bee", "Wasp"], ["grade1", "grade2", "grade10"]])
+def test_the_order_of_another_trainer_is_asked_for_and_never_chosen(names):
+    keys = rename_folders(names)
+    columns = {"path": keys, "prob": P_NK.tolist()}
+    with pytest.raises(UsageError, match=r"different orders.*dataset.class_names"):
+        load(columns)
+    assert load(columns | {"prob": P_NK[:, np.argsort(names)].tolist()})[1].warnings == []
+    Path("names.txt").write_text("\n".join(names))
+    _, result = load(columns, data={"class_names": "names.txt"})
+    assert result.warnings == [] and f"2 = {names[2]}" in result.reading
+
+
+def test_the_descriptions_of_imagenet_match_its_ids():
+    keys = rename_folders(["n01440764", "n02102040", "n02979186"])
+    texts = ["tench, Tinca tinca", "English springer", "cassette player: electronic equipment"]
+    model, result = load({"path": keys, "label": np.array(texts)[PREDICTION_N], "prob": 0.9})
+    assert [model.look_up("val", key)[0] for key in keys] == PREDICTION_N.tolist()
+    assert result.warnings == []
 
 
 @pytest.mark.parametrize("placeholder", [0, -1])
@@ -215,6 +288,7 @@ def test_missing_doubled_and_unmatched_rows_are_counted_and_named(tmp_path):
     rows = [(PATHS[1], None), *rows[2:], rows[2], (PATHS[3], other), ("ant/gone.png", "ant")]
     _, result = load(pd.DataFrame(rows, columns=["path", "prediction"]))
     assert {key for _, key in result.images} == {KEYS[2], *KEYS[4:]}
+    assert {key for _, key in result.missing} == {KEYS[0], KEYS[1], KEYS[3]}
     assert result.warnings == [
         "The figures leave out 2 images without a prediction: ant/000, bee/001.",
         "The figures leave out 1 image with several different rows: ant/003.",
@@ -224,10 +298,13 @@ def test_missing_doubled_and_unmatched_rows_are_counted_and_named(tmp_path):
     assert len((tmp_path / "run/predictions/problems.csv").read_text().splitlines()) == 6
 
 
-def test_a_stated_class_that_contradicts_the_scores_is_reported():
+def test_a_stated_class_that_contradicts_the_scores_needs_a_setting():
     stated = [NAMES[PREDICTION_N[0] - 1], *PREDICTED_NAMES[1:]]
     columns = {"path": PATHS, "pred": stated} | SCORES["prefix"]
-    assert "In 1 row" in load(columns)[1].warnings[0]
+    with pytest.raises(UsageError, match=r"In 1 row.*model.prediction=pred.*model.scores"):
+        load(columns)
+    model, result = load(columns, model={"scores": list(SCORES["prefix"])})
+    assert look_up(model)[0] == PREDICTION_N.tolist() and "In 1 row" in result.warnings[0]
     assert look_up(load(columns, model={"prediction": "pred"})[0])[0][0] == NAMES.index(stated[0])
 
 
@@ -235,6 +312,9 @@ def test_a_stated_class_that_contradicts_the_scores_is_reported():
     ("columns", "message"),
     [
         ({"camera": LABEL_N}, "No column holds predictions"),
+        ({"prob": list(SORTED_NK), "label": LABEL_N}, "sorted in every row"),
+        ({"prob": list(P_NK[:, ::-1]), "label": PREDICTED_NAMES}, "label is not the class with"),
+        (SCORES["prefix"] | {"predicted_kind": "ant"}, "model.prediction=predicted_kind"),
         ({"label": LABEL_N}, "equals the labels"),
         ({"label": LABEL_N, "result": PREDICTION_N}, "label and result both hold classes"),
         ({"pred_vit": LABEL_N, "pred_resnet": PREDICTION_N}, "hold different predictions"),

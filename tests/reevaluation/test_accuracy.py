@@ -194,6 +194,20 @@ def test_a_class_that_could_not_be_compared_does_not_pass():
     assert "10 images could not be compared" in result.to_text()
 
 
+def test_a_label_that_could_not_be_compared_does_not_pass():
+    truth_nK = np.column_stack([np.ones(1000, int), np.arange(1000) % 2, np.arange(1000) >= 990])
+    before = build_scored_rows((2.0 * truth_nK - 1) * [9, 2, 2], np.zeros(1000, int), truth_nK)
+    assert list_objections(judge_rows(before, before[:990]))["class_accuracy: 2"] == "inconclusive"
+
+
+def test_removing_the_false_positives_of_a_rare_class_does_not_pass():
+    labels = np.repeat([1, 0], [20, 980])
+    now = misclassify(range(985, 1000), labels)
+    assert list_objections(judge(labels, now, labels))["metric: precision"] == "regression"
+    assert list_objections(judge(labels, now[:985], labels))["metric: precision"] == "inconclusive"
+    assert judge(labels, labels[:999], labels).verdict == "pass"
+
+
 def test_any_label_of_an_image_is_correct():
     pairs = pair_predictions(build_rows([1, 1], [1, 1]), build_rows([0, 0], [0, 2]))
     assert pairs.is_right_n.tolist() == [True, False] and pairs.label_n[1] == 0

@@ -1,5 +1,8 @@
 """Test whether predictions fit their labels far better with the classes in another order."""
 
+import re
+from collections.abc import Iterator, Mapping
+
 import numpy as np
 from scipy.optimize import linear_sum_assignment
 from scipy.special import bdtrc
@@ -8,6 +11,34 @@ MIN_GAIN = 0.3
 """Another order must add this much to the balanced accuracy."""
 SIGNIFICANCE_LEVEL = 0.001
 MAX_CLASSES = 5000
+
+
+def iter_usual_orders(names: Mapping[int, str]) -> Iterator[list[int]]:
+    """Yield the labels in the orders in which trainers sort: as text, without case, by number."""
+    for key in (str, str.casefold, _pad_numbers):
+        yield [label for _, label in sorted((key(name), label) for label, name in names.items())]
+
+
+def _pad_numbers(name: str) -> str:
+    """Return a key that sorts `grade2` before `grade10`, and ignores case."""
+    return re.sub(r"\d+", lambda number: number[0].zfill(20), name.casefold())
+
+
+def describe_usual_order(
+    label_n: np.ndarray, prediction_n: np.ndarray, names: Mapping[int, str]
+) -> str:
+    """Return a sentence if another usual order of the labels 0, 1, ... fits any better."""
+    n_right = int((label_n == prediction_n).sum())
+    for order in iter_usual_orders(names):
+        reordered_n = np.array([*order, -1])[prediction_n.clip(max=len(order))]
+        if (n_reordered := int((label_n == reordered_n).sum())) > n_right:
+            output = next(output for output, label in enumerate(order) if output != label)
+            return (
+                f"Trainers sort these classes in different orders, so class {output} may be "
+                f"{names[order[output]]} instead of {names[output]}. Then {n_reordered} instead of "
+                f"{n_right} predictions are right."
+            )
+    return ""
 
 
 def describe_better_order(label_n: np.ndarray, prediction_n: np.ndarray) -> str:

@@ -1,5 +1,6 @@
 """Read a table of predictions, which an audit can judge instead of a model.
 
-`cells` parses the texts, `scores` and `columns` find the scores and the other columns, `classes`
-relates them to the classes of a dataset, and `images` relates the rows to its images.
+`cells` parses the texts, and `images` relates the rows to the images of a dataset. `columns` reads
+the rows that have an image, with the scores and the predicted classes that `scores` and
+`recognition` find. `classes` relates these to the classes of the dataset.
 """

@@ -1,6 +1,8 @@
 """Read the cells of a table by column, and parse the numbers and lists that programs print."""
 
+import json
 import re
+from contextlib import suppress
 from itertools import islice
 
 import numpy as np
@@ -14,6 +16,7 @@ from ...errors import UsageError
 ROWS_PER_CHUNK = 20_000
 _WRAPPER = r"^(?:tensor|array|np\.\w+)\((\[.*\]|[^,]*).*\)$"
 """Matches what Python prints around a number, as in `tensor(0.9, device='cuda:0')`."""
+_FIRST_ITEM = re.compile(r"""\[\s*(?:np\.\w+\()?('[^']*'|"(?:[^"\\]|\\.)*"|[^\s,;)\]]*)""")
 
 
 def read_cells(table: SourceTable) -> list[pa.Array]:
@@ -43,6 +46,19 @@ def holds_lists(texts: pa.Array) -> bool:
     """Return whether a column holds lists such as `[0.1, 0.9]`, judged by its first cells."""
     first = get_first_cells(texts)
     return bool(first) and all(cell.startswith("[") for cell in first)
+
+
+def take_first_items(texts: pa.Array) -> pa.Array:
+    """Replace each list, such as `[2 0]` or `['cat', 'dog']`, by its first item."""
+
+    def take_first(cell: str | None) -> str | None:
+        if not (match := _FIRST_ITEM.match(cell or "")):
+            return cell
+        with suppress(ValueError):
+            return str(json.loads(match[1]))
+        return match[1].strip("'")
+
+    return pa.array(map(take_first, unwrap(texts).to_pylist()), texts.type)
 
 
 def has_numbers(texts: pa.Array) -> bool:

@@ -11,7 +11,11 @@ import pyarrow as pa
 from scipy.special import logit
 
 from ...core.system.counts import format_count
-from ...data.classes.class_matching import expand_class_spellings, match_class_names
+from ...data.classes.class_matching import (
+    expand_class_spellings,
+    match_class_names,
+    match_class_synonyms,
+)
 from ...data.description import join_examples
 from ...data.packers.column_names import MAX_NAMED_CLASSES
 from ...data.parsing.number_parsing import parse_integer
@@ -37,7 +41,9 @@ class Outputs:
         n_classes: The number of outputs.
         class_names: Their names, or nothing if the table numbers them.
         output: `sigmoid` if each label is scored on its own.
-        warnings: Sentences on columns that contradict each other or the dataset.
+        warnings: Sentences on columns that contradict the dataset.
+        reading: A phrase on which columns were read, and as what.
+        contradiction: A sentence on the rows whose stated class and scores disagree, if any.
     """
 
     prediction_N: np.ndarray
@@ -46,6 +52,8 @@ class Outputs:
     class_names: Sequence[str] = ()
     output: Literal["softmax", "sigmoid"] = "softmax"
     warnings: Sequence[str] = ()
+    reading: str = ""
+    contradiction: str = ""
 
 
 def build_outputs(
@@ -62,39 +70,48 @@ def build_outputs(
     Raises:
         UsageError: If the table's classes cannot be related to those of the dataset.
     """
-    scores, predicted = table.scores, table.predicted
-    if scores and predicted is not None and scores.values_NK.shape[1] == 1:
+    scores, predicted, column = table.scores, table.predicted, str(table.prediction_column)
+    if predicted is not None and (scores is None or scores.values_NK.shape[1] == 1):
         # Beside a predicted class, a single score is often the confidence in that class.
         classes = _read_classes(predicted, dataset_names, n_labels)
-        if not _separates_two_classes(scores, classes):
-            return classes
-    if scores is None:
-        assert predicted is not None
-        return _read_classes(predicted, dataset_names, n_labels)
+        if scores is None or not _decides_two_classes(scores, classes):
+            return replace(classes, reading=f"{column} as the predicted class, without scores")
+    assert scores is not None
     outputs = _read_scores(scores, dataset_names, n_labels, output)
     if predicted is None:
         return outputs
-    names = outputs.class_names or dataset_names
-    stated_N = _read_classes(predicted, names, outputs.n_classes).prediction_N
-    return _reconcile(outputs, stated_N, str(table.prediction_column))
+    stated = _read_classes(predicted, outputs.class_names or dataset_names, outputs.n_classes)
+    reconciled = _reconcile(outputs, stated.prediction_N, column)
+    if reconciled.contradiction and not stated.class_names and _numbers_columns(predicted, scores):
+        return outputs
+    return reconciled
 
 
-def _separates_two_classes(scores: Scores, classes: Outputs) -> bool:
+def _decides_two_classes(scores: Scores, classes: Outputs) -> bool:
     """Return whether some threshold on a score gives exactly the predictions of two classes.
 
-    A score that does not name its class must be that of the second class.
+    A score that does not name its class must be that of the second class, and sometimes low.
     """
-    score_N = scores.values_NK[:, 0]
-    first, second = (score_N[(classes.prediction_N == x) & ~np.isnan(score_N)] for x in (0, 1))
-    if classes.n_classes != 2 or not len(first) or not len(second):
+    if classes.n_classes != 2 or not scores.separates(classes.prediction_N):
         return False
-    return first.max() <= second.min() or (bool(scores.names) and second.max() <= first.min())
+    first, second = (scores.values_NK[classes.prediction_N == x] for x in (0, 1))
+    return bool(scores.names) or np.nanmin(first) < min(np.nanmax(second), scores.midpoint)
+
+
+def _numbers_columns(predicted: pa.DictionaryArray, scores: Scores) -> bool:
+    """Return whether indices point to each row's highest score in the table's own order."""
+    n_columns = scores.values_NK.shape[1]
+    place_N = _read_classes(predicted, scores.names, n_columns).prediction_N
+    if place_N.max() >= n_columns:
+        return False
+    is_lower_N = scores.values_NK[np.arange(len(place_N)), place_N] < scores.values_NK.max(1)
+    return not is_lower_N[place_N != NO_PREDICTION].any()
 
 
 def _read_classes(cells: pa.DictionaryArray, names: Sequence[str], n_labels: int) -> Outputs:
     """Read a column of class names or of class indices."""
     values = _drop_class_prefix(cells.dictionary.to_pylist(), names)
-    matches = match_class_names(values, expand_class_spellings(names)) if names else []
+    matches = match_class_synonyms(values, names) if names else []
     numbers = None if matches and all(matches) else _parse_indices(values)
     warnings = []
     if numbers is not None:
@@ -115,6 +132,11 @@ def _read_classes(cells: pa.DictionaryArray, names: Sequence[str], n_labels: int
         numbers = [(match or (places[x],))[0] for x, match in zip(values, matches, strict=True)]
         n_classes = max(2, len(class_names))
         warnings += _warn_about_unknown_classes(unknown, names)
+        if shared := [value for value, match in zip(values, matches, strict=True) if match[1:]]:
+            warnings.append(
+                f"Several classes are called {join_examples(shared)}, and the first of them counts "
+                "as predicted. Save the index of the class, and name it in model.prediction."
+            )
     output_V = np.array([*numbers, NO_PREDICTION])
     return Outputs(
         prediction_N=output_V[cells.indices.fill_null(len(values)).to_numpy()],
@@ -170,6 +192,10 @@ def _read_scores(
     if is_single:
         logits_NK = np.column_stack([np.zeros(len(logits_NK)), logits_NK])
         names = _name_two_classes(scores, dataset_names, n_labels)
+    kind = "probabilities" if is_bounded else "logits"
+    subject = "independent labels" if is_sigmoid else "the classes"
+    if is_single:
+        subject = f"the class {names[1] if names else 1}"
     order, names = _order_classes(scores._replace(names=names), dataset_names, n_labels)
     logits_NK = logits_NK[:, order or slice(None)].astype(np.float32)
     prediction_N = np.where(np.isfinite(logits_NK).all(1), logits_NK.argmax(1), NO_PREDICTION)
@@ -181,6 +207,7 @@ def _read_scores(
         class_names=names,
         output="sigmoid" if is_sigmoid else "softmax",
         warnings=[] if is_sigmoid else _warn_about_unknown_classes(predicted, dataset_names),
+        reading=f"{join_examples(scores.columns)} as the {kind} of {subject}",
     )
 
 
@@ -222,7 +249,7 @@ def _order_classes(
     """Return the order of the columns and their names. No order means that of the table."""
     names = list(scores.names)
     columns = range(len(names))
-    matches = match_class_names(names, expand_class_spellings(dataset_names))
+    matches = match_class_synonyms(names, dataset_names)
     if not all(matches) and (numbers := _parse_indices(names)) is not None:
         return sorted(columns, key=numbers.__getitem__), []
     if scores.is_guessed and not all(matches):
@@ -239,7 +266,7 @@ def _order_classes(
 
 
 def _reconcile(outputs: Outputs, stated_N: np.ndarray, column: str) -> Outputs:
-    """Let the stated classes break ties between rounded scores, and warn of other differences."""
+    """Let the stated classes break ties between rounded scores, and count other differences."""
     assert outputs.logits_NK is not None
     is_known_N = (stated_N != NO_PREDICTION) & (outputs.prediction_N != NO_PREDICTION)
     row_M = np.flatnonzero(is_known_N & (stated_N != outputs.prediction_N))
@@ -250,11 +277,9 @@ def _reconcile(outputs: Outputs, stated_N: np.ndarray, column: str) -> Outputs:
     )
     logits_NK[row_M[is_tied_M], stated_M[is_tied_M]] += TIE_BREAK
     prediction_N[row_M[is_tied_M]] = stated_M[is_tied_M]
-    warnings = list(outputs.warnings)
-    if n_different := int((~is_tied_M).sum()):
-        warnings.append(
-            f"In {format_count(n_different, 'rows')}, the column {column} is not the class with "
-            f"the highest score. The scores are judged. To judge that column, add "
-            f"model.prediction={column}, or give the threshold behind it as threshold=<value>."
-        )
-    return replace(outputs, prediction_N=prediction_N, logits_NK=logits_NK, warnings=warnings)
+    outputs = replace(outputs, prediction_N=prediction_N, logits_NK=logits_NK)
+    if is_tied_M.all():
+        return replace(outputs, reading=f"{outputs.reading}, which agree with {column}")
+    rows = format_count(int((~is_tied_M).sum()), "rows")
+    contradiction = f"In {rows}, the column {column} is not the class with the highest score."
+    return replace(outputs, contradiction=contradiction)

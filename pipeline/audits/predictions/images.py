@@ -3,19 +3,18 @@
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import compress
 from pathlib import PurePosixPath
 from typing import NamedTuple
 
 import numpy as np
 
-from ...data.folders.path_conventions import is_training_split
 from ...data.folders.path_matching import PathMatcher
 from ...data.listings import SELECTION_SETTINGS
 from ...data.locations import to_local_path
 from ...data.shards import Shards
 from ...data.unpacked import Images
 from .classes import NO_PREDICTION, Outputs
-from .columns import PredictionColumns
 
 MAX_NAMESAKES = 100
 """A name that fits more images is ambiguous, even if only one of them is selected."""
@@ -29,8 +28,28 @@ MISSING, TRAINING, UNMATCHED, AMBIGUOUS, REPEATED, CONFLICTING = (
     "repeated",
     "conflicting",
 )
+UNSELECTED, SEVERAL_IMAGES, NO_IMAGE = -1, -2, -3
 
 ImageName = tuple[str, str]
+
+
+class NamedRows(NamedTuple):
+    """The images that the R rows of a table name. N of the rows are matched with some image.
+
+    Attributes:
+        names: The path or the ID in each row.
+        image_R: The index in `selected`, or `UNSELECTED`, `SEVERAL_IMAGES` or `NO_IMAGE`.
+        selected: The shard and key of each selected image.
+    """
+
+    names: Sequence[str]
+    image_R: np.ndarray
+    selected: list[ImageName]
+
+    @property
+    def is_matched_R(self) -> np.ndarray:
+        """Whether each row names an image of the dataset, which a row of totals does not."""
+        return self.image_R != NO_IMAGE
 
 
 class RowMatch(NamedTuple):
@@ -38,54 +57,71 @@ class RowMatch(NamedTuple):
 
     Attributes:
         images: The shard and key of each.
-        row_M: The number of its row.
+        row_M: The number of its row among the matched rows.
+        missing: The other selected images, without those that the table marks as training data.
         problems: The keys of images, or the names in rows, by what is wrong with them.
     """
 
     images: list[ImageName]
     row_M: np.ndarray
+    missing: list[ImageName]
     problems: dict[str, list[str]]
 
 
-def match_rows(table: PredictionColumns, outputs: Outputs, data: Shards) -> RowMatch:
-    """Match rows to images by the endings of their paths.
-
-    A row of an image that is not selected, such as a training image, is ignored. So is a row that
-    the table marks as training data, unless the user has named the split's column or asked for it.
-    """
-    names, selected = table.images, dict.fromkeys(_list_images(data))
-    skips_training = not (data.split_column or is_training_split(data.split))
+def find_named_rows(names: Sequence[str], data: Shards) -> NamedRows:
+    """Match the names in a table to images by the endings of their paths."""
+    selected = list_images(data)
+    places = {image: place for place, image in enumerate(selected)}
     split = None if isinstance(data, Images) else data.split  # Further tars are not indexed.
-    images = _list_images(replace(data, split=split, **dict.fromkeys(SELECTION_SETTINGS)))
+    images = list_images(replace(data, split=split, **dict.fromkeys(SELECTION_SETTINGS)))
+    matches = _find_candidates(names, images, _get_folder_name(data))
+
+    def locate(numbers: Sequence[int]) -> int:
+        if not numbers:
+            return NO_IMAGE
+        found = [places[images[x]] for x in numbers[:MAX_NAMESAKES] if images[x] in places]
+        if len(found) > 1 or len(numbers) > MAX_NAMESAKES:
+            return SEVERAL_IMAGES
+        return found[0] if found else UNSELECTED
+
+    return NamedRows(names, np.fromiter(map(locate, matches), int), selected)
+
+
+def match_rows(rows: NamedRows, is_training_R: np.ndarray, outputs: Outputs) -> RowMatch:
+    """Choose the row of each selected image, and ignore the rows that are marked as training."""
     problems: dict[str, list[str]] = {
         kind: [] for kind in (MISSING, TRAINING, CONFLICTING, AMBIGUOUS, UNMATCHED, REPEATED)
     }
-    row_by_image: dict[ImageName, int] = {}
-    conflicting: set[ImageName] = set()
-    trained: set[ImageName] = set()
-    for row, numbers in enumerate(_find_candidates(names, images, _get_folder_name(data))):
-        candidates = [
-            images[number] for number in numbers[:MAX_NAMESAKES] if images[number] in selected
-        ]
-        if skips_training and table.is_training_N[row]:
-            trained.update(candidates)
-        elif not numbers or len(candidates) > 1 or len(numbers) > MAX_NAMESAKES:
-            problems[AMBIGUOUS if numbers else UNMATCHED].append(names[row])
-        elif candidates and outputs.prediction_N[row] != NO_PREDICTION:
-            first = row_by_image.setdefault(candidates[0], row)
+    problems[UNMATCHED] = list(compress(rows.names, (rows.image_R == NO_IMAGE) & ~is_training_R))
+    names = list(compress(rows.names, rows.is_matched_R))
+    image_N, is_training_N = rows.image_R[rows.is_matched_R], is_training_R[rows.is_matched_R]
+    row_by_image: dict[int, int] = {}
+    conflicting: set[int] = set()
+    for row in np.flatnonzero(~is_training_N).tolist():
+        if (place := int(image_N[row])) == SEVERAL_IMAGES:
+            problems[AMBIGUOUS].append(names[row])
+        elif place != UNSELECTED and outputs.prediction_N[row] != NO_PREDICTION:
+            first = row_by_image.setdefault(place, row)
             if first != row and _agree(outputs, first, row):
                 problems[REPEATED].append(names[row])
             elif first != row:
-                conflicting.add(candidates[0])
-    problems[CONFLICTING] = sorted(key for _, key in conflicting)
-    for image in selected:
-        if image not in row_by_image:
-            problems[TRAINING if image in trained else MISSING].append(image[1])
-    usable = [image for image in selected if image in row_by_image and image not in conflicting]
-    return RowMatch(usable, np.array([row_by_image[image] for image in usable], int), problems)
+                conflicting.add(place)
+    trained = set(np.setdiff1d(image_N[is_training_N], image_N[~is_training_N]).tolist())
+    usable: dict[ImageName, int] = {}
+    missing = []
+    for place, image in enumerate(rows.selected):
+        if place in trained:
+            problems[TRAINING].append(image[1])
+        elif place in row_by_image and place not in conflicting:
+            usable[image] = row_by_image[place]
+        else:
+            problems[CONFLICTING if place in conflicting else MISSING].append(image[1])
+            missing.append(image)
+    return RowMatch(list(usable), np.array(list(usable.values()), int), missing, problems)
 
 
-def _list_images(data: Shards) -> list[ImageName]:
+def list_images(data: Shards) -> list[ImageName]:
+    """Return the shard and key of each selected image."""
     return [
         (index.shard, key)
         for index, positions in data.select_samples()

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...data.classes.class_matching import expand_class_spellings, match_class_names
+from ...data.description import join_examples
 from ...data.parsing.strings import normalize_name
 from ...errors import UsageError
 from .cells import has_fractions, has_numbers, holds_lists, parse_lists, parse_numbers
@@ -36,7 +37,7 @@ _CLASS_SCORE_NAMES = (
 """They match names such as `prob_cat`, `logit3`, `P(cat)` and `cat_score`."""
 _DERIVED_NAME = re.compile(
     r"(is)?(correct|wrong|error)|loss|entropy|margin|(max|top1?)?(conf|confidence|prob|score)"
-    r"|unnamed\d+|index|indexlevel\d+"
+    r"|unnamed\d+|index\d*|indexlevel\d+"
 )
 """Matches the columns that follow from the predictions or number the rows."""
 _DERIVED_CLASS = re.compile(
@@ -60,15 +61,37 @@ class Scores(NamedTuple):
     columns: Sequence[str]
     is_guessed: bool = False
 
+    @property
+    def midpoint(self) -> float:
+        """The value at which a single score means 50%, on the scales of `rescale_scores`."""
+        name = normalize_name(self.columns[0])
+        if "logprob" in name:
+            return float(np.log(0.5))
+        if are_probabilities(self.values_NK):
+            return 0.5
+        return 50.0 if "prob" in name and are_probabilities(self.values_NK / 100) else 0.0
+
+    def format_setting(self) -> str:
+        """Return the setting that names these columns, abridged if they are many."""
+        return f"'model.scores=[{join_examples(self.columns, 10)}]'"
+
+    def separates(self, class_N: np.ndarray) -> bool:
+        """Return whether some threshold on the first score parts the classes 0 and 1."""
+        score_N = self.values_NK[:, 0]
+        first, second = (score_N[(class_N == x) & ~np.isnan(score_N)] for x in (0, 1))
+        if not len(first) or not len(second):
+            return False
+        return first.max() <= second.min() or second.max() <= first.min()
+
 
 def find_scores(cells: Mapping[str, pa.Array], class_names: Sequence[str]) -> Scores | None:
     """Try a column of lists, a family of columns, columns that sum to 1, and a single column."""
-    for column, texts in cells.items():
-        if _is_plain_output_name(column) and holds_lists(texts):
-            scores = parse_scores(cells, [column])
-            is_whole = not (np.nan_to_num(scores.values_NK) % 1).any()
-            if are_probabilities(scores.values_NK) or not is_whole:  # Otherwise they list classes.
-                return scores
+    lists = [name for name in cells if _is_plain_output_name(name) and holds_lists(cells[name])]
+    for column in sorted(lists, key=lambda name: not _SCORE_NAME.fullmatch(name)):
+        scores = parse_scores(cells, [column])
+        is_whole = not (np.nan_to_num(scores.values_NK) % 1).any()
+        if are_probabilities(scores.values_NK) or not is_whole:  # Otherwise they list classes.
+            return scores
     family = _find_family(cells, class_names)
     if len(family) > 1:
         return _drop_stray_scores(parse_scores(cells, family), class_names)

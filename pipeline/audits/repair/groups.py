@@ -49,7 +49,7 @@ def list_groupings(verdict: Verdict, ids: Sequence[str], columns: Sequence[str])
         return []
     stored = verdict.stored
     images = LabelledImages.select(stored.evidence, stored.units, verdict.confidence)
-    values = read_metadata_columns(images)
+    values = read_metadata_columns(images.rows)
     if columns:
         names = sorted({_find_column(name, values) for name in columns})
         return [_group_by_column(name, values[name], images.names) for name in names]

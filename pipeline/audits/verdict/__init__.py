@@ -17,7 +17,8 @@ Modules:
     failure_groups: Chooses failure groups on half of the images, and confirms them on the rest.
     measurements: Holds all of these.
     checks: The rule and the wording of each check, and their common result.
-    requirements: The user's minima and required checks.
+    requirements: The user's minima and required checks. `gate` judges them.
+    requested_images: The images that the gate must cover, and those that could not be judged.
     decision: Runs the checks, ranks their problems, and decides.
     results: The `Verdict`, which is the measurements with their decision.
     advice, next_steps: The remedies, and the order of all steps.

@@ -28,6 +28,7 @@ class AuditSetup:
         split_column: The setting `dataset.split_column`.
         identity_source: Where the subjects come from, such as "the column patient_id".
         threshold: The user's decision threshold, if any.
+        readings: Sentences on how a table of predictions and renamed classes were read.
         warnings: The doubts about the model, the labels and the subjects.
         leaks: The result of the search of the training images, if there were any.
         looks: The clusters of similar images.
@@ -35,6 +36,8 @@ class AuditSetup:
         backbone_forecast: What a probe on the embeddings of the looks achieves, if that is known.
         has_no_subjects: Whether the user has said that the images show no subjects.
         requirements: The setting `require`.
+        requested_images: The file that lists the images which they must cover, if there are any.
+        n_required_classes: A requirement on each class covers this many outputs in any case.
         checks: The import paths of the plugins' checks.
         command: The words of the audit's command without secrets, or nothing for a call in Python.
     """
@@ -47,6 +50,7 @@ class AuditSetup:
     split_column: str | None = None
     identity_source: str = ""
     threshold: float | None = None
+    readings: Sequence[str] = ()
     warnings: Sequence[str] = ()
     leaks: LeakSearch | None = None
     looks: Looks = field(default_factory=Looks)
@@ -54,6 +58,8 @@ class AuditSetup:
     backbone_forecast: Forecast | None = None
     has_no_subjects: bool = False
     requirements: Mapping[str, Any] = field(default_factory=dict)
+    requested_images: str = ""
+    n_required_classes: int = 0
     checks: Sequence[str] = ()
     command: Sequence[str] = ()
 

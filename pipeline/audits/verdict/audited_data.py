@@ -55,18 +55,22 @@ class AuditedData:
         computed: The images that get rows. They are `held_out`, except in a stored audit of all
             splits, which keeps its rows.
         held_out: The images that the verdict is about.
+        requested: The same, together with the images that a table of predictions lacks.
         training: The training images, if there are any.
         other_splits: The further held-out splits.
         choice: A sentence on which of several splits are judged and why, unless the user chose.
         warnings: Sentences on why the images may not be held out.
+        table_reading: A sentence on how a table of predictions was read.
     """
 
     computed: DatasetSettings
     held_out: DatasetSettings
+    requested: DatasetSettings
     training: DatasetSettings | None
     other_splits: Sequence[str]
     choice: str
     warnings: Sequence[str]
+    table_reading: str = ""
 
 
 def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> AuditedData:
@@ -97,6 +101,7 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
     return AuditedData(
         computed=dataset if split != data.split and _has_rows_of_all_splits(settings) else held_out,
         held_out=held_out,
+        requested=held_out,
         training=training,
         other_splits=[name for name in splits.held_out if name != split]
         if split != data.split

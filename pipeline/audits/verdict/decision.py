@@ -9,8 +9,8 @@ from ...core.system.counts import format_count
 from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
 from .checks.registry import CHECKS, build_checks
+from .gate import RequirementResult, RequirementStatus, judge_requirements
 from .measurements import Measurements
-from .requirements import RequirementResult, RequirementStatus, judge_requirements
 
 Decision = Literal["blocked", "risks", "clear", "undecided"]
 

@@ -185,7 +185,7 @@ def _iter_properties(images: LabelledImages) -> Iterator[_Property]:
             yield _Property("compression", "the JPEG quality", steps_n1)
     description = "the colour of the background in the corners"
     yield _Property("corners", description, _describe_cells(images, CORNER_CELLS))
-    for name, cells in read_metadata_columns(images).items():
+    for name, cells in read_metadata_columns(images.rows).items():
         texts = list(map(format_cell, cells))
         features_nF = _encode_values(texts)
         if not _SERIAL_COLUMN.fullmatch(name):  # Lists are often numbered class by class.

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from ...analysis.statistics.units import ImageName
 from ...data.parsing.number_parsing import is_missing_value
@@ -47,7 +48,7 @@ def iter_splits(
     with_features: bool = True,
 ) -> Iterator[Split]:
     """Yield the splits by columns, by shortcuts, by image quality and by look, in that order."""
-    for name, values in read_metadata_columns(images).items():
+    for name, values in read_metadata_columns(images.rows).items():
         yield from split_by_column(name, values)
     if with_features:
         yield from split_by_concepts(images, stored)
@@ -75,10 +76,11 @@ def split_by_look(images: LabelledImages, looks: Sequence[Sequence[ImageName]]) 
         )
 
 
-def read_metadata_columns(images: LabelledImages) -> dict[str, list[Any]]:
+def read_metadata_columns(rows: pa.Table) -> dict[str, list[Any]]:
     """Return the dataset's metadata, such as `camera`, as one list per column. None is missing."""
-    columns = defaultdict[str, list[Any]](lambda: [None] * len(images.names))
-    for index, text in enumerate(images.rows["attributes"].to_pylist()):
+    columns = defaultdict[str, list[Any]](lambda: [None] * len(rows))
+    texts = rows["attributes"].to_pylist() if "attributes" in rows.column_names else ()
+    for index, text in enumerate(texts):
         for name, value in (json.loads(text) if text and text != "{}" else {}).items():
             columns[name][index] = value
     return dict(sorted(columns.items()))

@@ -4,6 +4,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
+import pyarrow as pa
+
 from ...analysis.statistics.class_metrics import SCORE_METRICS, MetricRecord, tabulate_metrics
 from ...analysis.statistics.classifications import read_matrix
 from ...analysis.statistics.intervals import Interval
@@ -20,6 +22,7 @@ from .failure_groups import FailureGroup
 from .giveaways import Giveaway, find_giveaways
 from .leaks import MIN_BLOCKING_SHARE, Leaks, correct_accuracy
 from .remedies import Forecast, forecast_biases, forecast_probe, has_all_classes
+from .requested_images import IMAGE_SCHEMA
 from .subjects import SuspectedSubjects, suspect_subjects
 from .thresholds import ThresholdGain, estimate_thresholds
 
@@ -47,6 +50,8 @@ class Measurements:
         leaks: What the images share with the training images, or None if that was not checked.
         setup: The split, the threshold and the doubts about the set-up.
         labelled: The labelled images with their predictions.
+        unjudged: The `shard`, `key` and `label` of the requested images that have no prediction, or
+            whose class the model lacks. They are listed only if the audit has requirements.
         pending: What the audit has yet to examine, if this is only its first answer.
     """
 
@@ -68,6 +73,7 @@ class Measurements:
     leaks: Leaks | None = field(repr=False)
     setup: AuditSetup = field(repr=False)
     labelled: LabelledImages = field(repr=False, compare=False)
+    unjudged: pa.Table = field(default_factory=IMAGE_SCHEMA.empty_table, repr=False, compare=False)
     pending: Sequence[str] = field(default=(), repr=False)
 
     @property

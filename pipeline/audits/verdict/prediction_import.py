@@ -4,6 +4,7 @@ import hashlib
 import io
 import json
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -11,7 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ...analysis.statistics.class_order import describe_better_order
+from ...analysis.statistics.class_order import describe_better_order, describe_usual_order
 from ...analysis.statistics.units import ImageName
 from ...core.components import build_from_settings
 from ...core.storage import Storage
@@ -19,6 +20,7 @@ from ...core.system.counts import format_count
 from ...core.system.csv_text import format_csv
 from ...data import build_dataset
 from ...data.description import join_examples
+from ...data.folders.path_conventions import is_training_split
 from ...data.locations import to_local_path
 from ...data.packers.column_names import find_label_column
 from ...data.packers.list_labels import read_list_labels
@@ -26,19 +28,21 @@ from ...data.packers.list_tables import read_list_table
 from ...data.shards import Shards
 from ...data.unpacked import Images
 from ...errors import UsageError
+from ...models import Model
 from ...models.prediction_table import PredictionTable
 from ...studies.base.work.class_matching import match_classes, read_dataset_names
 from ..predictions import images as row_problems
+from ..predictions.cells import read_cells
 from ..predictions.classes import Outputs, build_outputs
 from ..predictions.columns import (
     PredictionColumns,
     open_prediction_table,
     read_prediction_columns,
 )
-from ..predictions.images import RowMatch, match_rows
+from ..predictions.images import NamedRows, RowMatch, find_named_rows, match_rows
+from ..predictions.recognition import MIN_COPY_AGREEMENT, DatasetClasses, check_scores_have_classes
+from .requested_images import FIRST_UNMATCHED_LABEL, read_output_labels
 
-SUSPICIOUS_AGREEMENT = 0.95
-"""A column such as `label` that agrees this often with the labels may be a version of them."""
 PROBLEMS_PATH = "predictions/problems.csv"
 PROBLEM_SENTENCES = {
     row_problems.MISSING: ("images", "The figures leave out {} without a prediction"),
@@ -57,49 +61,108 @@ class ImportedPredictions(NamedTuple):
     Attributes:
         model: The settings below `model` that load it.
         images: The selected images that have a prediction, or None if all have one.
+        missing: The selected images that lack one, unless the table marks them as training data.
+        reading: A sentence on how the columns were read.
         warnings: Sentences on the rows and the columns that could not be used as they are.
     """
 
     model: dict[str, Any]
     images: Sequence[ImageName] | None
+    missing: Sequence[ImageName]
+    reading: str
     warnings: list[str]
 
 
-def import_predictions(settings: Mapping[str, Any]) -> ImportedPredictions:
+def import_predictions(
+    settings: Mapping[str, Any], *, has_baseline: bool = False
+) -> ImportedPredictions:
     """Read the table that `model` names. The settings are those of an audit or a night.
 
+    With `has_baseline`, an audit has settled how to read such a table. Scores that always favour
+    one class then show a broken checkpoint, and are judged.
+
     Raises:
-        UsageError: If it cannot be read, fits no image, or seems to have another order of classes.
+        UsageError: If it cannot be read, fits no image, or has two plausible readings.
     """
     loader: PredictionTable = build_from_settings(settings, "model")
     data, path = build_dataset(settings), Path(loader.name).expanduser()
     if not path.is_file():
         raise UsageError(f"model={loader.name}: There is no such file. Check the path.")
-    source = open_prediction_table(path, loader.path_column, loader.encoding)
-    names, label_n = read_dataset_names(data), data.read_labels()
-    n_labels = len(names) or int(label_n.max(initial=-1)) + 1
-    table = read_prediction_columns(source, loader.prediction, loader.scores, names, n_labels)
+    rows, classes, table = _read_table(path, loader, data)
     _check_labels_are_no_predictions(data, path, table)
-    outputs = build_outputs(table, names, n_labels, loader.output)
+    is_settled = has_baseline or loader.scores is not None or settings.get("threshold") is not None
+    if table.scores and table.predicted is None and not (has_baseline or loader.scores):
+        check_scores_have_classes(table.scores, classes)
+    outputs = build_outputs(table, classes.names, classes.n_labels, loader.output)
+    warnings = [*outputs.warnings, *_report_contradiction(table, outputs, is_settled=is_settled)]
     if settings.get("threshold") is not None and outputs.logits_NK is None:
         raise UsageError(
             f"threshold={settings['threshold']}: A threshold needs scores, but {path} has only "
             "predicted classes. Add the scores to the table, or remove threshold."
         )
-    match = match_rows(table, outputs, data)
+    skips_training = not (data.split_column or is_training_split(data.split))
+    match = match_rows(rows, table.is_training_R & skips_training, outputs)
     if not match.images:
-        raise _build_mismatch_error(loader.name, table, match, data)
+        raise _build_mismatch_error(loader.name, rows, match.problems, data)
 
     run = Storage(settings["out"])
     location = _save_matched_table(run, path.stem, table, outputs, match)
     model = {**settings["model"], "matched": location}
-    warnings = [*outputs.warnings, *_report_problems(run, match.problems)]
+    warnings += _report_problems(run, match.problems)
+    loaded = replace(loader, matched=location).load()
+    class_match = match_classes(data, loaded)
     if settings["label_check"] != "skip" and outputs.output == "softmax":
-        is_named = loader.prediction is not None or table.scores is not None
-        column = None if is_named else find_label_column([str(table.prediction_column)])
-        warnings += _check_against_labels({**settings, "model": model}, outputs, match, column)
-    is_complete = len(match.images) == len(label_n)
-    return ImportedPredictions(model, None if is_complete else match.images, warnings)
+        label_M = read_output_labels(data, loaded)[rows.image_R[rows.is_matched_R][match.row_M]]
+        is_by_position = class_match.model_indices is None
+        is_known_M = (label_M >= 0) & (is_by_position | (label_M < FIRST_UNMATCHED_LABEL))
+        label_m, prediction_m = label_M[is_known_M], outputs.prediction_N[match.row_M[is_known_M]]
+        if loader.prediction is None and table.scores is None:
+            warnings += _check_for_true_labels(str(table.prediction_column), label_m, prediction_m)
+        names = _list_sorted_classes(data, loaded) if is_by_position and not has_baseline else {}
+        warnings += _check_class_order(label_m, prediction_m, names, settings["label_check"])
+    images = None if len(match.images) == len(rows.selected) else match.images
+    reading = _state_reading(outputs, class_match.names)
+    return ImportedPredictions(model, images, match.missing, reading, warnings)
+
+
+def _read_table(
+    path: Path, loader: PredictionTable, data: Shards
+) -> tuple[NamedRows, DatasetClasses, PredictionColumns]:
+    """Match the rows with the images, and then read the columns of the matched rows."""
+    source = open_prediction_table(path, loader.path_column, loader.encoding)
+    texts = read_cells(source)
+    rows = find_named_rows(texts[source.known_columns["path"]].to_pylist(), data)
+    if not rows.is_matched_R.any():
+        raise _build_mismatch_error(loader.name, rows, {}, data)
+    names, label_n = read_dataset_names(data), data.read_listed_labels()
+    label_N = np.append(label_n, -1)[rows.image_R[rows.is_matched_R].clip(-1)]
+    classes = DatasetClasses(names, len(names) or int(label_n.max(initial=-1)) + 1, label_N)
+    table = read_prediction_columns(
+        source, texts, rows.is_matched_R, loader.prediction, loader.scores, classes
+    )
+    return rows, classes, table
+
+
+def _report_contradiction(
+    table: PredictionColumns, outputs: Outputs, *, is_settled: bool
+) -> list[str]:
+    """Raise UsageError if classes and scores disagree, or warn if the scores were asked for."""
+    if not outputs.contradiction or table.scores is None:
+        return []
+    advice = f"To judge that column, add model.prediction={table.prediction_column}."
+    if is_settled or outputs.output == "sigmoid":
+        return [f"{outputs.contradiction} The scores are judged. {advice}"]
+    advice += f" To judge the scores, add {table.scores.format_setting()}"
+    advice += ", or threshold=<value> if one decided." if outputs.n_classes == 2 else "."
+    if not outputs.class_names:
+        advice += " If their order is not that of the data, list it in dataset.class_names=<file>."
+    raise UsageError(f"model: {outputs.contradiction} {advice}")
+
+
+def _state_reading(outputs: Outputs, output_names: Sequence[str]) -> str:
+    numbering = join_examples(f"{output} = {name}" for output, name in enumerate(output_names))
+    classes = f"Its classes are {numbering}." if numbering else "Its classes are the labels."
+    return f"The table is read with {outputs.reading}. {classes}"
 
 
 def _check_labels_are_no_predictions(data: Shards, path: Path, table: PredictionColumns) -> None:
@@ -127,23 +190,23 @@ def _check_labels_are_no_predictions(data: Shards, path: Path, table: Prediction
 
 
 def _build_mismatch_error(
-    name: str, table: PredictionColumns, match: RowMatch, data: Shards
+    name: str, rows: NamedRows, problems: Mapping[str, Sequence[str]], data: Shards
 ) -> UsageError:
-    keys = join_examples(match.problems[row_problems.MISSING], 2)
-    if ambiguous := match.problems[row_problems.AMBIGUOUS]:
+    keys = join_examples((key for _, key in rows.selected), 2)
+    if ambiguous := problems.get(row_problems.AMBIGUOUS):
         cause = f"Names such as {ambiguous[0]} fit several images. Save each with its folder."
-    elif conflicting := match.problems[row_problems.CONFLICTING]:
+    elif conflicting := problems.get(row_problems.CONFLICTING):
         cause = f"Images such as {conflicting[0]} have several different rows. Keep one for each."
-    elif match.problems[row_problems.TRAINING]:
+    elif problems.get(row_problems.TRAINING):
         cause = (
             "Its rows are marked as training images. If the model was not trained on them, add "
             "dataset.split_column=none."
         )
-    elif data.split and not match.problems[row_problems.UNMATCHED]:
+    elif data.split and rows.is_matched_R.all():
         cause = f"Its rows are not those of the split “{data.split}”. Set dataset.split to theirs."
     else:
         cause = (
-            f"It names {join_examples(table.images[:3], 2)}, but the images are {keys}. Name the "
+            f"It names {join_examples(rows.names, 2)}, but the images are {keys}. Name the "
             "column with their paths in model.path_column, and check that no cell is empty."
         )
     return UsageError(f"model={name}: The table has no usable row for any image. {cause}")
@@ -184,38 +247,40 @@ def _report_problems(run: Storage, problems: Mapping[str, Sequence[str]]) -> lis
     return sentences
 
 
-def _check_against_labels(
-    settings: Mapping[str, Any], outputs: Outputs, match: RowMatch, label_like_column: str | None
-) -> list[str]:
-    """Return a warning, or raise UsageError, if the predictions seem not to be the model's."""
-    data = build_dataset(settings)
-    to_outputs = match_classes(data, build_from_settings(settings, "model").load()).model_indices
-    names = (
-        (index.shard, key)
-        for index, positions in data.select_samples()
-        for key in index.keys.take(positions).to_pylist()
+def _check_for_true_labels(column: str, label_m: np.ndarray, prediction_m: np.ndarray) -> list[str]:
+    """Return a warning, or raise UsageError, if a column such as `label` may hold the truth."""
+    if not find_label_column([column]) or not len(label_m):
+        return []
+    agreement = (label_m == prediction_m).mean()
+    fix = (
+        f"Name the column with the predictions in model.prediction, even if it is {column}, or the "
+        "scores in 'model.scores=[a,b]'."
     )
-    labels = dict(zip(names, data.read_labels().tolist(), strict=True))
-    label_M = np.array([labels[image] for image in match.images])
-    if to_outputs is not None:
-        label_M = np.array([(to_outputs.get(label) or (-1,))[0] for label in label_M.tolist()])
-    label_m, prediction_m = label_M[label_M >= 0], outputs.prediction_N[match.row_M][label_M >= 0]
-    if label_like_column and len(label_m):
-        agreement = (label_m == prediction_m).mean()
-        fix = (
-            "Name the column with the predictions in model.prediction, even if it is "
-            f"{label_like_column}, or the scores in 'model.scores=[a,b]'."
-        )
-        if agreement == 1:
-            raise UsageError(f"model: The column {label_like_column} equals the labels. {fix}")
-        if agreement >= SUSPICIOUS_AGREEMENT:
-            return [f"The column {label_like_column} is judged, but may hold true labels. {fix}"]
-    if not (doubt := describe_better_order(label_m, prediction_m)):
+    if agreement == 1:
+        raise UsageError(f"model: The column {column} equals the labels. {fix}")
+    warning = f"The column {column} is judged, but may hold true labels. {fix}"
+    return [warning] if agreement >= MIN_COPY_AGREEMENT else []
+
+
+def _list_sorted_classes(data: Shards, model: Model) -> dict[int, str]:
+    """Return the data's class names, if nothing but their order relates them to the outputs."""
+    if model.class_names or data.class_names:
+        return {}
+    numbers = map(str, range(model.n_classes if data.get_folder_layout() else 0))
+    return dict(enumerate(read_dataset_names(data) or numbers))
+
+
+def _check_class_order(
+    label_m: np.ndarray, prediction_m: np.ndarray, names: Mapping[int, str], label_check: str
+) -> list[str]:
+    """Return a warning, or raise UsageError, if the classes may be in another order."""
+    doubt = describe_usual_order(label_m, prediction_m, names)
+    if not (doubt := doubt or describe_better_order(label_m, prediction_m)):
         return []
     advice = (
         "Name the classes in the table, or list them in the order of the training in a file, and "
         "give it as dataset.class_names."
     )
-    if settings["label_check"] == "stop":
+    if label_check == "stop":
         raise UsageError(f"model: {doubt} {advice} If the order is right, add label_check=warn.")
     return [f"{doubt} {advice}"]

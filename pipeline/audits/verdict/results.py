@@ -27,6 +27,7 @@ from .failure_groups import FailureGroup, find_failure_groups
 from .group_kinds import iter_splits, read_metadata_columns, split_by_look
 from .leaks import assess_leaks
 from .measurements import Measurements
+from .requested_images import find_unjudged_images
 from .shortcut_splits import split_by_concepts
 
 
@@ -80,6 +81,7 @@ def build_verdict(
     Failure groups are sought only if the rows are those of a search, and describe their images.
     """
     setup = setup or AuditSetup.load(Storage(out), rows)
+    all_rows = rows
     rows, warnings = drop_training_rows(rows, setup.split, setup.split_column)
     if n_failed:
         warnings.append(f"The figures leave out {format_count(n_failed, 'images')} that failed.")
@@ -102,7 +104,7 @@ def build_verdict(
         class_accuracies=measure_class_accuracies(images),
         confusions=list_confusions(images),
         failure_groups=groups,
-        columns=list(read_metadata_columns(images)) if is_described else None,
+        columns=list(read_metadata_columns(images.rows)) if is_described else None,
         stored=stored,
         units=stored.units,
         plugins=options.plugins,
@@ -111,6 +113,9 @@ def build_verdict(
         leaks=assess_leaks(setup.leaks, names, images) if setup.leaks else None,
         setup=replace(setup, warnings=list(dict.fromkeys([*warnings, *setup.warnings]))),
         labelled=images,
+        unjudged=find_unjudged_images(
+            out, setup.requested_images, all_rows, is_multi_label=images.outcomes.is_multi_label
+        ),
     )
 
 

@@ -11,12 +11,15 @@ from ...core.storage import Storage
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
 from ...data.identities import NO_IDENTITY, Identities, read_identities
+from ...data.shards import Shards
 from ...errors import UsageError
 from ...models import Model
 from ...models.prediction_table import TableModel, is_prediction_table
+from ...preflight.label_check import has_stored_rows
 from ...studies.base import AggregationOptions
 from ...studies.base.work import Work
-from ...studies.base.work.class_matching import describe_surplus_classes
+from ...studies.base.work.class_level import fit_class_level, fit_label_column
+from ...studies.base.work.class_matching import describe_renamed_classes, describe_surplus_classes
 from ..findings.base.step_runner import SwitchingSession
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
@@ -33,6 +36,7 @@ from .audit_setup import AuditSetup
 from .audited_data import AuditedData
 from .checks.registry import build_checks
 from .remedies import forecast_probe
+from .requested_images import count_required_classes, save_requested_images
 from .requirements import check_required_names, read_requirements
 from .results import Verdict, build_verdict, count_failed_images
 
@@ -54,12 +58,33 @@ def check_threshold(threshold: float | None, model: Model) -> None:
         )
 
 
-def check_class_count(settings: Mapping[str, Any], work: Work) -> list[str]:
+def check_classes(settings: Mapping[str, Any], work: Work) -> list[str]:
     """Return a warning, or raise UsageError, if the data has classes that cannot be the model's."""
-    doubt = describe_surplus_classes(work.data, work.model)
-    if doubt and settings["label_check"] == "stop":
+    if not (doubt := describe_surplus_classes(work.data, work.model)):
+        return _check_renamed_folders(settings, work)
+    if settings["label_check"] == "stop":
         raise UsageError(f"{doubt} To audit these labels as they are, add label_check=warn.")
-    return [doubt] if doubt and not work.classes.warning else []
+    return [] if work.classes.warning else [doubt]
+
+
+def _check_renamed_folders(settings: Mapping[str, Any], work: Work) -> list[str]:
+    """Ask whether folders with none of the user's class names are classes, or else cameras."""
+    data, reading = work.data, describe_renamed_classes(work.data)
+    is_confirmed = (
+        data.class_outputs or data.class_in_name or settings["dataset"].get("class_level")
+    )
+    if not reading or not data.get_folder_layout() or is_confirmed:
+        return []
+    doubt = (
+        f"No folder has a name from dataset.class_names. {reading} If the folders are no classes, "
+        "add dataset.class_level=0."
+    )
+    if settings["label_check"] != "stop" or has_stored_rows(settings["out"], work.model, data):
+        return [doubt]
+    raise UsageError(
+        f"{doubt} If they are other classes, rename them. If this reading is right, add "
+        f"dataset.class_level={data.class_level or 1}."
+    )
 
 
 def build_table_work(settings: Mapping[str, Any], model: TableModel) -> Work:
@@ -82,10 +107,10 @@ def record_subjects(settings: Mapping[str, Any]) -> Identities:
 
 
 def describe_setup(
-    settings: Mapping[str, Any], data: AuditedData, model: Model, warnings: Sequence[str]
+    settings: Mapping[str, Any], data: AuditedData, work: Work, warnings: Sequence[str]
 ) -> tuple[AuditSetup, Identities]:
     """Find the subjects of an audit, and return them with its circumstances and doubts so far."""
-    identities = record_subjects(settings)
+    identities, model = record_subjects(settings), work.model
     warnings = [*data.warnings, *warnings, identities.warning]
     if model.output == "sigmoid" and not settings["findings"]["enabled"]:
         warnings.append("With findings.enabled=false, only the top label of each image is judged.")
@@ -98,13 +123,29 @@ def describe_setup(
         split_column=settings["dataset"].get("split_column"),
         identity_source=identities.source,
         threshold=settings["threshold"],
+        readings=list(filter(None, [data.table_reading, describe_renamed_classes(work.data)])),
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
         has_last_layer=model.last_layer is not None,
         has_no_subjects=settings["dataset"].get("identity") == NO_IDENTITY,
         requirements=settings["require"],
         checks=settings["checks"],
     )
+    if settings["require"]:
+        requested = build_dataset({**settings, "dataset": data.requested})
+        setup = _record_request(setup, Storage(settings["out"]), requested, model)
     return setup, identities
+
+
+def _record_request(setup: AuditSetup, run: Storage, data: Shards, model: Model) -> AuditSetup:
+    """Add the images and the classes that the requirements must cover to a set-up."""
+    data = fit_label_column(fit_class_level(data, model), model)
+    minima = read_requirements(setup.requirements).minima
+    has_columns = any(minimum.scope == "groups" and minimum.subject for minimum in minima)
+    return replace(
+        setup,
+        requested_images=save_requested_images(run, data, model, with_columns=has_columns),
+        n_required_classes=count_required_classes(data, model),
+    )
 
 
 @dataclass

@@ -85,6 +85,24 @@ def match_class_names(names: Sequence[str], known: ClassSpellings) -> list[tuple
     return [_match_name(name, lookups) for name in names]
 
 
+def match_class_synonyms(names: Sequence[str], known: Sequence[str]) -> list[tuple[int, ...]]:
+    """Match names to a plain list, or else through the ImageNet class that both of them name.
+
+    This relates `tench, Tinca tinca` to `n01440764`, even if the list has only a few classes.
+    """
+    matches = match_class_names(names, expand_class_spellings(known))
+    if all(matches) or not known:
+        return matches
+    taken = {index for match in matches for index in match}
+    undefined = [name.partition(": ")[0] for name in names]  # timm can append a definition.
+    synsets = match_class_names([*known, *undefined], load_imagenet_spellings())
+    places = {x: index for index in range(len(known)) if index not in taken for x in synsets[index]}
+    return [
+        match or tuple(dict.fromkeys(places[x] for x in own if x in places))
+        for match, own in zip(matches, synsets[len(known) :], strict=True)
+    ]
+
+
 def _build_lookups(known: ClassSpellings) -> list[dict[str, list[int]]]:
     """Index the classes by usual name, simplified usual name, any name and any simplified name."""
     lookups: list[dict[str, list[int]]] = [{}, {}, {}, {}]

@@ -208,6 +208,16 @@ def test_folders_beyond_the_outputs_of_the_model_are_refused():
     )
 
 
+@pytest.mark.thorough
+def test_folders_with_none_of_the_listed_names_are_classes_only_on_request():
+    save("site", [CAT, DOG] * 3)
+    Path("classes.txt").write_text("animal\nempty\n")
+    with pytest.raises(UsageError, match=r"cat as animal.*class_level=0.*class_level=1"):
+        audit("site", "dataset.class_names=classes.txt")
+    verdict = audit("site", "dataset.class_names=classes.txt", "dataset.class_level=1")
+    assert verdict["accuracy"] == 1 and "cat as animal, dog as empty" in verdict["text"]
+
+
 def test_grades_are_not_taken_for_the_classes_of_a_model_with_fewer_outputs():
     paths = save("val", [CAT, DOG] * 5)
     write_list("grades.csv", "path label", [(path, i % 5) for i, path in enumerate(paths)])

@@ -78,7 +78,7 @@ def test_a_table_gives_the_verdict_of_its_model_and_can_be_compared_with_another
     assert run_job_inline("reevaluate", *night, "model.weights=sound.csv") == 0
     pd.read_csv("sound.csv")[30:].to_csv("part.csv")
     capsys.readouterr()
-    assert run_job_inline("reevaluate", *night, "model.weights=part.csv", "strict=true") == 4
+    assert run_job_inline("reevaluate", *night, "model.weights=part.csv") == 4
     assert "26 images without a prediction" in capsys.readouterr().out
     assert audit("all.csv", "model=part.csv", out="part")["images"] == 46
 

@@ -23,7 +23,8 @@ class Setup(Check):
         if choice := setup.split_choice or _describe_other_splits(setup):
             title = "several splits could be the held-out images"
             problems.append(Problem(severity="note", title=title, text=choice))
-        return CheckResult(problems=problems, details=[Statement(choice)] if choice else [])
+        details = [Statement(text) for text in (*setup.readings, choice) if text]
+        return CheckResult(problems=problems, details=details)
 
 
 def _describe_other_splits(setup: AuditSetup) -> str:

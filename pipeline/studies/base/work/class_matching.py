@@ -17,6 +17,7 @@ from ....data.classes.class_matching import (
     expand_class_spellings,
     load_imagenet_spellings,
     match_class_names,
+    match_class_synonyms,
 )
 from ....data.classes.labels import group_similar_names
 from ....data.shards import Shards
@@ -115,6 +116,18 @@ def describe_surplus_classes(data: Shards, model: Model) -> str:
         f"{outputs}. Give the output of each class in dataset.class_outputs, with -1 for a class "
         f"that the model lacks.{advice if data.get_folder_layout() else ''}"
     )
+
+
+def describe_renamed_classes(data: Shards) -> str:
+    """Say how the data's classes are read, if only their order relates them to `class_names`."""
+    own_names, names = data.list_unmatched_names(), read_dataset_names(data)
+    matches = match_class_synonyms(own_names, names)
+    pairs = [
+        f"{own} as {name}"
+        for index, (own, name) in enumerate(zip(own_names, names, strict=False))
+        if own.strip() and not own.isdecimal() and index not in matches[index]
+    ]
+    return f"The data's classes are read in their order: {_format_names(pairs)}." if pairs else ""
 
 
 def _sample_label_numbers(data: Shards) -> list[str]:

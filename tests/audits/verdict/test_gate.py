@@ -1,0 +1,130 @@
+"""A requirement is met only if it holds whatever the unjudged images would have shown."""
+
+import json
+from collections import Counter
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pytest
+
+from pipeline.audits.verdict.requested_images import IMAGE_SCHEMA
+from tests.audits.verdict.generated_rows import (
+    describe_images,
+    judge_rows,
+    list_attributes,
+    predict,
+)
+from tests.support import pets
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+
+INDEX_N = np.arange(180)
+LABEL_N, CAMERA_N = INDEX_N % 3, INDEX_N // 90
+
+
+def judge(requirements, logits_nK, is_kept_n=INDEX_N >= 0, label_n=LABEL_N, truth_nK=None, **setup):
+    """Return the results of the requirements, if only some images have a prediction."""
+    key_n, attributes_n = INDEX_N.astype(str), np.array(list_attributes("camera", CAMERA_N))
+    columns = describe_images(is_kept_n.sum(), attributes=attributes_n[is_kept_n])
+    if truth_nK is not None:
+        columns |= {
+            "truth": list(truth_nK[is_kept_n]),
+            "class_log_odds": list(logits_nK[is_kept_n]),
+        }
+    setup |= {"keys": key_n[is_kept_n].tolist(), "columns": columns, "requirements": requirements}
+    verdict = judge_rows(label_n[is_kept_n], logits_nK[is_kept_n], **setup)
+    requested = pa.table([["toy"] * len(key_n), key_n, label_n, attributes_n], schema=IMAGE_SCHEMA)
+    return replace(verdict, unjudged=requested.filter(~is_kept_n)).assessment.requirements
+
+
+@pytest.mark.parametrize(
+    ("requirements", "is_missing_n", "status"),
+    [
+        ({"classes": {"recall": 0.7}}, LABEL_N == 2, "undecided"),
+        ({"balanced_accuracy": 0.7}, LABEL_N == 2, "undecided"),
+        ({"checks": ["classes"]}, LABEL_N == 2, "undecided"),
+        ({"classes": {"c0": {"recall": 0.9}}}, LABEL_N == 2, "met"),
+        ({"classes": {"c0": {"precision": 0.6}}}, LABEL_N == 2, "undecided"),
+        ({"groups": {"camera": {"accuracy": 0.1}}}, CAMERA_N == 1, "undecided"),
+        ({"groups": {"camera": {"accuracy": 0.9}}}, INDEX_N < 2, "met"),
+        ({"groups": {"accuracy": 0.5}, "checks": ["failure_groups"]}, INDEX_N < 2, "undecided"),
+        ({"accuracy": 0.9, "f1": 0.9, "auroc": 0.9, "checks": ["classes"]}, INDEX_N < 2, "met"),
+        ({"accuracy": 0.9, "f1": 0.9, "auroc": 0.9}, INDEX_N < 18, "undecided"),
+    ],
+)
+def test_missing_images_count_against_a_perfect_model(requirements, is_missing_n, status):
+    assert {x.status for x in judge(requirements, predict(LABEL_N), ~is_missing_n)} == {status}
+
+
+def test_a_class_of_the_model_without_any_image_is_undecided():
+    (result,) = judge({"classes": {"recall": 0.5}}, predict(LABEL_N), n_required_classes=4)
+    assert result.status == "undecided" and "c3" in result.text
+
+
+@pytest.mark.parametrize(("minimum", "status"), [(0.9, "failed"), (0.4, "met")])
+def test_all_images_are_a_group_too(minimum, status):
+    (result,) = judge({"groups": {"accuracy": minimum}}, predict(LABEL_N, INDEX_N % 5 < 3))
+    assert result.status == status and "all images is 60" in result.text
+
+
+@pytest.mark.parametrize(("minimum", "status"), [(0.85, "undecided"), (0.7, "met")])
+def test_the_mean_of_two_classes_does_not_stand_in_for_the_sensitivity(minimum, status):
+    requirements = {"recall": minimum, "balanced_accuracy": minimum}
+    recall, mean = judge(requirements, predict(CAMERA_N, INDEX_N >= 14), label_n=CAMERA_N)
+    assert (recall.status, mean.status) == (status, "met")
+    assert ("require.classes.<class>.recall" in recall.text) == (status == "undecided")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("n_classes", "is_multi_label"), [(2, False), (4, False), (3, True)])
+def test_removing_rows_never_turns_a_failed_gate_into_a_passed_one(n_classes, is_multi_label):
+    rng, changes = np.random.default_rng(n_classes), Counter()
+    metrics = (
+        "accuracy",
+        "balanced_accuracy",
+        "precision",
+        "recall",
+        "f1",
+        "auroc",
+        "average_precision",
+    )
+    label_n = rng.integers(n_classes, size=len(INDEX_N))
+    truth_nK = np.eye(n_classes, dtype=int)[label_n]
+    truth_nK |= is_multi_label & (rng.random(truth_nK.shape) < 0.3)
+    is_wrong_n = rng.random(len(label_n)) < 0.1 + 0.7 * CAMERA_N * (label_n == 0)
+    logits_nK = 8 * (truth_nK ^ is_wrong_n[:, None]) + rng.normal(-4, 1, truth_nK.shape)
+    minima = {metric: rng.uniform(0.5, 0.95) for metric in metrics}
+    requirements = minima | {"classes": minima, "groups": minima | {"camera": minima}}
+    requirements["checks"] = ["classes", "failure_groups"]
+    truth = {"label_n": label_n, "truth_nK": truth_nK if is_multi_label else None}
+    whole = judge(requirements, logits_nK, **truth)
+    for is_removed_n in (is_wrong_n, label_n == 0, CAMERA_N == 1, rng.random(180) < 0.05):
+        part = judge(requirements, logits_nK, ~is_removed_n, **truth)
+        changes.update((x.status, y.status) for x, y in zip(whole, part, strict=True))
+    assert not changes["failed", "met"]
+    assert changes["failed", "undecided"] and changes["met", "met"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("cause", ["missing rows", "damaged files", "another name"])
+def test_an_audit_does_not_pass_a_class_that_it_could_not_judge(cause, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    use_inline_workers(monkeypatch)
+    pets.save_pets(Path("val"), [{"name": "cat"}, {"name": "dog"}] * 10, with_boxes=False)
+    cats, dogs = (sorted(Path("val", name).iterdir()) for name in ("cat", "dog"))
+    rows = [f"path,p_cat,p_{'hound' if cause == 'another name' else 'dog'}"]
+    rows += [f"{path},0.9,0.1" for path in cats]
+    rows += [f"{path},0.1,0.9" for path in dogs if cause != "missing rows"]
+    Path("table.csv").write_text("\n".join(rows))
+    Path("names.txt").write_text("dog\ncat")
+    for path in dogs if cause == "damaged files" else ():
+        path.write_bytes(path.read_bytes()[:60])
+    settings = ["val", "model=table.csv", "dataset.class_names=names.txt", "max_failed=1"]
+    settings += ["require.accuracy=0.6", "require.classes.cat.recall=0.6", "out=run"]
+    assert run_job_inline("audit", *settings) == 4
+    record = json.loads(Path("run/report/verdict.json").read_text())
+    overall, of_cats = record["requirements"]
+    assert (overall["status"], of_cats["status"]) == ("undecided", "met")
+    assert "10 images could not be judged" in overall["text"]
+    assert "The table is read with p_cat" in record["text"]
