@@ -140,7 +140,7 @@ class EvaluationTracker:
         """Start the tracker's run and record it in the run directory.
 
         Online, a resumed evaluation continues its W&B run. W&B cannot merge offline runs with the
-        same ID, so each repetition gets a numbered ID.
+        same ID, so each repetition gets a new ID.
 
         A TensorBoard run is not recorded.
         """
@@ -151,10 +151,12 @@ class EvaluationTracker:
         self._artifact_name = metadata.sanitize_artifact_name(
             f"rows-{directory_name}-{base_id[:8]}"
         )
-        n_earlier_runs = sum(record.base == base_id for record in records.read_records(storage))
-        run_id = base_id
-        if mode == "offline" and n_earlier_runs:
-            run_id = f"{base_id}-{n_earlier_runs + 1}"
+        resumable_ids = (
+            record.id
+            for record in records.read_records(storage)
+            if record.base == base_id and record.mode == mode == "online"
+        )
+        run_id = next(resumable_ids, None) or records.create_run_id(base_id, mode)
         config = metadata.select_logged_settings(self._settings)
         tracker = open_tracker(self._options, "evaluate", run_id, config)
         if mode != "tensorboard":

@@ -62,7 +62,7 @@ def sanitize_artifact_name(name: str) -> str:
 
 
 def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
-    """Hash the run directory and the logged settings, so that a resumed run keeps its ID."""
+    """Hash the run directory and the logged settings, by which an evaluation finds its run."""
     location = resolve_location(settings["out"])
     logged_settings = omit_later_defaults(select_logged_settings(settings))
     return compute_fingerprint({"out": location, "settings": logged_settings})

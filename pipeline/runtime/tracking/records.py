@@ -1,6 +1,7 @@
 """Remember the W&B runs of a run directory in `<out>/wandb-runs/<id>.json`."""
 
 import json
+import secrets
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, fields
 
@@ -15,7 +16,7 @@ class RunRecord:
 
     Attributes:
         id: The ID of the W&B run.
-        base: The ID without the number that a repeated offline run gets.
+        base: The part of the ID that is computed from the run's settings or results.
         job: The type of the run, such as "evaluate" or "aggregate".
         mode: "offline" or "online".
         artifact: The name of the artifact that the run logs.
@@ -30,6 +31,11 @@ class RunRecord:
     artifact: str = ""
     uses: Sequence[str] = ()
     content: str = ""
+
+
+def create_run_id(base: str, mode: str) -> str:
+    """Return the ID of a new run. It is unique for W&B, which never accepts a deleted run's ID."""
+    return base if mode == "tensorboard" else f"{base}-{secrets.token_hex(4)}"
 
 
 def read_records(storage: Storage) -> list[RunRecord]:

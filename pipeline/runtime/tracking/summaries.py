@@ -85,7 +85,7 @@ def _choose_aggregation_run(
     if mode == "online" and len(online_runs) == 1 and not online_runs[0].content:
         return online_runs[0]
     return RunRecord(
-        id=content_id,
+        id=records.create_run_id(content_id, mode),
         base=content_id,
         job="aggregate",
         mode=mode,
@@ -100,8 +100,8 @@ def log_sweep_cell(
     """Log one cell of a sweep as its own run, in the same group as the other cells."""
     options = TrackingOptions.from_settings(settings)
     config = {"sweep": dict(swept_options)}
-    run_id = compute_fingerprint([metadata.resolve_location(options.out), config, dict(scores)])
-    _log_values(options, "cell", run_id, config, scores)
+    content_id = compute_fingerprint([metadata.resolve_location(options.out), config, dict(scores)])
+    _log_values(options, "cell", content_id, config, scores)
 
 
 def log_verdict(
@@ -131,24 +131,24 @@ def log_verdict(
         level = "ERROR" if verdict["verdict"] == "regression" else "WARN"
         alert = (lines[0], "\n".join(lines[1:]), level)
     location = metadata.resolve_location(options.out)
-    run_id = compute_fingerprint([location, repr(config), repr(values)])
-    _log_values(options, "reevaluate", run_id, config, values, alert)
+    content_id = compute_fingerprint([location, repr(config), repr(values)])
+    _log_values(options, "reevaluate", content_id, config, values, alert)
 
 
 def log_repair(settings: Mapping[str, Any], fingerprint: str, values: Mapping[str, Any]) -> None:
     """Log a repair's rates before and after, and its sentences, as a run of its own."""
     options = TrackingOptions.from_settings(settings)
-    run_id = compute_fingerprint([metadata.resolve_location(options.out), fingerprint])
+    content_id = compute_fingerprint([metadata.resolve_location(options.out), fingerprint])
     config = {"repair": metadata.select_logged_settings(settings)}
     if options.private:  # The longer keys name classes and groups.
         values = {name: value for name, value in values.items() if name.count("/") < 2}
-    _log_values(options, "repair", run_id, config, values)
+    _log_values(options, "repair", content_id, config, values)
 
 
 def _log_values(
     options: TrackingOptions,
     job: str,
-    run_id: str,
+    content_id: str,
     config: Mapping[str, Any],
     values: Mapping[str, Any],
     alert: tuple[str, str, str] | None = None,
@@ -160,10 +160,11 @@ def _log_values(
     if options.mode == "disabled":
         return
     with _warn_on_error():
-        if _is_already_logged(options, run_id):
+        if _is_already_logged(options, content_id):
             return
-        record = RunRecord(id=run_id, base=run_id, job=job, mode=options.mode)
-        with _open_run(options, job, record, run_id, config) as tracker:
+        run_id = records.create_run_id(content_id, options.mode)
+        record = RunRecord(id=run_id, base=content_id, job=job, mode=options.mode)
+        with _open_run(options, job, record, content_id, config) as tracker:
             tracker.numbers(values)
             if alert is not None:
                 tracker.send_alert(*alert)

@@ -5,6 +5,7 @@ to the rows of its evaluations only online, so that link is added after the uplo
 """
 
 import logging
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -22,6 +23,7 @@ from ...errors import RunError, UsageError
 from . import charts, login, records
 from .metadata import sanitize_name
 from .records import RunRecord
+from .staged_files import relocate_staged_files
 
 logger = logging.getLogger(__name__)
 
@@ -92,7 +94,7 @@ def _run_wandb_sync(
 ) -> str:
     """Run `wandb sync` and return the last line of its output.
 
-    Runs in a remote directory are downloaded first, and their markers are copied back afterwards.
+    It uploads copies of the runs, whose markers are copied back even after an interrupt.
 
     A failure of the command is not raised. Without any output, the result is a text with its exit
     status.
@@ -101,17 +103,29 @@ def _run_wandb_sync(
     if entity:
         command += ["--entity", entity]
     with tempfile.TemporaryDirectory() as temporary_directory:
-        root = Path(storage.path("wandb") if storage.is_local else temporary_directory)
-        if not storage.is_local:
-            for name in run_names:
-                storage.fs.get(f"{storage.path('wandb', name)}/", f"{root / name}/", recursive=True)
-        command += [str(root / name) for name in run_names]
-        process = subprocess.run(command, capture_output=True, encoding="utf-8", errors="replace")
-        if not storage.is_local:
+        root = Path(temporary_directory)
+        for name in run_names:
+            _copy_run(storage, name, root / name)
+            command.append(str(root / name))
+        try:
+            process = subprocess.run(
+                command, capture_output=True, encoding="utf-8", errors="replace"
+            )
+        finally:
             for marker in root.glob(f"*/*{SYNCED_SUFFIX}"):
-                remote_path = storage.path("wandb", marker.parent.name, marker.name)
-                storage.fs.pipe_file(remote_path, marker.read_bytes())
+                path = storage.path("wandb", marker.parent.name, marker.name)
+                storage.fs.pipe_file(path, marker.read_bytes())
     output = f"{process.stdout}\n{process.stderr}".strip()
     if not output:
         return f"exit status {process.returncode}"
     return output.splitlines()[-1].strip().removeprefix("wandb: ")
+
+
+def _copy_run(storage: Storage, name: str, destination: Path) -> None:
+    """Copy an offline run to a local folder, from which W&B can upload all of its files."""
+    source = storage.path("wandb", name)
+    if storage.is_local:  # The logs include a link into the home of the user who made the run.
+        shutil.copytree(source, destination, ignore=shutil.ignore_patterns("debug*.log"))
+    else:
+        storage.fs.get(f"{source}/", f"{destination}/", recursive=True)
+    relocate_staged_files(destination)

@@ -22,9 +22,10 @@ from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import RunError
 from ...studies.base import Chart, StudySummary
-from . import charts
+from . import charts, records
 from .metadata import get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
+from .staged_files import KEPT_FOLDER, keep_staged_files
 
 logger = logging.getLogger(__name__)
 
@@ -69,8 +70,12 @@ class WandbRun:
             except Exception as error:
                 self._switch_to_offline("W&B could not start an online run", error)
                 _shut_down_service()  # The service would refuse a second run with the same ID.
+                if any(record.id == run_id for record in records.read_records(self._storage)):
+                    # The run to resume may have been deleted, and W&B then refuses its ID for ever.
+                    arguments["id"] = records.create_run_id(run_id, "offline")
         if not self._is_online:
             self.run = _init_run("offline", f"{name}-{job}", arguments, options.private)
+        self._run_folder = Path(self.run.dir).parent
         self.run.config.update(redact_secrets(config), allow_val_change=True)
         self.run.define_metric("run/*", step_metric=ELAPSED_TIME_KEY)
         self._entity = (self.run.entity if self._is_online else None) or entity
@@ -123,22 +128,8 @@ class WandbRun:
         """Log a study's curves as custom charts and hidden metrics, and its tables and values."""
         for axis in dict.fromkeys(chart.axis for chart in summary.charts):
             self._log_curve_points(axis, [chart for chart in summary.charts if chart.axis == axis])
-        for chart in summary.charts:
-            custom_chart = charts.build_custom_chart(chart, self._entity)
-            self.run.log({f"curves/{chart.name}/{chart.quantity}": custom_chart})
-        if summary.rows:
-            self.run.log({summary.name: _build_table(fill_missing_columns(summary.rows))})
-        samples = list(summary.build_samples(n_samples)) if n_samples else []
-        if samples:
-            self.run.log({f"{summary.name}/images": _build_table(fill_missing_columns(samples))})
-        panels = {
-            name: charts.build_panel(
-                name, panel.kind, _build_table(fill_missing_columns(panel.rows))
-            )
-            for name, panel in summary.build_panels(n_samples).items()
-        }
-        if panels:
-            self.run.log(panels)
+        with keep_staged_files(self._run_folder):
+            self._log_tables(summary, n_samples)
         self._log_study_numbers(summary)
         self.numbers(summary.texts)
 
@@ -162,8 +153,10 @@ class WandbRun:
                 _shut_down_service()
             if self._is_online:
                 self._switch_to_offline("W&B did not receive the whole run", error)
-                directory = Path(self.run.dir).parent
-                directory.rename(directory.with_name(f"offline-{directory.name}"))
+                folder = self._run_folder
+                folder.rename(folder.with_name(f"offline-{folder.name}"))
+        if self._is_online:
+            shutil.rmtree(self._run_folder / KEPT_FOLDER, ignore_errors=True)
         if not self._storage.is_local:
             self._move_offline_runs_to_storage()
 
@@ -191,9 +184,28 @@ class WandbRun:
                 raise RunError(
                     f"The directory {destination} cannot be written: "
                     f"{end_sentence(format_one_line(error))} The W&B run stays in {directory}, "
-                    "from where `wandb sync` can upload it."
+                    f"and `pixel-quorum sync out={self._local_directory}` uploads it."
                 ) from None
         shutil.rmtree(self._local_directory, ignore_errors=True)
+
+    def _log_tables(self, summary: StudySummary, n_samples: int) -> None:
+        """Log the charts, rows, sample images and panels of a study, which are all tables."""
+        for chart in summary.charts:
+            custom_chart = charts.build_custom_chart(chart, self._entity)
+            self.run.log({f"curves/{chart.name}/{chart.quantity}": custom_chart})
+        if summary.rows:
+            self.run.log({summary.name: _build_table(fill_missing_columns(summary.rows))})
+        samples = list(summary.build_samples(n_samples)) if n_samples else []
+        if samples:
+            self.run.log({f"{summary.name}/images": _build_table(fill_missing_columns(samples))})
+        panels = {
+            name: charts.build_panel(
+                name, panel.kind, _build_table(fill_missing_columns(panel.rows))
+            )
+            for name, panel in summary.build_panels(n_samples).items()
+        }
+        if panels:
+            self.run.log(panels)
 
     def _log_study_numbers(self, summary: StudySummary) -> None:
         """Log a study's final numbers, telling W&B for each whether "min" or "max" is best."""

@@ -3,13 +3,16 @@
 import json
 import os
 import re
+import shutil
 import socket
 import subprocess
 import sys
 from collections import Counter
 from dataclasses import replace
+from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import numpy as np
 import pytest
@@ -20,6 +23,7 @@ from wandb.sdk.lib import wbauth
 from pipeline.analysis import statistics
 from pipeline.analysis.statistics import Band
 from pipeline.audits.findings.rows import EVIDENCE, MANIFEST_PATH, ROWS_VERSION
+from pipeline.core.storage import Storage
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Counters
 from pipeline.runtime import tracking
@@ -98,7 +102,8 @@ def run(tmp_path_factory):
     for _ in range(2):
         track_evaluation(folder / "run", config)
         tracking.log_aggregation(settings, study_summaries)
-    runs = [read_wandb_run(path) for path in sorted((folder / "run").glob("wandb/offline-run-*"))]
+    runs = [read_wandb_run(path) for path in (folder / "run").glob("wandb/offline-run-*")]
+    runs.sort(key=lambda wandb_run: datetime.fromisoformat(wandb_run["run"][0]["start_time"]))
     return SimpleNamespace(
         directory=directory, config=config, settings=settings, summaries=study_summaries, runs=runs
     )
@@ -132,7 +137,7 @@ def read_logged_table(wandb_run: dict, key: str) -> dict:
 @pytest.mark.thorough
 def test_evaluation_logs_its_config_progress_and_totals(run, evaluation):
     run_info = evaluation["run"][0]
-    assert run_info["run_id"] == metadata.compute_evaluation_id(run.config)
+    assert run_info["run_id"].startswith(metadata.compute_evaluation_id(run.config))
     assert (run_info["project"], run_info["run_group"]) == ("p", "run")
     assert run_info["tags"] == ["nightly"] and run_info["entity"] == "team"
     config = evaluation["state"]["config"]
@@ -266,7 +271,7 @@ def test_repeated_commands_keep_their_base_id_and_log_comparable_configs(
         for wandb_run in run.runs
         if wandb_run["run"][0]["job_type"] == "evaluate"
     }
-    assert ids == {id, f"{id}-2"}
+    assert [run_id.partition("-")[0] for run_id in ids] == [id, id]
     other_cluster = run.config | {"cluster": {"actors": 9}, "tracking": {}, "max_failed": 1}
     assert metadata.compute_evaluation_id(other_cluster) == id
     assert metadata.compute_evaluation_id(run.config | {"target": "label"}) != id
@@ -319,6 +324,31 @@ def test_online_aggregation_resumes_the_evaluations_run(tmp_path, monkeypatch):
         "close",
     ]
     assert resumed.calls[-2][-1] == [] and other.calls[-2][-1] == [first.calls[2][1]]
+
+
+@pytest.mark.parametrize("mode", ["online", "offline"])
+def test_a_recreated_run_directory_uses_no_id_again(tmp_path, monkeypatch, mode):
+    use_recording_tracker(monkeypatch)
+    out = tmp_path / "run"
+    settings = AGGREGATE | {"out": str(out), "tracking": OFFLINE | {"mode": mode}}
+    for _ in range(2):
+        out.mkdir()
+        tracking.log_aggregation(settings, [])
+        track_evaluation(out, settings)
+        tracking.log_sweep_cell(settings, {"masking": "zero"}, {"moxi": 0.5})
+        shutil.rmtree(out)
+    assert len({opened.id for opened in RecordingTracker.opened}) == 6
+
+
+def test_a_recorded_run_is_resumed_or_else_replaced_under_a_new_id(tmp_path, monkeypatch):
+    init = MagicMock(side_effect=[wandb.errors.CommError("deleted"), MagicMock(dir=tmp_path / "x")])
+    monkeypatch.setattr(wandb, "init", init)
+    settings = {"out": str(tmp_path), "tracking": OFFLINE | {"mode": "online"}}
+    id = metadata.compute_evaluation_id(settings)  # Earlier releases added no random part.
+    records.write_record(Storage(str(tmp_path)), records.RunRecord(id=id, base=id, mode="online"))
+    track_evaluation(tmp_path, settings)
+    online, offline = (call.kwargs for call in init.call_args_list)
+    assert online["id"] == id != offline["id"] and offline["mode"] == "offline"
 
 
 def test_idle_evaluation_opens_no_run_and_a_failing_one_closes_as_failed(tmp_path, monkeypatch):

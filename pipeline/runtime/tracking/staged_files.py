@@ -1,0 +1,79 @@
+"""Keep the tables and images of a W&B run in its folder, so that any machine can upload them.
+
+By itself, W&B stages these files in the user's home and records their absolute paths. It deletes
+them after an upload, even after one that failed.
+"""
+
+import logging
+import os
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from wandb.proto.wandb_internal_pb2 import Record
+
+from .wandb_log import decode_records, encode_records
+
+logger = logging.getLogger(__name__)
+
+DATA_VARIABLE = "WANDB_DATA_DIR"
+STAGING_FOLDER = "artifacts/staging"
+"""W&B's own folder below `DATA_VARIABLE`."""
+KEPT_FOLDER = "artifacts/kept"
+
+
+@contextmanager
+def keep_staged_files(run_folder: Path) -> Iterator[None]:
+    """Let W&B stage files in a run's folder inside this block, and keep a copy of each."""
+    previous = os.environ.get(DATA_VARIABLE)
+    os.environ[DATA_VARIABLE] = str(run_folder)
+    try:
+        yield
+    finally:
+        if previous is None:
+            del os.environ[DATA_VARIABLE]
+        else:
+            os.environ[DATA_VARIABLE] = previous
+        kept_folder = run_folder / KEPT_FOLDER
+        kept_folder.mkdir(parents=True, exist_ok=True)
+        for staged in (run_folder / STAGING_FOLDER).glob("*"):
+            with suppress(FileNotFoundError):  # An online run has uploaded the file already.
+                kept = shutil.copyfile(staged, kept_folder / staged.name)
+                shutil.copymode(kept, staged)  # W&B lets only a pod's own user read the file.
+
+
+def relocate_staged_files(run_folder: Path) -> None:
+    """Make a disposable copy of a run refer to the staged files in that copy."""
+    for log in run_folder.glob("*.wandb"):
+        try:
+            records = [Record.FromString(record) for record in decode_records(log.read_bytes())]
+        except ValueError as error:
+            logger.warning("%s: %s Its tables may be missing in W&B.", log.name, error)
+            continue
+        missing = []
+        for record in records:
+            for entry in record.artifact.manifest.contents:
+                if entry.local_path:
+                    try:
+                        entry.local_path = str(_find_or_copy(Path(entry.local_path), run_folder))
+                    except (FileNotFoundError, PermissionError):
+                        missing.append(entry.local_path)
+        log.write_bytes(encode_records(record.SerializeToString() for record in records))
+        if missing:
+            logger.warning(
+                "%s: %d tables and images cannot be read, such as %s. If W&B lacks them, delete "
+                "<out>/wandb-runs, and run `pixel-quorum aggregate` and `sync` again.",
+                log.name,
+                len(missing),
+                missing[0],
+            )
+
+
+def _find_or_copy(staged: Path, run_folder: Path) -> Path:
+    """Return a staged file's path in a run's folder. Earlier releases left the file outside."""
+    for folder in (KEPT_FOLDER, STAGING_FOLDER):
+        if (path := run_folder / folder / staged.name).is_file():
+            return path
+    (run_folder / KEPT_FOLDER).mkdir(parents=True, exist_ok=True)
+    return shutil.copyfile(staged, run_folder / KEPT_FOLDER / staged.name)

@@ -1,0 +1,66 @@
+"""Read and write the records of a `.wandb` file, for which W&B has no Python interface.
+
+After a header of seven bytes, the file has LevelDB's log format: each record is split into chunks
+that do not cross the boundaries of 32 KiB blocks.
+"""
+
+import struct
+import zlib
+from collections.abc import Iterable, Iterator
+
+FILE_HEADER = b":W&B\xe1\xbe\x00"
+"""The signature, followed by the only version of the format that this module knows."""
+BLOCK_BYTES = 2**15
+CHUNK_HEADER = struct.Struct("<IHB")
+"""The checksum, the length and the kind of a chunk."""
+WHOLE, FIRST, MIDDLE, LAST = 1, 2, 3, 4
+
+
+def decode_records(content: bytes) -> Iterator[bytes]:
+    """Yield the serialised records, except for a last one that a killed process left unfinished.
+
+    Raises:
+        ValueError: If the file has another format or is damaged.
+    """
+    if not content.startswith(FILE_HEADER):
+        raise ValueError("The file has an unknown format.")
+    offset, chunks = len(FILE_HEADER), []
+    while (start := offset + CHUNK_HEADER.size) <= len(content):
+        checksum, length, kind = CHUNK_HEADER.unpack_from(content, offset)
+        chunk = content[start : start + length]
+        if len(chunk) < length:
+            return
+        if checksum != _compute_checksum(kind, chunk):
+            raise ValueError(f"The file is damaged at byte {offset}.")
+        chunks.append(chunk)
+        if kind in (WHOLE, LAST):
+            yield b"".join(chunks)
+            chunks = []
+        offset = start + length + _count_padding(start + length)
+
+
+def encode_records(records: Iterable[bytes]) -> bytes:
+    """Return the content of a file with these serialised records."""
+    content = bytearray(FILE_HEADER)
+    for record in records:
+        offset, is_first, is_last = 0, True, False
+        while not is_last:
+            content += bytes(_count_padding(len(content)))
+            room = BLOCK_BYTES - len(content) % BLOCK_BYTES - CHUNK_HEADER.size
+            chunk = record[offset : offset + room]
+            offset += room
+            is_last = offset >= len(record)
+            kind = (WHOLE if is_last else FIRST) if is_first else (LAST if is_last else MIDDLE)
+            content += CHUNK_HEADER.pack(_compute_checksum(kind, chunk), len(chunk), kind) + chunk
+            is_first = False
+    return bytes(content)
+
+
+def _count_padding(offset: int) -> int:
+    """Return the bytes that are left in a block if no chunk fits there, and otherwise 0."""
+    n_left = -offset % BLOCK_BYTES
+    return n_left if n_left < CHUNK_HEADER.size else 0
+
+
+def _compute_checksum(kind: int, chunk: bytes) -> int:
+    return zlib.crc32(bytes([kind]) + chunk)
