@@ -35,7 +35,7 @@ from .help_text import format_help
 from .hydra_settings import check_hydra_settings
 from .hydra_versions import VERSION_BASE_OPTIONS
 from .sweeps import parse_sweep
-from .yaml_files import CONF_DIR
+from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
 
 OBJECT_STORE_PACKAGES = (
     "aiobotocore",
@@ -98,11 +98,19 @@ class Command:
             _exit_with_message(error)
 
     def _compose_settings(
-        self, overrides: Sequence[str], *, here: bool = True, is_sweep: bool = False
+        self,
+        overrides: Sequence[str],
+        *,
+        here: bool = True,
+        is_sweep: bool = False,
+        config_name: str = "",
     ) -> dict[str, Any]:
         """Compose and validate the settings, including the `sweep` group."""
         config = compose_config(
-            self.name, self.schema, overrides, old_defaults="auto" if here else "never"
+            config_name or self.name,
+            self.schema,
+            overrides,
+            old_defaults="auto" if here else "never",
         )
         check_hydra_settings(config, is_sweep=is_sweep)
         return resolve_settings(config, self.schema, here=here)
@@ -135,19 +143,21 @@ class Command:
         """
         is_sweep = "--multirun" in flags
         config_name = flags.get("--config-name", self.name)
+        search_paths = [word for word in overrides if word.startswith(SEARCH_PATH_PREFIX)]
         config = compose_config(
-            config_name, self.schema, [] if is_sweep else overrides, old_defaults="auto"
+            config_name, self.schema, search_paths if is_sweep else overrides, old_defaults="auto"
         )
         if "--cfg" in flags:
             print(_format_config(config, flags), end="")
             return
         _configure_logging(config, overrides)
-        check_hydra_settings(config, is_sweep=is_sweep)
         # HOME may be redirected only after the settings are read, in which `~` is the real home.
         if is_sweep:
-            sweep = parse_sweep(overrides, partial(self._compose_settings, is_sweep=True))
+            compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)
+            sweep = parse_sweep(overrides, compose)
             ensure_writable_cache_dirs()
             sys.exit(self._run_sweep(sweep))
+        check_hydra_settings(config, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
         ensure_writable_cache_dirs()

@@ -12,7 +12,7 @@ from ...errors import UsageError
 from ..sweep import Axis, Combination, Sweep
 from .hydra_settings import reject_hydra_plugins
 from .override_values import split_at_commas
-from .yaml_files import hydra_context
+from .yaml_files import SEARCH_PATH_PREFIX, hydra_context
 
 ComposeSettings = Callable[[Sequence[str]], dict[str, Any]]
 """A function that turns overrides into settings, or raises UsageError."""
@@ -67,7 +67,7 @@ def _compose_strategy_settings(
         with suppress(UsageError):
             values = [f"{axis.option}={_list_values_or_bounds(axis)[index]}" for axis in axes]
             return dict(compose([*fixed_overrides, *values]).get("sweep") or {})
-    prefixes = ("sweep=", "sweep.", "+sweep.")
+    prefixes = ("sweep=", "sweep.", "+sweep.", SEARCH_PATH_PREFIX)
     strategy_overrides = [override for override in fixed_overrides if override.startswith(prefixes)]
     placeholders = ["dataset.name=-", "dataset.shards=-", "out=."]
     return dict(compose([*strategy_overrides, *placeholders])["sweep"])

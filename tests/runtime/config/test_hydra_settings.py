@@ -12,6 +12,7 @@ from pipeline.runtime.config import command, hydra_settings
 from tests.support.submissions import build_preset_backend
 
 FILES = {
+    "mine.yaml": "defaults: [evaluate, _self_, {override hydra/launcher: site}]",
     "hydra/launcher/site.yaml": "_target_: site.Launcher",
     "hydra/launcher/joblib.yaml": "_target_: joblib.Launcher",
     "experiment/site.yaml": "# @package _global_\ndefaults: [{override /hydra/launcher: site}]",
@@ -48,6 +49,7 @@ def count_cells(tmp_path, monkeypatch):
         ("-m dataset.seed=0,1 hydra/sweeper=optuna", "sweep=optuna"),
         ("hydra.mode=MULTIRUN hydra/launcher=site", "pixel-quorum submit"),
         pytest.param("-m experiment=site", "hydra/launcher=site", marks=pytest.mark.thorough),
+        pytest.param("-m --config-name=mine", "hydra/launcher=site", marks=pytest.mark.thorough),
         ("experiment=grid", "on the command line"),
     ],
 )
