@@ -19,8 +19,20 @@ COPY --chown=quorum pixel_quorum pixel_quorum
 COPY --chown=quorum pipeline pipeline
 COPY --chown=quorum jobs jobs
 COPY --chown=quorum conf conf
+# docs/clusters.md explains these two arguments.
+ARG EXTRAS=captum,clip,cluster,corruptions,demo,dicom,heic,http,lora,query,segment-anything,sweep,tensorboard,tiff,zarr
+ARG TORCH=
+# A chosen PyTorch replaces the pinned one. OpenCV comes last, because the extra `corruptions`
+# overwrites it with a build that has no superpixels.
 RUN python3 -m venv .venv \
- && .venv/bin/pip install --no-cache-dir -c constraints.txt -e '.[cluster,demo]' \
+ && if [ -n "$TORCH" ]; then \
+      .venv/bin/pip install --no-cache-dir $TORCH \
+      && sed -i -E '/^torch(vision)?==/d' constraints.txt \
+      && .venv/bin/pip list --format=freeze | grep -E '^torch(vision)?==' >> constraints.txt; \
+    fi \
+ && .venv/bin/pip install --no-cache-dir -c constraints.txt -e ".[$EXTRAS]" \
+ && .venv/bin/pip install --no-cache-dir -c constraints.txt --force-reinstall --no-deps \
+    opencv-contrib-python-headless \
  && .venv/bin/python -m compileall -q pixel_quorum pipeline jobs
 
 # Ray's dashboard and job server run code for whoever reaches them: ask for a token

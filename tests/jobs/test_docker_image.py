@@ -17,7 +17,6 @@ import pytest
 
 from tests.support.processes import ROOT
 
-pytestmark = pytest.mark.slow
 STEPS = [
     tuple(line.strip().split(" ", 1))
     for line in re.sub(r"\\\n|#.*\n", " ", (ROOT / "Dockerfile").read_text()).splitlines()
@@ -46,9 +45,6 @@ def image(tmp_path_factory) -> Path:
                     shutil.copytree(ROOT / source, folder / target, ignore=ignored)
                 else:
                     shutil.copy(ROOT / source, folder / target)
-    install = find_step("RUN", "pip install")
-    extras = re.search(r"-c constraints.txt -e '\.\[(.+)\]'", install)
-    assert extras and extras[1] == "cluster,demo"
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", ".venv"], cwd=folder, check=True)
     python = folder / ".venv" / "bin" / "python"
     site_query = subprocess.run(
@@ -87,6 +83,36 @@ def test_the_image_installs_curl_and_transformers():
     assert any(name.startswith("transformers") for name in dependencies)
 
 
+def test_the_image_has_the_packages_of_every_feature():
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    chosen = find_step("ARG", "EXTRAS=").removeprefix("EXTRAS=").split(",")
+    installed = set(project["dependencies"]).union(*(extras[name] for name in chosen))
+    assert {name for name in extras if set(extras[name]) - installed} == {"browser", "dev", "docs"}
+
+
+@pytest.mark.parametrize("torch", ["", "torch==2.8.0 torchvision==0.23.0"])
+def test_build_arguments_choose_the_extras_and_pytorch(tmp_path, torch):
+    programs = tmp_path / ".venv" / "bin"
+    programs.mkdir(parents=True)
+    pip = 'if [ $1 = list ]; then printf "%s\\n" numpy==9 $TORCH; else echo "$*"; fi'
+    for name, script in {"python3": "", "python": "", "pip": pip}.items():
+        (programs / name).write_text(f"#!/bin/sh\n{script}\n")
+        (programs / name).chmod(0o755)
+    constraints = Path(shutil.copy(ROOT / "constraints.txt", tmp_path))
+    before = set(constraints.read_text().splitlines())
+    env = {"PATH": f"{programs}:{os.environ['PATH']}", "TORCH": torch, "EXTRAS": "s3,dicom"}
+    command = ["sh", "-c", find_step("RUN", "pip install")]
+    *torch_calls, project_call, _ = subprocess.check_output(
+        command, cwd=tmp_path, env=env, text=True
+    ).splitlines()
+    assert torch_calls == [f"install --no-cache-dir {torch}"] * bool(torch)
+    assert project_call.endswith("-c constraints.txt -e .[s3,dicom]")
+    after = set(constraints.read_text().splitlines())
+    assert after - before == set(torch.split()) and len(after) == len(before)
+
+
+@pytest.mark.slow
 def test_copied_files_are_enough_to_run_a_job(image):
     process = run_entrypoint(image, *shlex.split(re.sub(r'[\[\],"]', " ", find_step("CMD"))))
     assert process.returncode == 0 and "Choose components with group=name" in process.stdout, (
@@ -100,6 +126,7 @@ def test_copied_files_are_enough_to_run_a_job(image):
     assert location_query.stdout.strip() == f"{image}/pipeline/__init__.py"
 
 
+@pytest.mark.slow
 def test_ray_head_never_starts_without_an_auth_token(image):
     script = image / "ray"
     script.write_text('#!/bin/sh\necho "$RAY_AUTH_MODE $*" >> calls.log\numask >> calls.log\n')

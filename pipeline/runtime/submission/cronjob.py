@@ -35,6 +35,8 @@ class CronJob:
     secret: str | None
     node_selector: Mapping[str, str]
     deadline_s: int
+    # The group to which Kubernetes gives the volume's files. null leaves them as they are.
+    fs_group: int | None = 10001
 
     remote: ClassVar[bool] = True
     recurring: ClassVar[bool] = True

@@ -66,6 +66,8 @@ class KubeRay:
     node_selector: Mapping[str, str]
     keep_s: int
     deadline_s: int | None
+    # The group to which Kubernetes gives the volume's files. null leaves them as they are.
+    fs_group: int | None = 10001
 
     remote: ClassVar[bool] = True
     recurring: ClassVar[bool] = False

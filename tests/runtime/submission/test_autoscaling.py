@@ -5,6 +5,7 @@ import pytest
 from jobs.submit import compose_job
 from pipeline.errors import UsageError
 from pipeline.runtime.run.placement import plan_actor_layout, sum_resources
+from pipeline.runtime.submission.job_server import JobServer
 from tests.support.submissions import build_preset_backend
 
 HEAD = {}
@@ -64,3 +65,16 @@ def test_no_worker_is_larger_than_a_pod():
 def test_a_partly_described_cluster_is_filled(submission, overrides, present, resource, expected):
     n_workers, demand = plan_workers(submission, overrides, present)
     assert n_workers * demand[resource] == pytest.approx(expected, abs=0.01)
+
+
+@pytest.mark.parametrize("is_described", [False, True])
+def test_a_growing_cluster_without_a_description_gets_advice(monkeypatch, is_described):
+    nodes = {"data": {"result": {"result": [{"state": "ALIVE", "resources_total": CPU_NODE}]}}}
+    monkeypatch.setattr(JobServer, "request_json", lambda *_: nodes)
+    backend = build_preset_backend(*GROWING.split())
+    description = ["cluster.nodes=2", "cluster.node_gpus=1"] * is_described
+    job = compose_job(["evaluate", "dataset=demo", "out=/shared/run", *description], backend)
+    shortages, notes = backend._compare_resources(job.settings["cluster"])
+    assert not shortages
+    for advice in ("will use CPUs", "cluster.nodes=", "cluster.node_gpus="):
+        assert (advice in " ".join(notes)) != is_described

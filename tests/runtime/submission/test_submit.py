@@ -98,6 +98,15 @@ def test_manifests_match_the_kubernetes_schema(name, tmp_path):
         kubernetes_validate.validate(documents[0], "1.30", strict=True)
 
 
+@pytest.mark.parametrize(("name", "n_pods"), [("kuberay", 3), ("cronjob", 1)])
+def test_the_group_of_a_volume_can_be_chosen_or_left_alone(name, n_pods):
+    def render(group: str) -> str:
+        return build_preset_backend(name, f"submit.fs_group={group}").preview(JOB, "x")
+
+    assert "fsGroup" not in render("null")
+    assert render("0").count("fsGroup: 0\n") == n_pods
+
+
 def test_job_scripts_are_valid_bash(tmp_path):
     for name in ("slurm", "local"):
         script = render_preview(name, tmp_path)
