@@ -7,6 +7,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,15 @@ import psutil
 
 POLL_INTERVAL_S = 2.0
 """Reading the memory of all processes takes 50 ms, which the measured job then lacks."""
+
+
+def use_checkout(checkout: Path) -> None:
+    """Let this process import the library from a checkout. It must not be imported before."""
+    import torch
+
+    torch.set_num_threads(1)
+    sys.path.insert(0, str(checkout))
+    assert Path(str(import_module("pipeline").__file__)).is_relative_to(checkout)
 
 
 def measure_command(

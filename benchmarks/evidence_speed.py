@@ -10,29 +10,20 @@ The library is imported by its earlier module names, which work in both checkout
 
 import argparse
 import multiprocessing
-import sys
 import tempfile
 import time
 from concurrent.futures import ProcessPoolExecutor
 from functools import cache
-from importlib import import_module
 from pathlib import Path
 from statistics import fmean
 from typing import Any
+
+from benchmarks.commands import use_checkout
 
 ROOT = Path(__file__).resolve().parents[1]
 DEFINITIONS = {"one-fill": ("evidence.share=0.5",), "default": ()}
 
 Row = dict[str, Any]
-
-
-def use_checkout(checkout: Path) -> None:
-    """Let this process import the library from a checkout. It must not be imported before."""
-    import torch
-
-    torch.set_num_threads(1)
-    sys.path.insert(0, str(checkout))
-    assert Path(str(import_module("pipeline").__file__)).is_relative_to(checkout)
 
 
 @cache

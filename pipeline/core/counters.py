@@ -19,6 +19,8 @@ class Counters:
         seconds: The time spent on those batches.
         images: The number of finished images.
         finished: The number of forward passes that the finished images took.
+        requests: The number of answered requests.
+        waited_seconds: The time for which the host has waited for the device.
     """
 
     forwards: int = 0
@@ -28,6 +30,8 @@ class Counters:
     seconds: float = 0.0
     images: int = 0
     finished: int = 0
+    requests: int = 0
+    waited_seconds: float = 0.0
 
     def __add__(self, other: "Counters") -> "Counters":
         return Counters(*map(operator.add, vars(self).values(), vars(other).values()))

@@ -46,6 +46,7 @@ class Model:
         recorded_kwargs: The arguments of the network, such as its pooling, from its checkpoint.
         fast_copy: The `FastCopy` with which searches rank their candidates, or
             None if they rank with the model itself.
+        imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
     """
 
     module: nn.Module
@@ -61,6 +62,7 @@ class Model:
     has_imagenet_classes: bool = False
     recorded_kwargs: dict[str, Any] = field(default_factory=dict)
     fast_copy: Any = None
+    imitates_gpu: bool = False
     # `replace` resets this field, so that it cannot outlive the module that it was built from.
     _packed_body: nn.Module | None = field(default=None, init=False, repr=False, compare=False)
 
@@ -161,6 +163,11 @@ class Model:
     def shares_passes(self) -> bool:
         """Whether `encode` computes only once what the rows of a batch have in common."""
         return isinstance(self._packed_body, SharingNetwork)
+
+    @property
+    def uses_gpu_batching(self) -> bool:
+        """Whether batches are built for the fewest operations instead of the least arithmetic."""
+        return self.imitates_gpu or self.device.type != "cpu"
 
     def with_fast_copy(self, fast_copy: Any) -> "Model":
         """Return this model with another fast copy.

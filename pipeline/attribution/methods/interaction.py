@@ -79,12 +79,12 @@ class SinglePlayerValues:
 
     def _store(self, coalitions_CN: np.ndarray, outputs: Outputs) -> None:
         """Keep the values of those coalitions that show or hide exactly one player."""
-        size_C = coalitions_CN.sum(1)
+        sizes = coalitions_CN.sum(1).tolist()
         for objective, size in (("insertion", 1), ("deletion", self._n_players - 1)):
-            (rows,) = np.nonzero(size_C == size)
-            if len(rows):
+            if size in sizes:
+                rows = np.flatnonzero(np.equal(sizes, size))
                 players = (coalitions_CN[rows] == (objective == "insertion")).argmax(1)
-                self._values_N[objective][players] = outputs.value_C[rows].float()
+                self._values_N[objective].numpy()[players] = outputs.value_array_C[rows]
 
 
 def compute_own_values(objective: Objective, singles_N: Tensor, ends: Outputs) -> Tensor:

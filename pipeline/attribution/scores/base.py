@@ -2,15 +2,28 @@
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, cast, runtime_checkable
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from ...inference.game import Game, Objective, Outputs, Query
 
 
-@dataclass(frozen=True)
+class _TensorView:
+    """A read-only field that shows an array of its object as a tensor, without a copy."""
+
+    def __init__(self, array_name: str):
+        self._array_name = array_name
+
+    def __get__(self, instance: Any, owner: type | None = None) -> Tensor:
+        if instance is None:
+            return cast(Tensor, self)
+        return torch.from_numpy(np.asarray(getattr(instance, self._array_name)))
+
+
+@dataclass(init=False)
 class SetValues:
     """The values of a set function for C sets of picked players. It is indexed like a tensor.
 
@@ -22,20 +35,34 @@ class SetValues:
             does not evaluate them.
         left: The model's outputs with the picked players hidden, or None if the set function does
             not evaluate them.
+        score_C: `value_C` as a NumPy array, which a search reads many times faster.
     """
 
-    value_C: Tensor
-    reached_C: Tensor
+    value_C: _TensorView = _TensorView("score_C")
+    reached_C: _TensorView = _TensorView("_is_reached_C")
     shown: Outputs | None = None
     left: Outputs | None = None
 
+    def __init__(
+        self,
+        value_C: Tensor | np.ndarray,
+        reached_C: Tensor | np.ndarray,
+        shown: Outputs | None = None,
+        left: Outputs | None = None,
+    ):
+        self.score_C = _to_array(value_C)
+        self._is_reached_C = _to_array(reached_C)
+        self.shown = shown
+        self.left = left
+
     def __len__(self) -> int:
-        return self.value_C.shape[0]
+        return len(self.score_C)
 
     def __getitem__(self, rows: Any) -> "SetValues":
+        rows = _to_array(rows)
         return SetValues(
-            self.value_C[rows],
-            self.reached_C[rows],
+            self.score_C[rows],
+            self._is_reached_C[rows],
             None if self.shown is None else self.shown[rows],
             None if self.left is None else self.left[rows],
         )
@@ -56,11 +83,16 @@ class SetValues:
             The rows of all parts, in order.
         """
         return cls(
-            torch.cat([part.value_C for part in parts]),
-            torch.cat([part.reached_C for part in parts]),
+            np.concatenate([part.score_C for part in parts]),
+            np.concatenate([part._is_reached_C for part in parts]),
             _concatenate_outputs([part.shown for part in parts]),
             _concatenate_outputs([part.left for part in parts]),
         )
+
+
+def _to_array(values: Any) -> np.ndarray:
+    """Convert a tensor to an array that shares its memory, and return anything else unchanged."""
+    return values.numpy(force=True) if hasattr(values, "numpy") else values
 
 
 def _concatenate_outputs(parts: list[Any]) -> Outputs | None:

@@ -4,16 +4,28 @@ If a set's score is the log-odds of a probability, the curve shows that probabil
 shows the score.
 """
 
+import math
 from collections.abc import Iterable
 
 import numpy as np
 
-from .base import HasProbability, SetFunction, SetValues
+from .base import SetFunction, SetValues
+
+MIN_LOG_ODDS = -80
+"""Below this, odds equal their probability, and their inverse soon overflows in float32."""
+
+
+def compute_sigmoid(log_odds: float | np.floating) -> float:
+    """Convert one log-odds value to a probability, rounded as in the precision of its type."""
+    if log_odds < MIN_LOG_ODDS:
+        return math.exp(log_odds)
+    return float(1 / (1 + type(log_odds)(math.exp(-log_odds))))
 
 
 def get_probability(set_function: SetFunction, point: SetValues) -> float | None:
     """Return the probability whose log-odds are one set's score, or None for other scores."""
-    return set_function.chance(point) if isinstance(set_function, HasProbability) else None
+    chance = getattr(set_function, "chance", None)  # A check for `HasProbability` is far slower.
+    return None if chance is None else chance(point)
 
 
 def get_curve_slope(set_function: SetFunction, point: SetValues) -> float:
@@ -25,7 +37,7 @@ def get_curve_slope(set_function: SetFunction, point: SetValues) -> float:
 def get_curve_height(set_function: SetFunction, point: SetValues) -> float:
     """Return the height of the insertion or deletion curve at one set of picked players."""
     probability = get_probability(set_function, point)
-    return float(point.value_C[0]) if probability is None else probability
+    return float(point.score_C[0]) if probability is None else probability
 
 
 def get_curve_heights(set_function: SetFunction, path: Iterable[SetValues]) -> np.ndarray:
@@ -38,7 +50,7 @@ def predict_curve_rise(set_function: SetFunction, point: SetValues, increase: fl
     probability = get_probability(set_function, point)
     if probability is None:
         return increase
-    return float((point.value_C[0] + increase).sigmoid()) - probability
+    return compute_sigmoid(point.score_C[0] + increase) - probability
 
 
 def compute_curve_drop(set_function: SetFunction, before: SetValues, after: SetValues) -> float:

@@ -4,12 +4,13 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
-import torch
+import numpy as np
 from torch import Tensor
 
 from ...core.components.limits import Component, one_of, setting
 from ...inference.game import Coalitions, Game, Objective, Outputs, Query
 from .base import SetValues
+from .curve import compute_sigmoid
 
 TIE_TOLERANCES = {"log_odds": 1e-5, "probability": 1e-7}
 """The difference below which two values count as equal, for each kind of output.
@@ -68,9 +69,10 @@ class TargetValue:
         """Return the score of each set, at the cost of one forward pass per set."""
         shows_picked = self._score.visible == "picked"
         outputs: Outputs = yield Coalitions(picked_CN if shows_picked else ~picked_CN)
-        reached_C = outputs.top1_C if self._score.sign > 0 else ~outputs.top1_C
+        prediction_C, target = outputs.read_CR[:, -2], outputs.classes[0]
+        reached_C = prediction_C == target if self._score.sign > 0 else prediction_C != target
         if self._has_no_goal:
-            reached_C = torch.zeros_like(reached_C)
+            reached_C = np.zeros_like(reached_C)
         if shows_picked:
             return SetValues(self._compute_values(outputs), reached_C, shown=outputs)
         return SetValues(self._compute_values(outputs), reached_C, left=outputs)
@@ -84,12 +86,12 @@ class TargetValue:
         outputs = scored.left if scored.shown is None else scored.shown
         if self._score.read == "probability" or outputs is None or outputs.is_scalar:
             return None
-        probability = float(outputs.probability_C[0])
+        probability = compute_sigmoid(outputs.value_array_C.item(0))
         return probability if self._score.sign > 0 else 1 - probability
 
-    def _compute_values(self, outputs: Outputs) -> Tensor:
+    def _compute_values(self, outputs: Outputs) -> np.ndarray:
         """Return the signed log-odds or probability of the target for each row (C,)."""
-        value_C = outputs.value_C
+        value_C = outputs.value_array_C
         if self._score.read == "probability":
-            value_C = outputs.probability_C.to(value_C.dtype)
+            value_C = outputs.probability_C.numpy().astype(value_C.dtype)
         return value_C if self._score.sign > 0 else -value_C

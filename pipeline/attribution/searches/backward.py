@@ -159,13 +159,13 @@ class Backward(Component, place="search"):
             else:
                 rejected[player] = after
         if len(rejected) == len(shortlist):
-            cheapest = max(rejected, key=lambda player: float(rejected[player].value_C[0]))
+            cheapest = max(rejected, key=lambda player: float(rejected[player].score_C[0]))
             state.remove(cheapest, rejected[cheapest])
 
     def _shortlist_removals(self, values: SetValues) -> np.ndarray:
         """Return the rows of the removals that a round may apply, the highest value first."""
         # Among equal values the highest index goes first, so the final order has the lowest first.
-        reversed_rows = argsort_descending(values.value_C.flip(0))
+        reversed_rows = argsort_descending(values.score_C[::-1])
         return len(values) - 1 - reversed_rows[: self._get_shortlist_size(len(values))]
 
     def _is_acceptable(self, state: "_Elimination", after: SetValues, min_gain: float) -> bool:
@@ -205,11 +205,13 @@ class _Elimination:
 
     def evaluate_removal(self, player: int) -> Generator[Query, Any, SetValues]:
         """Compute the score of the current set without one player."""
-        return self.set_function(self.build_removal_sets(np.array([player])))
+        remaining_1N = ~self.removed_N[None]
+        remaining_1N[0, player] = False
+        return self.set_function(torch.from_numpy(remaining_1N))
 
     def compute_gain(self, after: SetValues) -> float:
         """Return how much the score rises from the current set to another set."""
-        return float(after.value_C[0] - self.path[-1].value_C[0])
+        return float(after.score_C[0] - self.path[-1].score_C[0])
 
     def compute_drop(self, after: SetValues) -> float:
         """Return how much the curve falls from the current set to another set."""

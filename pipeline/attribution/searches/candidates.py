@@ -16,18 +16,21 @@ def build_candidate_sets(picked_N: np.ndarray, candidates: np.ndarray) -> Tensor
         Boolean sets (C, N).
     """
     sets_CN = picked_N[None].repeat(len(candidates), 0)
-    sets_CN[np.arange(len(candidates)), candidates] = True
+    if len(candidates) == 1:  # Most requests have one set, and scalar indices are much faster.
+        sets_CN[0, candidates[0]] = True
+    else:
+        sets_CN[np.arange(len(candidates)), candidates] = True
     return torch.from_numpy(sets_CN)
 
 
-def argmax_with_ties(value_C: Tensor, tie: float) -> int:
+def argmax_with_ties(value_C: Tensor | np.ndarray, tie: float) -> int:
     """Return the lowest index whose value is within `tie` of the maximum."""
-    values = value_C.numpy()
+    values = np.asarray(value_C)
     threshold = values[values.argmax()] - values.dtype.type(tie)
     return int((values >= threshold).argmax())
 
 
-def argsort_descending(value_C: Tensor) -> np.ndarray:
+def argsort_descending(value_C: Tensor | np.ndarray) -> np.ndarray:
     """Sort indices by descending value.
 
     Args:
@@ -36,4 +39,4 @@ def argsort_descending(value_C: Tensor) -> np.ndarray:
     Returns:
         The indices. Among equal values, the lowest index comes first.
     """
-    return np.argsort(-value_C.numpy(), kind="stable")
+    return np.argsort(-np.asarray(value_C), kind="stable")

@@ -36,7 +36,7 @@ def swap_neighbours(
         rises[index] = 0
         swapped_prefix = [*order[:index], order[index + 1]]
         swapped = yield from set_function(build_prefix_coalitions(swapped_prefix, n_players)[-1:])
-        if swapped.value_C[0] > path[index].value_C[0] + set_function.tie:
+        if swapped.score_C[0] > path[index].score_C[0] + set_function.tie:
             order[index], order[index + 1] = order[index + 1], order[index]
             path[index] = swapped
             for neighbour in (index - 1, index + 1):
@@ -50,9 +50,9 @@ def _predict_swap_rise(path: list[SetValues], index: int, set_function: SetFunct
     The prediction assumes that each player adds the same amount to the score in both positions. It
     is 0 for the first pair if the empty set has no score.
     """
-    before = float(path[index - 1].value_C[0]) if index else set_function.start
+    before = float(path[index - 1].score_C[0]) if index else set_function.start
     if before is None:
         return 0.0
-    current = float(path[index].value_C[0])
-    after = float(path[index + 1].value_C[0])
+    current = float(path[index].score_C[0])
+    after = float(path[index + 1].score_C[0])
     return predict_curve_rise(set_function, path[index], (after - current) - (current - before))

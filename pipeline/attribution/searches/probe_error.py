@@ -1,5 +1,7 @@
 """Track how wrong a probe is about each player, with a Kalman filter."""
 
+from statistics import fmean
+
 import numpy as np
 
 SHARED_VARIANCE_FRACTION = 0.3
@@ -31,7 +33,7 @@ class ProbeErrorFilter:
 
     def get_std(self, players: np.ndarray) -> np.ndarray:
         """Return the standard deviation of each player's error, in units of the score."""
-        return np.sqrt(np.maximum(self._covariance_NN[players, players], 0))
+        return np.sqrt(np.maximum(self._covariance_NN.diagonal()[players], 0))
 
     def advance(self, expected_C: np.ndarray) -> None:
         """Move to the next step of the search, which makes all errors more uncertain.
@@ -43,7 +45,7 @@ class ProbeErrorFilter:
             self._step_variance = float(np.var(expected_C)) + 1e-9
         elif self._squared_z_scores:
             exponent = min(len(self._squared_z_scores) / OBSERVATIONS_FOR_FULL_UPDATE, 1) / 2
-            variance_ratio = float(np.clip(np.mean(self._squared_z_scores), 0.1, 10))
+            variance_ratio = min(max(fmean(self._squared_z_scores), 0.1), 10)
             self._step_variance *= variance_ratio**exponent
         self._squared_z_scores.clear()
         self._covariance_NN += self._step_variance * self._step_correlation_NN
@@ -55,14 +57,16 @@ class ProbeErrorFilter:
 
     def observe(self, players: np.ndarray, errors_C: np.ndarray) -> None:
         """Update the estimate with observed errors: exact values minus the probe's estimates."""
-        for player, error in zip(players, errors_C, strict=True):
-            residual = error - self.mean_N[player]
-            variance = self._covariance_NN[player, player]
+        mean_N, covariance_NN = self.mean_N, self._covariance_NN
+        for player, error in zip(players.tolist(), errors_C.tolist(), strict=True):
+            row_N, column_N = covariance_NN[player], covariance_NN[:, player]
+            residual = error - mean_N.item(player)
+            variance = row_N.item(player)
             if variance > 1e-12:
-                self._squared_z_scores.append(residual**2 / variance)
-                kalman_gain_N = self._covariance_NN[:, player] / variance
-                self.mean_N += kalman_gain_N * residual
-                self._covariance_NN -= np.outer(kalman_gain_N, self._covariance_NN[player])
-            self.mean_N[player] = error
-            self._covariance_NN[player] = 0
-            self._covariance_NN[:, player] = 0
+                self._squared_z_scores.append(residual * residual / variance)
+                kalman_gain_N = column_N / variance
+                mean_N += kalman_gain_N * residual
+                covariance_NN -= kalman_gain_N[:, None].dot(row_N[None])
+            mean_N[player] = error
+            row_N.fill(0)
+            column_N.fill(0)

@@ -1,5 +1,6 @@
 """Screened greedy search: a cheap probe ranks the candidates, and exact evaluations decide."""
 
+import math
 from collections.abc import Generator
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
@@ -8,9 +9,10 @@ import numpy as np
 import torch
 
 from ...core.components.limits import Component, at_least, inside, setting
-from ...inference.game import Game, Query
+from ...inference.game import Game, Outputs, Query
 from ...inference.players import build_prefix_coalitions
 from ..scores import SetFunction, SetValues, get_curve_slope
+from ..scores.curve import compute_sigmoid
 from .base import SearchResult, Stop
 from .candidates import argmax_with_ties, build_candidate_sets
 from .probe_error import ProbeErrorFilter
@@ -128,27 +130,30 @@ class Screened(Component, place="search"):
         unverified_C = np.ones(len(candidates), dtype=bool)
         chunks: list[np.ndarray] = []
         chunk_values: list[SetValues] = []
-        while (n_allowed := max_verified - int((~unverified_C).sum())) > 0:
+        best: SetValues | None = None
+        while (n_allowed := max_verified - sum(map(len, chunks))) > 0:
             # The priority is the expected value at first, and then the expected improvement.
             priority_C = estimate_C + filters[0].mean_N[candidates]
             if chunk_values:
-                best = _find_best_set(chunk_values)
+                best = _find_better_set(best, chunk_values[-1])
                 std_C = filters[0].get_std(candidates)
-                priority_C = compute_expected_improvement(priority_C, std_C, float(best.value_C[0]))
+                priority_C = compute_expected_improvement(priority_C, std_C, float(best.score_C[0]))
                 expected_loss = get_curve_slope(set_function, best) * priority_C[unverified_C].sum()
                 if expected_loss <= self.risk:
                     break
-            ranked = np.argsort(-np.where(unverified_C, priority_C, -np.inf), kind="stable")
-            chunk = np.sort(ranked[: min(chunk_size, n_allowed)])
-            values = yield from set_function(build_candidate_sets(walk.picked_N, candidates[chunk]))
+            ranked = np.where(unverified_C, -priority_C, np.inf).argsort(kind="stable")
+            chunk = ranked[: min(chunk_size, n_allowed)]
+            chunk.sort()
+            players = candidates[chunk]
+            values = yield from set_function(build_candidate_sets(walk.picked_N, players))
+            errors_C = values.score_C - estimate_C[chunk]
             for error_filter in filters:
-                error_filter.observe(candidates[chunk], values.value_C.numpy() - estimate_C[chunk])
+                error_filter.observe(players, errors_C)
             unverified_C[chunk] = False
-            chunks.append(chunk)
+            chunks.append(players)
             chunk_values.append(values)
-        verified_players = candidates[np.concatenate(chunks)]
-        budget.spend(len(verified_players), n_picked=1)
-        return _take_best(walk, verified_players, SetValues.cat(chunk_values), set_function.tie)
+        budget.spend(sum(map(len, chunks)), n_picked=1)
+        return _take_best(walk, chunks, chunk_values, set_function.tie)
 
     def _take_while_saturated(
         self, walk: Walk, set_function: SetFunction, expected_C: np.ndarray, budget: "SetBudget"
@@ -181,26 +186,40 @@ class Screened(Component, place="search"):
         if self.saturated is None:
             return False
         shown, left = point.shown, point.left
-        is_sufficient = shown is None or float(shown.probability_C[0]) >= self.saturated
+        is_sufficient = shown is None or _get_first_probability(shown) >= self.saturated
         return is_sufficient and (
-            left is None or float(left.probability_C[0]) <= 1 - self.saturated
+            left is None or _get_first_probability(left) <= 1 - self.saturated
         )
 
 
-def _find_best_set(parts: list[SetValues]) -> SetValues:
-    """Return the single row with the highest value in a list of evaluated batches."""
-    best_part = max(parts, key=lambda part: float(part.value_C.max()))
-    row = int(best_part.value_C.argmax())
-    return best_part[row : row + 1]
+def _get_first_probability(outputs: Outputs) -> float:
+    """Return the target's probability in the first row. A scalar output raises UsageError."""
+    if outputs.is_scalar:
+        return float(outputs.probability_C[0])
+    return compute_sigmoid(outputs.value_array_C.item(0))
 
 
-def _take_best(walk: Walk, players: np.ndarray, values: SetValues, tie: float) -> SetValues:
+def _find_better_set(best: SetValues | None, values: SetValues) -> SetValues:
+    """Return the row of `values` with the highest value, unless `best` is at least as high."""
+    row = int(values.score_C.argmax())
+    if best is None or values.score_C[row] > best.score_C[0]:
+        return values[row : row + 1]
+    return best
+
+
+def _take_best(
+    walk: Walk, chunks: list[np.ndarray], chunk_values: list[SetValues], tie: float
+) -> SetValues:
     """Append the player with the highest value, and return that value. The lowest index wins."""
-    by_index = np.argsort(players, kind="stable")
-    values = values[by_index]
-    best = argmax_with_ties(values.value_C, tie)
-    best_value = values[best : best + 1]
-    walk.take(int(players[by_index[best]]), best_value)
+    verified = sorted(
+        (player, row, values)
+        for players, values in zip(chunks, chunk_values, strict=True)
+        for row, player in enumerate(players.tolist())
+    )
+    score_C = np.array([values.score_C[row] for _, row, values in verified])
+    player, row, values = verified[argmax_with_ties(score_C, tie)]
+    best_value = values[row : row + 1]
+    walk.take(player, best_value)
     return best_value
 
 
@@ -223,6 +242,6 @@ def compute_expected_improvement(mean_C: np.ndarray, std_C: np.ndarray, best: fl
     """Compute E[max(x - best, 0)] for normally distributed values x."""
     std_C = np.maximum(std_C, 1e-12)
     z_C = (mean_C - best) / std_C
-    density_C = np.exp(-(z_C**2) / 2) / np.sqrt(2 * np.pi)
+    density_C = np.exp(-0.5 * z_C**2) / math.sqrt(2 * math.pi)
     cumulative_C = torch.special.ndtr(torch.from_numpy(z_C)).numpy()
     return std_C * (density_C + z_C * cumulative_C)

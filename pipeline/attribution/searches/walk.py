@@ -121,7 +121,7 @@ class Walk:
             The index of the best candidate within `players`, and the values of all candidates.
         """
         values = yield from self.evaluate_candidates(players)
-        best = argmax_with_ties(values.value_C, self._set_function.tie)
+        best = argmax_with_ties(values.score_C, self._set_function.tie)
         self.take(int(players[best]), values[best : best + 1])
         return best, values
 
@@ -133,7 +133,7 @@ class Walk:
             scored: The score of the picked set with this player added.
         """
         stop = self._stop
-        new_value = float(scored.value_C.numpy()[0])
+        new_value = float(scored.score_C[0])
         new_area = self._picked_area + self._area_N[player]
         has_no_gain = stop.gain and new_value <= self._current_value + self._set_function.tie
         is_too_large = stop.area is not None and new_area > stop.area + AREA_TOLERANCE

@@ -5,6 +5,7 @@ This module imports PyTorch, so commands must import it lazily.
 
 from contextlib import suppress
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -64,6 +65,11 @@ def to_device(tensor: Tensor, device: torch.device) -> Tensor:
     # An expanded tensor cannot be pinned, because its elements share their memory.
     dense = tensor.contiguous() if 0 in tensor.stride() else tensor
     return dense.pin_memory().to(device, non_blocking=True)
+
+
+def copy_array_to_device(array: np.ndarray, device: torch.device) -> Tensor:
+    """Start an asynchronous copy of an array to the device. On a CPU, both share their memory."""
+    return to_device(torch.from_numpy(array), device)
 
 
 def wait_for_device(device: torch.device) -> None:

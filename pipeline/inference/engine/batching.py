@@ -1,16 +1,17 @@
 """The engine: it pools the requests of many tasks and runs them in device batches.
 
-There is one pool for each program and row length, so no row is ever padded. Batches are cut from a
-pool under a token budget. The engine empties one pool before it turns to the next, which is the
-largest. Images at the same step of a greedy search therefore stay in step, and their batches stay
-full.
+A program that mixes row lengths has one pool, and any other program has a pool for each length.
+Batches are cut from a pool under a token budget. The engine empties one pool before it turns to the
+next, which is the largest. Images at the same step of a greedy search therefore stay in step.
 """
 
-from collections import defaultdict, deque
+import time
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Future
 from contextlib import nullcontext, suppress
 from dataclasses import dataclass, field
+from itertools import chain
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
@@ -24,8 +25,9 @@ from .budget import TokenBudget
 from .device import measure_elapsed_seconds, record_timestamp
 from .flops import TotalFlopCounter
 from .memory import keep_freed_memory
+from .pools import PendingRequest, Pool, QueuedRows, count_tokens
 from .programs import BatchRows, Program
-from .tasks import PooledTask, Reply, Request, Task
+from .tasks import PooledTask, Reply, Task
 
 COUNTED_LENGTHS = 3
 """The number of row lengths whose FLOPs are counted exactly. Three points determine a quadratic."""
@@ -38,52 +40,28 @@ MAX_CPU_BUDGET_GROWTH = 4
 MAX_IMAGES_IN_FLIGHT = 256
 MAX_IDLE_WAIT_S = 0.005
 """A step waits at most this long for a task's future, so that its caller can add further tasks."""
-
-PoolKey = tuple[Program, int]
-"""A program and a row length. Rows with the same key can share a batch."""
+ANY_LENGTH = 0
+"""Stands for the length in the key of a pool that mixes lengths."""
 
 
 @dataclass(eq=False)
-class _PendingRequest:
-    """A request that is not fully answered yet.
+class _ProgramState:
+    """What the engine knows about a program, including the FLOPs of a row of some lengths."""
 
-    Attributes:
-        task: The task that waits for the reply.
-        on_done: The callback for the task's result.
-        request: The request.
-        n_missing_rows: The number of rows that have no answer yet.
-        has_failed: Whether the task was sent an exception. Later answers are then ignored.
-        answers: The answer from each finished batch that held rows of the request.
-        answered_indices: For each answer, the indices of its rows in the request.
-        seconds: The request's share of the device time so far.
-        tokens: The request's tokens so far.
-        forwards: The request's share of the forward passes so far.
-    """
-
-    task: PooledTask
-    on_done: Callable[[Any], None]
-    request: Request
-    n_missing_rows: int
-    has_failed: bool = False
-    answers: list[Any] = field(default_factory=list)
-    answered_indices: list[np.ndarray] = field(default_factory=list)
-    seconds: float = 0.0
-    tokens: int = 0
-    forwards: float = 0.0
+    program: Program
+    budget: TokenBudget
+    mixes_lengths: bool
+    flops_by_length: dict[int, float] = field(default_factory=dict)
 
 
-class QueuedRows(NamedTuple):
-    """Some rows of a request, in a pool or in a batch."""
-
-    pending: _PendingRequest
-    indices: np.ndarray
+PoolKey = tuple[_ProgramState, int]
+"""A program and a row length. Rows with the same key can share a batch."""
 
 
 class _Batch(NamedTuple):
     """A launched batch. Its `outputs` are complete once the device reaches the timestamp `end`."""
 
-    program: Program
-    length: int
+    key: PoolKey
     entries: list[QueuedRows]
     pieces: list[BatchRows]
     outputs: Any
@@ -110,24 +88,22 @@ class Engine:
     """
 
     def __init__(self, model: Model, *, tokens_per_batch: int | None = None):
-        on_cpu = model.device.type == "cpu"
         self.model = model
-        default_tokens = CPU_TOKENS_PER_BATCH if on_cpu else GPU_TOKENS_PER_BATCH
+        default_tokens = GPU_TOKENS_PER_BATCH if model.uses_gpu_batching else CPU_TOKENS_PER_BATCH
         self.tokens_per_batch = tokens_per_batch or default_tokens
         self.counters = Counters()
         self.in_flight = 0
         self._has_fixed_budget = tokens_per_batch is not None
-        self._budgets: dict[Program, TokenBudget] = {}
-        self._pools: defaultdict[PoolKey, deque[QueuedRows]] = defaultdict(deque)
+        self._programs: dict[Program, _ProgramState] = {}
+        self._pools: defaultdict[PoolKey, Pool] = defaultdict(Pool)
         self._current_key: Any = None
-        self._flops_per_row: defaultdict[Program, dict[int, float]] = defaultdict(dict)
         self._forwards_by_task: defaultdict[PooledTask, float] = defaultdict(float)
         self._launched: deque[_Batch] = deque()
         self._n_waiting_tasks = 0
         self._woken_tasks: SimpleQueue[tuple[PooledTask, Callable]] = SimpleQueue()
         # A GPU computes one batch while the host hands out the answers of the batch before.
-        self._max_launched = 1 if on_cpu else GPU_QUEUED_BATCHES
-        if on_cpu:
+        self._max_launched = GPU_QUEUED_BATCHES if model.uses_gpu_batching else 1
+        if model.device.type == "cpu":
             keep_freed_memory()
 
     def choose_images_in_flight(self, rows_per_request: int, tokens_per_row: int) -> int:
@@ -138,12 +114,11 @@ class Engine:
 
     def forget_programs_with_networks(self) -> None:
         """Drop what is known about the programs that hold a network, so that it can be freed."""
-        for program in list(self._budgets):
+        for program in list(self._programs):
             if any(
                 isinstance(x, torch.nn.Module) for x in getattr(program, "__dict__", {}).values()
             ):
-                del self._budgets[program]
-                self._flops_per_row.pop(program, None)
+                del self._programs[program]
 
     def run(self, tasks: Iterable[Task], *, in_flight: int) -> Iterator[Any]:
         """Run tasks to completion.
@@ -183,8 +158,8 @@ class Engine:
         The result is False if no task waits for a batch or for a future.
         """
         self._resume_woken_tasks()
-        if self._pools and len(self._launched) < self._max_launched:
-            self._launch_batch()
+        if (key := self._choose_pool()) is not None:
+            self._launch_batch(key)
             if len(self._launched) < self._max_launched:
                 return True
         if self._launched:
@@ -234,96 +209,98 @@ class Engine:
             except Exception as error:
                 reply = error
                 continue
-            self._pool_request(_PendingRequest(task, on_done, request, n_rows), lengths)
+            self._pool_request(PendingRequest(task, on_done, request, n_rows), lengths)
             return
 
-    def _pool_request(self, pending: _PendingRequest, lengths: int | np.ndarray) -> None:
+    def _pool_request(self, pending: PendingRequest, lengths: int | np.ndarray) -> None:
         """Add each row of a new request to the pool for its program and length."""
-        indices = np.arange(pending.n_missing_rows)
-        if isinstance(lengths, int):
-            groups = [(lengths, indices)]
-        else:
-            groups = [(int(length), indices[lengths == length]) for length in np.unique(lengths)]
-        for length, group in groups:
-            self._pools[pending.request.program, max(1, length)].append(QueuedRows(pending, group))
-
-    def _launch_batch(self) -> None:
-        """Cut a batch from the current pool and start it on the device."""
-        if self._current_key not in self._pools:
-            self._current_key = max(self._pools, key=self._count_pooled_tokens)
-        program, length = self._current_key
-        entries, pieces = self._take_batch_rows(self._current_key)
-        start = record_timestamp(self.model.device)
-        forwards_before = self.counters.forwards
-        try:
-            outputs = self._run_program(program, length, pieces)
-        except Exception as error:
-            self._handle_failure(program, length, entries, error)
+        state = self._get_state(pending.request.program)
+        # The FLOPs of mixed rows are interpolated, so a few lengths have to be counted first.
+        mixes = state.mixes_lengths and len(state.flops_by_length) == COUNTED_LENGTHS
+        all_rows = range(pending.n_rows)
+        if isinstance(lengths, int | np.integer):
+            length = max(1, int(lengths))
+            entry = QueuedRows(pending, all_rows, [length] * pending.n_rows)
+            self._pools[state, ANY_LENGTH if mixes else length].add(entry)
             return
-        end = record_timestamp(self.model.device)
-        forwards = self.counters.forwards - forwards_before
-        self._launched.append(
-            _Batch(program, length, entries, pieces, outputs, start, end, forwards)
-        )
+        lengths = np.maximum(lengths, 1)
+        if mixes:
+            self._pools[state, ANY_LENGTH].add(QueuedRows(pending, all_rows, lengths.tolist()))
+            return
+        for length in np.unique(lengths).tolist():
+            rows = np.flatnonzero(lengths == length).tolist()
+            self._pools[state, length].add(QueuedRows(pending, rows, [length] * len(rows)))
 
-    def _get_budget(self, program: Program) -> TokenBudget:
-        """Return the token budget of a program, which is created for its first batch."""
-        if program not in self._budgets:
-            tokens, growing = self.tokens_per_batch, not self._has_fixed_budget
-            max_tokens = MAX_CPU_BUDGET_GROWTH * tokens if self.model.device.type == "cpu" else None
-            # Such a batch pays for one whole pass, and its time depends too much on its rows to
-            # compare sizes.
-            if growing and getattr(program, "can_share_passes", False) and self.model.shares_passes:
-                tokens, growing = max_tokens or tokens, False
-            self._budgets[program] = TokenBudget(tokens, growing, max_tokens)
-        return self._budgets[program]
+    def _get_state(self, program: Program) -> _ProgramState:
+        """Return the state of a program, which is created for its first request."""
+        state = self._programs.get(program)
+        if state is None:
+            mixes_lengths = getattr(program, "mixes_lengths", None)
+            mixes = mixes_lengths is not None and mixes_lengths(self.model)
+            state = _ProgramState(program, self._create_budget(program), mixes)
+            self._programs[program] = state
+        return state
 
-    def _count_pooled_tokens(self, key: PoolKey) -> int:
-        """Return the number of tokens that wait in a pool."""
-        _, length = key
-        return length * sum(len(entry.indices) for entry in self._pools[key])
+    def _create_budget(self, program: Program) -> TokenBudget:
+        tokens, growing = self.tokens_per_batch, not self._has_fixed_budget
+        max_tokens = MAX_CPU_BUDGET_GROWTH * tokens if self.model.device.type == "cpu" else None
+        # Such a batch pays for one whole pass, and its time depends too much on its rows to
+        # compare sizes.
+        if growing and getattr(program, "can_share_passes", False) and self.model.shares_passes:
+            tokens, growing = max_tokens or tokens, False
+        return TokenBudget(tokens, growing, max_tokens)
 
-    def _take_batch_rows(self, key: PoolKey) -> tuple[list[QueuedRows], list[BatchRows]]:
-        """Remove a pool's oldest rows, up to the token budget, to form a batch.
+    def _choose_pool(self) -> PoolKey | None:
+        """Return the pool of the next batch, or None if a launched batch should be finished first.
 
-        Both results have one item per request: the queue entry, and the rows themselves.
-
-        At least one row is taken, even if it exceeds the budget.
+        While the device has work, a small pool waits for the requests that follow from that work.
         """
-        program, length = key
+        if not self._pools or len(self._launched) >= self._max_launched:
+            return None
+        key = self._current_key
+        if key not in self._pools:
+            key = max(self._pools, key=lambda key: self._pools[key].tokens)
         pool = self._pools[key]
-        free_rows = max(1, self._get_budget(program).tokens // length)
-        entries: list[QueuedRows] = []
-        pieces: list[BatchRows] = []
-        while pool and free_rows:
-            pending, indices = pool.popleft()
-            if len(indices) > free_rows:
-                pool.appendleft(QueuedRows(pending, indices[free_rows:]))
-                indices = indices[:free_rows]
-            entries.append(QueuedRows(pending, indices))
-            rows = pending.request.rows
-            pieces.append(rows if len(indices) == len(rows) else rows.take(indices))
-            free_rows -= len(indices)
-        if not pool:
+        is_full = pool.tokens >= key[0].budget.tokens
+        has_its_share = len(pool.entries) * self._max_launched >= self.in_flight
+        return key if is_full or has_its_share or not self._launched else None
+
+    def _launch_batch(self, key: PoolKey) -> None:
+        """Cut a batch from a pool and start it on the device."""
+        entries = self._pools[key].take(key[0].budget.tokens)
+        self._current_key = key
+        if not self._pools[key].entries:
             del self._pools[key]
             # An image that keeps refilling this pool with single rows must not keep the turn.
             self._current_key = None
-        return entries, pieces
+        pieces = [entry.get_rows() for entry in entries]
+        start = record_timestamp(self.model.device)
+        forwards_before = self.counters.forwards
+        try:
+            outputs = self._run_program(key, entries, pieces)
+        except Exception as error:
+            self._handle_failure(key, entries, error)
+            return
+        end = record_timestamp(self.model.device)
+        forwards = self.counters.forwards - forwards_before
+        self._launched.append(_Batch(key, entries, pieces, outputs, start, end, forwards))
 
-    def _run_program(self, program: Program, length: int, pieces: list[BatchRows]) -> Any:
+    def _run_program(self, key: PoolKey, entries: list[QueuedRows], pieces: list[BatchRows]) -> Any:
         """Launch a program on a batch, add its FLOPs to the counters, and return its outputs."""
-        flops_by_length = self._flops_per_row[program]
-        n_rows = sum(map(len, pieces))
+        state, pool_length = key
+        flops_by_length = state.flops_by_length
+        rows_by_length = Counter(chain.from_iterable(entry.lengths for entry in entries))
         flop_counter = None
         # Counting slows a batch down, so only a program's first few lengths are counted.
-        if length not in flops_by_length and len(flops_by_length) < COUNTED_LENGTHS:
+        if pool_length not in flops_by_length and len(flops_by_length) < COUNTED_LENGTHS:
             flop_counter = TotalFlopCounter()
         # Programs may rely on gradients, even if the engine's caller has turned them off.
         with torch.inference_mode(False), torch.enable_grad(), flop_counter or nullcontext():
-            outputs = program.launch(self.model, pieces, self._count_forwards)
+            outputs = state.program.launch(self.model, pieces, self._count_forwards)
         if flop_counter is not None:
-            flops_by_length[length] = flop_counter.get_total_flops() / n_rows
-        self.counters.flops += round(n_rows * interpolate_flops(flops_by_length, length))
+            flops_by_length[pool_length] = flop_counter.get_total_flops() / rows_by_length.total()
+        for length, n_rows in rows_by_length.items():
+            self.counters.flops += round(n_rows * interpolate_flops(flops_by_length, length))
         return outputs
 
     def _count_forwards(self, forwards: int) -> None:
@@ -336,46 +313,38 @@ class Engine:
         A task is resumed once all rows of its request are computed. An error of the whole batch or
         of a single request goes to `_handle_failure`.
         """
+        state, _ = batch.key
+        waiting_since = time.perf_counter()
         seconds = measure_elapsed_seconds(batch.start, batch.end)
-        sizes = [len(entry.indices) for entry in batch.entries]
-        n_rows = sum(sizes)
-        tokens_per_row = batch.length if batch.forwards else 0  # The model may not have been run.
+        self.counters.waited_seconds += time.perf_counter() - waiting_since
+        batch_tokens = count_tokens(batch.entries)
+        forwards_per_row = batch.forwards / sum(len(entry.indices) for entry in batch.entries)
+        has_run_model = batch.forwards > 0
         self.counters.batches += 1
-        self.counters.tokens += n_rows * tokens_per_row
+        self.counters.tokens += batch_tokens * has_run_model
         self.counters.seconds += seconds
-        self._get_budget(batch.program).record_batch(n_rows * batch.length, seconds)
+        state.budget.record_batch(batch_tokens, seconds)
         try:
-            answers = batch.program.answer(batch.outputs, batch.pieces)
+            answers = state.program.answer(batch.outputs, batch.pieces)
         except Exception as error:
-            self._handle_failure(batch.program, batch.length, batch.entries, error)
+            self._handle_failure(batch.key, batch.entries, error)
             return
-        for entry, size, answer in zip(batch.entries, sizes, answers, strict=True):
+        for entry, answer in zip(batch.entries, answers, strict=True):
             if isinstance(answer, Exception):  # The other requests in the batch are not affected.
-                self._handle_failure(batch.program, batch.length, [entry], answer)
+                self._handle_failure(batch.key, [entry], answer)
                 continue
-            pending = entry.pending
-            pending.seconds += seconds * size / n_rows
-            pending.tokens += size * tokens_per_row
-            pending.forwards += batch.forwards * size / n_rows
-            pending.n_missing_rows -= size
-            pending.answers.append(answer)
-            pending.answered_indices.append(entry.indices)
-            if not pending.n_missing_rows and not pending.has_failed:
-                self._send_reply(pending)
+            pending, indices, lengths = entry
+            tokens = sum(lengths)
+            own_seconds, forwards = seconds * tokens / batch_tokens, forwards_per_row * len(indices)
+            reply = pending.add_reply(
+                indices, Reply(answer, own_seconds, tokens * has_run_model, forwards)
+            )
+            if reply is not None and not pending.has_failed:
+                self.counters.requests += 1
+                self._forwards_by_task[pending.task] += reply.forwards
+                self._resume_task(pending.task, pending.on_done, reply)
 
-    def _send_reply(self, pending: _PendingRequest) -> None:
-        """Join the partial results of a fully computed request, and resume its task."""
-        self._forwards_by_task[pending.task] += pending.forwards
-        answer = pending.answers[0]
-        if len(pending.answers) > 1:
-            order = np.concatenate(pending.answered_indices).argsort()
-            answer = pending.request.program.join(pending.answers, order)
-        reply = Reply(answer, pending.seconds, pending.tokens, pending.forwards)
-        self._resume_task(pending.task, pending.on_done, reply)
-
-    def _handle_failure(
-        self, program: Program, length: int, entries: list[QueuedRows], error: Exception
-    ) -> None:
+    def _handle_failure(self, key: PoolKey, entries: list[QueuedRows], error: Exception) -> None:
         """Retry rows in smaller batches if memory ran out, or else fail their requests.
 
         A single row is not retried. A request fails only once: its pooled rows are dropped, and the
@@ -383,9 +352,9 @@ class Engine:
         """
         n_rows = sum(len(entry.indices) for entry in entries)
         if n_rows > 1 and is_out_of_memory(error):
-            self._get_budget(program).halve(length * n_rows)
+            key[0].budget.halve(count_tokens(entries))
             release_cached_memory(self.model.device)
-            self._pools[program, length].extendleft(reversed(entries))
+            self._pools[key].put_back(entries)
             return
         for pending in dict.fromkeys(entry.pending for entry in entries):
             if pending.has_failed:  # Another batch of the same request has failed before.
@@ -394,13 +363,11 @@ class Engine:
             pending.has_failed = True
             self._resume_task(pending.task, pending.on_done, error)
 
-    def _drop_pooled_rows(self, pending: _PendingRequest) -> None:
+    def _drop_pooled_rows(self, pending: PendingRequest) -> None:
         """Remove the rows of a failed request from all pools, so that they are never computed."""
         for key, pool in list(self._pools.items()):
-            remaining = deque(entry for entry in pool if entry.pending is not pending)
-            if remaining:
-                self._pools[key] = remaining
-            else:
+            pool.drop(pending)
+            if not pool.entries:
                 del self._pools[key]
 
 

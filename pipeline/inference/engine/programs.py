@@ -31,12 +31,16 @@ class Program(Protocol):
 
     Requests share a batch only if their programs are equal. A program should therefore be a frozen
     dataclass whose fields are everything that determines its result.
+
+    A program whose `launch` takes rows of different sizes says so with the optional method
+    `mixes_lengths(model)`.
     """
 
     def lengths(self, model: Model, rows: Any, /) -> int | np.ndarray:
         """Return the size of each row in tokens, without using the device.
 
-        The size counts against the token budget of a batch. Only rows of equal size share a batch.
+        The size counts against the token budget of a batch. Only rows of equal size share a batch,
+        unless the program mixes lengths.
 
         A single size may stand for all rows.
         """

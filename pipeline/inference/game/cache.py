@@ -99,7 +99,7 @@ class CoalitionCache:
             if key not in self._row_numbers or not self._find_entry(key).can_answer(query):
                 missing_rows.setdefault(key, row)
         if missing_rows:
-            missing_CN = query.coalitions_CN[torch.tensor(list(missing_rows.values()))]
+            missing_CN = torch.from_numpy(query.coalitions_CN.numpy()[list(missing_rows.values())])
             outputs = yield Coalitions(missing_CN, query.entropy, query.features)
             self.store(list(missing_rows), outputs)
         return _gather_outputs([self._find_entry(key) for key in keys], query)
@@ -119,11 +119,13 @@ def _gather_outputs(entries: list[_CacheEntry], query: Coalitions) -> Outputs:
     if query.features:
         features = [entry.outputs.features_CD[entry.row] for entry in entries]  # type: ignore[index]
         features_CD = torch.stack(features)
-    read_CR = np.stack([entry.outputs.read_CR[entry.row] for entry in entries])
+    read_CR = np.array([entry.outputs.read_CR[entry.row] for entry in entries])
     return Outputs(first.classes, read_CR, first.n_classes, features_CD, query.entropy)
 
 
 def _build_cache_keys(coalitions_CN: Tensor) -> list[bytes]:
     """Return a hashable key for each coalition, which is its bits packed into bytes."""
     packed_CB = np.packbits(coalitions_CN.numpy(), axis=1)
+    if len(packed_CB) == 1:
+        return [packed_CB.tobytes()]
     return packed_CB.view(f"V{packed_CB.shape[1]}").ravel().tolist()

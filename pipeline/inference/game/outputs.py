@@ -123,7 +123,12 @@ class Outputs:
 
         The tensor is a view that must not be written to.
         """
-        return torch.from_numpy(self.read_CR[:, len(self.classes)])
+        return torch.from_numpy(self.value_array_C)
+
+    @property
+    def value_array_C(self) -> np.ndarray:
+        """`value_C` as a NumPy array, which is faster for a few coalitions."""
+        return self.read_CR[:, len(self.classes)]
 
     @property
     def is_scalar(self) -> bool:

@@ -14,6 +14,7 @@ from ...models import Model, OutputKind
 from ..engine import ForwardCounter
 from ..engine.device import to_device, to_host
 from ..masking import ImageCoalitions, Masking
+from ..masking.token_drop import TokenDrop, can_pack_rows
 from .outputs import Outputs
 
 PREDICTED_CLASS = -1
@@ -84,6 +85,11 @@ class CoalitionProgram:
     def lengths(self, model: Model, rows: CoalitionRows) -> int | np.ndarray:
         """Return the number of tokens of each row, or a single number if it holds for all rows."""
         return self.masking.lengths(model, rows.prepared, rows.coalitions_CN)
+
+    def mixes_lengths(self, model: Model) -> bool:
+        """Return whether the masking takes rows of different lengths in one batch."""
+        # A plugin's subclass may rely on equal lengths.
+        return type(self.masking) is TokenDrop and can_pack_rows(model)
 
     def launch(
         self, model: Model, pieces: list[CoalitionRows], count_forwards: ForwardCounter
@@ -199,13 +205,7 @@ def keep_first_classes(read_CR: np.ndarray, n_kept: int) -> np.ndarray:
 
 def _stack_requested_classes(pieces: list[CoalitionRows]) -> np.ndarray:
     """Return the classes to read for each batch row (B, T), padded with the row's first class."""
-    n_columns = max(len(piece.readout.classes) for piece in pieces)
-    classes_BT = np.empty((sum(map(len, pieces)), n_columns), dtype=np.int64)
-    start = 0
-    for piece in pieces:
-        classes = piece.readout.classes
-        padding = (classes[0] if classes else 0,) * (n_columns - len(classes))
-        stop = start + len(piece)
-        classes_BT[start:stop] = classes + padding
-        start = stop
-    return classes_BT
+    requested = [piece.readout.classes for piece in pieces]
+    n_columns = max(map(len, requested))
+    padded = [classes + (classes[:1] or (0,)) * (n_columns - len(classes)) for classes in requested]
+    return np.array(padded, dtype=np.int64).repeat(list(map(len, pieces)), 0)

@@ -181,9 +181,8 @@ class ImageSession:
             if isinstance(query, VariantGameQuery):
                 answer, cost = yield from self._answer_variant_query(query, masking)
             else:
-                reply = yield query.at(context)
-                answer = reply.answer
-                cost = CoroutineCost(reply.seconds, reply.tokens)
+                cost = yield query.at(context)
+                answer = cost.answer
             seconds += cost.seconds
             tokens += cost.tokens
 

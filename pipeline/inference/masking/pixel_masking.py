@@ -2,30 +2,16 @@
 
 from abc import ABC, abstractmethod
 from collections.abc import Generator
-from typing import Any, NamedTuple
+from typing import Any
 
-import torch
 from torch import Tensor
 
 from ...models import Model
 from ..engine import Request
 from ..engine.device import to_device
 from .batch_budget import count_image_tokens
+from .composition import ImageWithFill, compose_by_copying, compose_in_few_operations
 from .protocol import ImageCoalitions
-
-
-class ImageWithFill(NamedTuple):
-    """Everything that is needed to compose the masked versions of one image.
-
-    Attributes:
-        image_CHW: The normalised image.
-        fill_CHW: The values of hidden pixels. A single colour has the shape (C, 1, 1).
-        regions_P: The player of each pixel, flattened to P = H * W.
-    """
-
-    image_CHW: Tensor
-    fill_CHW: Tensor
-    regions_P: Tensor
 
 
 class PixelMasking(ABC):
@@ -77,24 +63,6 @@ class PixelMasking(ABC):
         Returns:
             The masked images (B, C, H, W), on the model's device and in its dtype.
         """
-        height, width = model.input_hw
-        n_rows = sum(map(len, parts))
-        n_channels = len(parts[0].prepared.image_CHW)
-        masked_BCHW = torch.empty(
-            (n_rows, n_channels, height, width),
-            device=model.device,
-            dtype=model.dtype,
-            memory_format=torch.channels_last,
-        )
-        start = 0
-        for (image_CHW, fill_CHW, regions_P), coalitions_CN in parts:
-            stop = start + coalitions_CN.shape[0]
-            visible_CP = to_device(coalitions_CN, model.device).index_select(1, regions_P)
-            torch.where(
-                visible_CP.view(-1, 1, height, width),
-                image_CHW.to(masked_BCHW.dtype),
-                fill_CHW.to(masked_BCHW.dtype),
-                out=masked_BCHW[start:stop],
-            )
-            start = stop
-        return masked_BCHW
+        if model.uses_gpu_batching:
+            return compose_in_few_operations(model, parts)
+        return compose_by_copying(model, parts)

@@ -8,7 +8,7 @@ empty coalition consists of the prefix tokens alone.
 `pipeline.models.tokens` describes how the networks of each library take tokens.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, NamedTuple
 
@@ -16,10 +16,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from ...core.system.devices import copy_array_to_device
 from ...errors import UsageError
 from ...models import Model
 from ...models.questions import get_network_class_name
 from ...models.tokens import PlainTransformer
+from ...models.tokens.packing import RowPacking, compute_packed_features
 from ...models.tokens.timm import TimmVit
 from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from ..engine.device import to_device
@@ -45,14 +47,12 @@ class EmbeddedImage(NamedTuple):
 
     Attributes:
         tokens_LD: The prefix tokens and the patch tokens with position embeddings, on the device.
-        player_L: The player of each patch token, on the device.
-        host_player_L: The same players, on the host.
+        host_player_L: The player of each patch token.
         token_counts_N: The number of tokens of each player. It is float32, because matrix products
             of floats are faster than those of integers.
     """
 
     tokens_LD: Tensor
-    player_L: Tensor
     host_player_L: np.ndarray
     token_counts_N: np.ndarray
 
@@ -83,7 +83,6 @@ class TokenDrop:
         (tokens_LD,) = yield Request(EmbedProgram(), ObjectRows([begun.image_CHW]))
         return EmbeddedImage(
             tokens_LD=tokens_LD,
-            player_L=to_device(begun.player_L, model.device),
             host_player_L=begun.player_L.numpy(),
             token_counts_N=begun.player_L.bincount().numpy().astype(np.float32),
         )
@@ -95,30 +94,27 @@ class TokenDrop:
 
         The result is a single number if the count is the same for all coalitions.
         """
-        n_prefix = _get_transformer(model).n_prefix_tokens
+        n_prefix = prepared.tokens_LD.shape[0] - len(prepared.host_player_L)
         return count_row_tokens(prepared.token_counts_N, coalitions_CN, n_prefix)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Return the features (B, D) that the visible tokens give, on the model's device.
 
-        All coalitions must have the same number of visible tokens.
+        The coalitions may differ in their number of tokens only if `can_pack_rows` holds.
         """
         transformer = _get_transformer(model)
-        n_prefix = transformer.n_prefix_tokens
-        n_visible = int(parts[0].coalitions_CN[0].numpy() @ parts[0].prepared.token_counts_N)
-        indices = [
-            _select_token_indices(*part, n_prefix=n_prefix, n_visible=n_visible) for part in parts
-        ]
-        tokens_BLD = torch.cat(
-            [
-                part.prepared.tokens_LD[indices_CL]
-                for part, indices_CL in zip(parts, indices, strict=True)
-            ]
-        )
+        images = [part.prepared for part in parts]
+        visible = [sets_CN.numpy().take(image.host_player_L, 1) for image, sets_CN in parts]
+        source_SD, index_T, lengths_B = locate_visible_tokens(images, visible)
+        if lengths_B.min() < lengths_B.max():
+            packing = RowPacking(lengths_B, source_SD, pads=model.uses_gpu_batching)
+            return compute_packed_features(model.body, packing.gather(source_SD, index_T), packing)
+        index_BL = copy_array_to_device(index_T.reshape(len(lengths_B), lengths_B[0]), model.device)
         patch_indices_BL = None
         if transformer.network.has_rotary_positions:
-            patch_indices_BL = torch.cat(indices)[:, n_prefix:] - n_prefix
-        return transformer.compute_features(tokens_BLD, patch_indices_BL)
+            n_prefix = transformer.n_prefix_tokens
+            patch_indices_BL = index_BL[:, n_prefix:] % len(images[0].tokens_LD) - n_prefix
+        return transformer.compute_features(source_SD[index_BL], patch_indices_BL)
 
 
 @dataclass(frozen=True)
@@ -148,8 +144,8 @@ def count_row_tokens(
     The `prefix` tokens are never dropped. The result is a single number if the count is the same
     for all coalitions.
     """
-    n_visible_C = coalitions_CN.numpy() @ token_counts_N
-    if (n_visible_C == n_visible_C[0]).all():
+    n_visible_C = coalitions_CN.numpy().dot(token_counts_N)
+    if len(set(n_visible_C.tolist())) == 1:
         return int(n_visible_C[0]) + prefix
     return n_visible_C.astype(int) + prefix
 
@@ -199,6 +195,18 @@ def supports_frozen_tokens(model: Model) -> bool:
     return isinstance(transformer.network, TimmVit) and transformer.network.can_freeze_tokens
 
 
+def can_pack_rows(model: Model) -> bool:
+    """Check whether rows of different lengths can share a pass.
+
+    Such a pass calls the layers of a block itself, and gives them no batch dimension. A network
+    with hooks or a replaced `forward` in its blocks must therefore not be packed.
+    """
+    return supports_frozen_tokens(model) and not any(
+        layer._forward_hooks or layer._forward_pre_hooks or "forward" in vars(layer)
+        for layer in model.body.get_submodule("blocks").modules()
+    )
+
+
 def require_plain_vit(model: Model) -> Any:
     """Return the model's Vision Transformer, after checking that its tokens can be dropped."""
     transformer = model.transformer
@@ -211,24 +219,25 @@ def require_plain_vit(model: Model) -> Any:
     return transformer.network.module
 
 
-def _select_token_indices(
-    prepared: EmbeddedImage, coalitions_CN: Tensor, *, n_prefix: int, n_visible: int
-) -> Tensor:
-    """Return the indices of each row's prefix tokens and visible tokens, on the device."""
-    device = prepared.tokens_LD.device
-    visible_CL = to_device(coalitions_CN, device)[:, prepared.player_L]
-    n_rows = len(visible_CL)
-    if device.type == "cpu":
-        patch_indices_CL = visible_CL.nonzero()[:, 1].view(n_rows, n_visible)
-    else:
-        # `nonzero` would make the host wait for the device. Instead, scatter each visible index to
-        # its slot, and all hidden indices to a spare last slot that is then cut off.
-        all_indices_CL = torch.arange(visible_CL.shape[1], device=device).expand_as(visible_CL)
-        slots_CL = torch.where(visible_CL, visible_CL.cumsum(1) - 1, n_visible)
-        patch_indices_CL = all_indices_CL.new_empty(n_rows, n_visible + 1)
-        patch_indices_CL = patch_indices_CL.scatter_(1, slots_CL, all_indices_CL)[:, :n_visible]
-    prefix_indices_CL = torch.arange(n_prefix, device=device).expand(n_rows, -1)
-    return torch.cat([prefix_indices_CL, patch_indices_CL + n_prefix], 1)
+def locate_visible_tokens(
+    images: Sequence[EmbeddedImage], visible: Sequence[np.ndarray]
+) -> tuple[Tensor, np.ndarray, np.ndarray]:
+    """Find the prefix tokens and the visible patch tokens of each row of a batch.
+
+    Args:
+        images: The images of the batch.
+        visible: For each image, the visible patches (C, L) of its rows.
+
+    Returns:
+        All tokens of all images (S, D), the indices into them row after row, and each row's length.
+    """
+    n_tokens = len(images[0].tokens_LD)
+    image_B = np.arange(len(images)).repeat(list(map(len, visible)))
+    is_kept_BL = np.ones((len(image_B), n_tokens), dtype=bool)
+    is_kept_BL[:, -visible[0].shape[1] :] = np.concatenate(visible)
+    index_BL = n_tokens * image_B[:, None] + np.arange(n_tokens)
+    source_SD = torch.cat([image.tokens_LD for image in images])
+    return source_SD, index_BL[is_kept_BL], is_kept_BL.sum(1)
 
 
 def _get_transformer(model: Model) -> PlainTransformer:

@@ -33,9 +33,9 @@ def measure_borders(regions_HW: np.ndarray) -> tuple[np.ndarray, np.ndarray, np.
 
 def build_grid_regions(grid: int, height: int, width: int) -> Tensor:
     """Return each pixel's cell (H, W) in a square grid. Cell sizes may differ by one pixel."""
-    row_H = torch.arange(height) * grid // height
-    column_W = torch.arange(width) * grid // width
-    return renumber_regions(row_H[:, None] * grid + column_W)
+    row_H = renumber_regions(torch.arange(height) * grid // height)
+    column_W = renumber_regions(torch.arange(width) * grid // width)
+    return row_H[:, None] * min(grid, width) + column_W
 
 
 def build_placeholder_regions(view: View) -> Tensor:

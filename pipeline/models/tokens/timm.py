@@ -21,6 +21,7 @@ from .network import (
     record_fused_heads,
     record_unfused_attention,
 )
+from .packing import finish_block
 
 SOFTMAX_ATTENTION_CLASSES = (Attention, AttentionRope, EvaAttention)
 
@@ -224,8 +225,7 @@ def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
         _split_heads(v_BLD, attn.num_heads),
     )
     attended_BLD = attended_BhLd.transpose(1, 2).flatten(2)
-    x_BLD = x_BLD[:, :count] + block.ls1(attn.proj(attn.norm(attended_BLD)))
-    return x_BLD + block.ls2(block.mlp(block.norm2(x_BLD)))
+    return finish_block(block, x_BLD[:, :count], attended_BLD)
 
 
 def record_block_attention(vit: Any, callback: AttentionCallback) -> AbstractContextManager[None]:

@@ -300,7 +300,7 @@ def test_budget_stops_growing_when_batches_get_no_faster(fastest, max_tokens, ex
 def test_automatic_cpu_budget_can_grow_fourfold():
     model = Model(module=torch.nn.Linear(1, 1), preprocessing={})
     automatic, fixed = (
-        Engine(model, tokens_per_batch=t)._get_budget(Squares()) for t in (None, 50)
+        Engine(model, tokens_per_batch=t)._create_budget(Squares()) for t in (None, 50)
     )
     assert (automatic.growing, automatic.max_tokens) == (True, 4 * automatic.tokens)
     assert (fixed.growing, fixed.tokens) == (False, 50)
@@ -310,7 +310,7 @@ def test_only_the_coalitions_of_a_model_that_shares_passes_start_with_the_larges
     tiny_model, monkeypatch
 ):
     def get_tokens(program, fixed=None):
-        return Engine(tiny_model, tokens_per_batch=fixed)._get_budget(program).tokens
+        return Engine(tiny_model, tokens_per_batch=fixed)._create_budget(program).tokens
 
     coalitions = CoalitionProgram(Zero())
     usual = get_tokens(coalitions)

@@ -14,28 +14,25 @@ heads and d the width of a head.
 """
 
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
 import torch
 from torch import Tensor
+from torch.nn.functional import pad
 
 from ....core.components.limits import at_least, setting
+from ....core.system.devices import copy_array_to_device
 from ....errors import UsageError
 from ....inference.engine import ForwardCounter, ObjectRows, Request
-from ....inference.engine.device import to_device, to_host
+from ....inference.engine.device import to_host
 from ....inference.game import Coalitions, GameContext, Outputs, Query
 from ....inference.game.program import CoalitionRows, compute_readout
-from ....inference.masking.token_drop import EmbeddedImage, TokenDrop
+from ....inference.masking.token_drop import TokenDrop, locate_visible_tokens
 from ....models import Model
-from .frozen_tokens import (
-    FrozenTokenQuery,
-    Toggles,
-    find_toggles,
-    gather_visible_tokens,
-    group_indices_by_shape,
-    require_timm_vit,
-)
+from ....models.tokens.packing import RowGroup, RowPacking, compute_packed_features
+from .frozen_tokens import FrozenTokenQuery, Toggles, find_toggles, require_timm_vit
 from .kv_frozen import KvFrozen
 
 MIN_REMAINING_ATTENTION = 1e-3
@@ -119,16 +116,16 @@ class RemovalRow(NamedTuple):
 
 
 class RemovalValues(NamedTuple):
-    """The estimates for one image, or for a batch with a leading dimension B. They are on the host.
+    """The estimates for a batch of images. They are on the host.
 
     Attributes:
-        value_C: The estimated log-odds of the target after each removal.
-        prediction: The model's prediction for the common set.
+        value_BC: The estimated log-odds of the target after each removal, followed by padding.
+        prediction_B: The model's prediction for the common set.
         n_classes: The number of classes of the model.
     """
 
-    value_C: Tensor
-    prediction: Tensor
+    value_BC: Tensor
+    prediction_B: Tensor
     n_classes: int
 
 
@@ -143,32 +140,31 @@ class RemovalProgram:
     def lengths(self, model: Model, rows: ObjectRows) -> int:
         """Return the row's size: twice the common set's tokens, to include the backward pass."""
         n_prefix = require_timm_vit(model).num_prefix_tokens
-        return 2 * (n_prefix + int(rows[0].toggles.visible_L.sum()))
+        return 2 * (n_prefix + int(np.count_nonzero(rows[0].toggles.visible_L)))
+
+    def mixes_lengths(self, model: Model) -> bool:
+        """Return True, because sets of any sizes can share a pass."""
+        return True
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
-    ) -> list[RemovalValues]:
-        """Return each image's estimates on the host, from one forward and one backward pass."""
-        rows: list[RemovalRow] = [row for piece in pieces for row in piece]
-        results: list[Any] = [None] * len(rows)
-        for indices in group_indices_by_shape([_get_shape(row.toggles) for row in rows]):
-            value_BC, prediction_B, n_classes = estimate_removals(model, [rows[i] for i in indices])
-            for position, index in enumerate(indices):
-                results[index] = RemovalValues(
-                    value_BC[position], prediction_B[position], n_classes
-                )
-        count_forwards(2 * len(rows))
-        return results
+    ) -> RemovalValues:
+        """Return the estimates on the host, from one forward and one backward pass per image."""
+        estimates = estimate_removals(model, [row for (row,) in pieces])
+        count_forwards(2 * len(pieces))
+        return estimates
 
-    def answer(self, outputs: list[RemovalValues], pieces: list[ObjectRows]) -> list[Outputs]:
+    def answer(self, outputs: RemovalValues, pieces: list[ObjectRows]) -> list[Outputs]:
         """Put each image's estimates into the column layout of `Outputs`."""
+        value_BC, prediction_B = outputs.value_BC.numpy(), outputs.prediction_B.numpy()
         answers = []
-        for (value_C, prediction, n_classes), piece in zip(outputs, pieces, strict=True):
-            classes = piece[0].coalition_rows.readout.classes
-            read_CR = np.full((len(value_C), 2 * len(classes) + 2), np.nan, dtype=np.float32)
-            read_CR[:, len(classes)] = value_C.numpy()  # The column of the target's log-odds.
-            read_CR[:, -2] = float(prediction)
-            answers.append(Outputs(classes, read_CR, n_classes))
+        for value_C, prediction, (row,) in zip(value_BC, prediction_B, pieces, strict=True):
+            classes = row.coalition_rows.readout.classes
+            n_removals = len(row.toggles.toggled_CL)
+            read_CR = np.full((n_removals, 2 * len(classes) + 2), np.nan, dtype=np.float32)
+            read_CR[:, len(classes)] = value_C[:n_removals]  # The column of the target's log-odds.
+            read_CR[:, -2] = prediction
+            answers.append(Outputs(classes, read_CR, outputs.n_classes))
         return answers
 
     def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
@@ -185,70 +181,61 @@ class _AttentionRecord(NamedTuple):
     value_BHSd: Tensor
 
 
-def _get_shape(toggles: Toggles) -> tuple[int, int]:
-    """Return the numbers of removals and visible patches, which must be equal within a batch."""
-    return len(toggles.toggled_CL), int(toggles.visible_L.sum())
-
-
 def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
-    """Estimate the target's log-odds (B, C) after each removal, for a batch of images.
-
-    All images must have the same numbers of removals and visible patches.
-    """
+    """Estimate the target's log-odds (B, C) after each removal, for a batch of images."""
     vit = require_timm_vit(model)
     targets_B1 = torch.tensor([row.coalition_rows.readout.classes[:1] for row in rows])
+    records: list[_AttentionRecord] = []
     with torch.inference_mode(False), torch.enable_grad():
-        x_BSD, removed_BCS = _gather_tokens(vit, rows)
-        records: list[_AttentionRecord] = []
-        for block in vit.blocks[:-1]:
-            x_BSD = _run_block(block, x_BSD, records)
-        prefix_BPD = _run_block(vit.blocks[-1], x_BSD, records, n_queries=vit.num_prefix_tokens)
-        logits_BK = model.classify(vit.forward_head(vit.norm(prefix_BPD))).float()
+        source_SD, index_T, lengths_B = locate_visible_tokens(
+            [row.coalition_rows.prepared for row in rows],
+            [row.toggles.visible_L[None] for row in rows],
+        )
+        packing = RowPacking(lengths_B, source_SD, pads=model.uses_gpu_batching)
+        x_TD = packing.gather(source_SD, index_T).requires_grad_(True)
+        attend = partial(_attend_and_record, records)
+        features_BD = compute_packed_features(vit, x_TD, packing, attend=attend)
+        logits_BK = model.classify(features_BD).float()
         _, value_B, prediction_B, _ = compute_readout(logits_BK, targets_B1, output=model.output).T
         value_B.sum().backward()
-        change_BC = sum(_estimate_block_effect(record, removed_BCS) for record in records)
-        value_BC = value_B[:, None] + change_BC
-    return RemovalValues(
-        to_host(value_BC.detach()), to_host(prediction_B.detach()), logits_BK.shape[1]
-    )
+
+    max_removals = max(len(row.toggles.toggled_CL) for row in rows)
+    changes = []
+    for index, group in enumerate(packing.groups):
+        is_removed_BCS = _mark_removed_tokens(rows, group, vit.num_prefix_tokens)
+        removed_BCS = copy_array_to_device(is_removed_BCS, model.device).to(x_TD.dtype)
+        own_records = records[index :: len(packing.groups)]
+        change_BC: Any = sum(_estimate_block_effect(record, removed_BCS) for record in own_records)
+        changes.append(pad(change_BC, (0, max_removals - change_BC.shape[1])))
+    value_BC = value_B.detach()[:, None] + packing.restore_row_order(torch.cat(changes))
+    return RemovalValues(to_host(value_BC), to_host(prediction_B.detach()), logits_BK.shape[1])
 
 
-def _gather_tokens(vit: Any, rows: list[RemovalRow]) -> tuple[Tensor, Tensor]:
-    """Return the tokens (B, S, D) of each common set, and masks (B, C, S) of the removed tokens."""
-    n_prefix = vit.num_prefix_tokens
-    tokens = []
-    masks = []
-    for coalition_rows, (visible_L, toggled_CL, _) in rows:
-        image: EmbeddedImage = coalition_rows.prepared
-        tokens.append(gather_visible_tokens(image, visible_L, n_prefix))
-        masks.append(np.pad(toggled_CL[:, visible_L], ((0, 0), (n_prefix, 0))))
-    x_BSD = torch.stack(tokens).requires_grad_(True)
-    removed_BCS = to_device(torch.from_numpy(np.stack(masks)), x_BSD.device)
-    return x_BSD, removed_BCS.to(x_BSD.dtype)
+def _mark_removed_tokens(rows: list[RemovalRow], group: RowGroup, n_prefix: int) -> np.ndarray:
+    """Return the tokens (B, C, S) that each removal of a group's rows takes from its set."""
+    toggles = [rows[index].toggles for index in group.rows.tolist()]
+    max_removals = max(len(entry.toggled_CL) for entry in toggles)
+    is_removed_BCS = np.zeros((len(toggles), max_removals, group.length), dtype=bool)
+    for is_removed_CS, (visible_L, toggled_CL, _) in zip(is_removed_BCS, toggles, strict=True):
+        toggled_CS = toggled_CL.compress(visible_L, 1)
+        is_removed_CS[: len(toggled_CS), n_prefix : n_prefix + toggled_CS.shape[1]] = toggled_CS
+    return is_removed_BCS
 
 
-def _run_block(
-    block: Any, x_BSD: Tensor, records: list[_AttentionRecord], n_queries: int | None = None
+def _attend_and_record(
+    records: list[_AttentionRecord],
+    query_BHQd: Tensor,
+    key_BHSd: Tensor,
+    value_BHSd: Tensor,
+    bias_B11S: Tensor | None,
 ) -> Tensor:
-    """Run a timm block in eval mode, and append its attention to `records`.
-
-    With `n_queries`, only that many leading tokens are computed, which suffices for the last block.
-    """
-    attention = block.attn
-    qkv = attention.qkv(block.norm1(x_BSD)).unflatten(2, (3, attention.num_heads, -1))
-    query_BHSd, key_BHSd, value_BHSd = qkv.permute(2, 0, 3, 1, 4)
-    query_BHQd = attention.q_norm(query_BHSd[:, :, :n_queries])
-    key_BHSd = attention.k_norm(key_BHSd)
-    scale = query_BHQd.shape[-1] ** -0.5
-    weight_BHQS = (query_BHQd @ key_BHSd.transpose(-1, -2) * scale).softmax(-1)
+    """Compute attention, and append it to `records`. Queries that are padding get no gradient."""
+    logit_BHQS = query_BHQd @ key_BHSd.transpose(-1, -2) * query_BHQd.shape[-1] ** -0.5
+    weight_BHQS = (logit_BHQS if bias_B11S is None else logit_BHQS + bias_B11S).softmax(-1)
     output_BHQd = weight_BHQS @ value_BHSd
     output_BHQd.retain_grad()
     records.append(_AttentionRecord(output_BHQd, weight_BHQS.detach(), value_BHSd.detach()))
-    x_BQD = x_BSD[:, :n_queries]
-    x_BQD = x_BQD + block.ls1(
-        attention.proj(attention.norm(output_BHQd.transpose(1, 2).flatten(2)))
-    )
-    return x_BQD + block.ls2(block.mlp(block.norm2(x_BQD)))
+    return output_BHQd
 
 
 def _estimate_block_effect(record: _AttentionRecord, removed_BCS: Tensor) -> Tensor:

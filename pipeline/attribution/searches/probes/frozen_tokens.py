@@ -14,9 +14,9 @@ In tensor names, C counts the candidates, S the tokens of the set, G the tokens 
 prefix tokens, L the patches, H the heads and d the width of a head.
 """
 
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
 from dataclasses import dataclass
-from itertools import groupby
+from functools import partial
 from math import ceil
 from typing import Any, NamedTuple
 
@@ -25,15 +25,15 @@ import torch
 from torch import Tensor
 from torch.nn.functional import scaled_dot_product_attention
 
+from ....core.system.devices import copy_array_to_device
 from ....errors import UsageError
 from ....inference.engine import ForwardCounter, ObjectRows, Request
-from ....inference.engine.device import to_device
 from ....inference.game import Coalitions, GameContext, Outputs
 from ....inference.game.program import BatchReadout, CoalitionProgram, CoalitionRows
 from ....inference.masking import ImageCoalitions
 from ....inference.masking.token_drop import EmbeddedImage, TokenDrop, supports_frozen_tokens
 from ....models import Model
-from ....models.tokens.timm import run_block_on_first_tokens
+from ....models.tokens.packing import RowPacking, compute_packed_features, finish_block
 
 
 @dataclass(frozen=True)
@@ -71,6 +71,10 @@ class FrozenTokenProgram(CoalitionProgram):
         (row,) = rows
         masking: Any = self.masking
         return masking.count_tokens(model, row.prepared, row.coalitions_CN)
+
+    def mixes_lengths(self, model: Model) -> bool:
+        """Return True, because images at any step of their searches can share a pass."""
+        return True
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
@@ -130,14 +134,18 @@ class FrozenTokenMasking(TokenDrop):
         return ceil(len(coalitions_CN) * tokens_per_coalition + shared_tokens - 1e-9)
 
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
-        """Estimate the features of all coalitions. Images with equal shapes share a pass."""
-        vit = require_timm_vit(model)
+        """Estimate the features of all coalitions. Images with similar shapes share a pass."""
         toggles = [find_toggles(*part) for part in parts]
+        indices_by_shape = defaultdict(list)
+        for index, entry in enumerate(toggles):
+            indices_by_shape[_classify_shape(entry, model.uses_gpu_batching)].append(index)
+        n_frozen = self._count_frozen_blocks(require_timm_vit(model))
         features: list[Any] = [None] * len(parts)
-        for indices in group_indices_by_shape([_get_shape(entry) for entry in toggles]):
+        for indices in indices_by_shape.values():
             images = [(parts[index].prepared, toggles[index]) for index in indices]
-            features_BCD = _run_frozen_pass(vit, images, self._count_frozen_blocks(vit))
-            for index, features_CD in zip(indices, features_BCD, strict=True):
+            sizes = [len(parts[index]) for index in indices]
+            features_by_image = _run_frozen_pass(model, images, n_frozen).split(sizes)
+            for index, features_CD in zip(indices, features_by_image, strict=True):
                 features[index] = features_CD
         return torch.cat(features)
 
@@ -167,19 +175,19 @@ def find_toggles(prepared: EmbeddedImage, coalitions_CN: Tensor) -> Toggles:
     if len(visible_CN) == 1:
         visible_L = visible_CN[0, player_L]
         return Toggles(visible_L, np.zeros_like(visible_L)[None], added=True)
-    size_C = visible_CN.sum(1)
-    intersection_N = np.asarray(visible_CN.all(0))
-    union_N = np.asarray(visible_CN.any(0))
-    added = bool((size_C == intersection_N.sum() + 1).all())
-    if not added and not (size_C == union_N.sum() - 1).all():
+    sizes = set(visible_CN.sum(1).tolist())
+    common_N = np.asarray(visible_CN.all(0))
+    added = sizes == {np.count_nonzero(common_N) + 1}
+    if not added:
+        common_N = np.asarray(visible_CN.any(0))
+    if not added and sizes != {np.count_nonzero(common_N) - 1}:
         raise ValueError(
             "Frozen keys and values need coalitions that each add, or each remove, one player of "
             "a common set. Use a score that evaluates one coalition per set, or change the "
             "search's setting `probe`: use the Stale probe "
             "(pipeline.attribution.searches.probes.stale.Stale), or null in backward elimination."
         )
-    common_N = intersection_N if added else union_N
-    toggled_CL = (visible_CN ^ common_N)[:, player_L]
+    toggled_CL = (visible_CN ^ common_N).take(player_L, 1)
     if len(set(toggled_CL.sum(1).tolist())) > 1:
         raise UsageError(
             "Frozen keys and values need players with the same number of patches. Use a patch "
@@ -189,104 +197,122 @@ def find_toggles(prepared: EmbeddedImage, coalitions_CN: Tensor) -> Toggles:
     return Toggles(common_N[player_L], toggled_CL, added)
 
 
-def group_indices_by_shape(shapes: Sequence[tuple[Any, ...]]) -> Iterator[list[int]]:
-    """Yield the indices of the images with equal shapes, which can be stacked into one batch."""
-    indices = sorted(range(len(shapes)), key=lambda index: shapes[index])
-    for _, group in groupby(indices, key=lambda index: shapes[index]):
-        yield list(group)
+def _classify_shape(toggles: Toggles, pads: bool) -> tuple[int, ...]:
+    """Return a key that is equal for the images that share a pass.
 
-
-def gather_visible_tokens(image: EmbeddedImage, visible_L: np.ndarray, n_prefix: int) -> Tensor:
-    """Return the prefix tokens followed by the visible patch tokens (S, D)."""
-    tokens_LD = image.tokens_LD
-    indices = to_device(torch.from_numpy(np.flatnonzero(visible_L)), tokens_LD.device)
-    return torch.cat([tokens_LD[:n_prefix], tokens_LD[n_prefix:][indices]])
-
-
-def _get_shape(toggles: Toggles) -> tuple[int, int, bool, int]:
-    """Return the sizes and the direction of the toggles, which must be equal within a batch."""
-    n_visible = int(toggles.visible_L.sum())
-    n_toggled = int(toggles.toggled_CL[0].sum())
-    return len(toggles.toggled_CL), n_visible, toggles.added, n_toggled
-
-
-def _build_groups(image: EmbeddedImage, toggles: Toggles, n_prefix: int) -> Tensor:
-    """Build each candidate's private tokens (C, G, D): the prefix tokens and any added patches.
-
-    For removals, the result is an expanded view of the image's tokens and must not be written to.
+    With padding, their numbers of candidates differ by less than a factor of two.
     """
-    tokens_LD = image.tokens_LD
     n_candidates = len(toggles.toggled_CL)
-    prefix_CPD = tokens_LD[:n_prefix].expand(n_candidates, -1, -1)
-    if not toggles.added:
-        return prefix_CPD
-    patch_indices = torch.from_numpy(np.nonzero(toggles.toggled_CL)[1]).view(n_candidates, -1)
-    added_patches = tokens_LD[n_prefix:][to_device(patch_indices, tokens_LD.device)]
-    return torch.cat([prefix_CPD, added_patches], 1)
+    sizes = [n_candidates.bit_length()] if pads else [n_candidates, int(toggles.visible_L.sum())]
+    return toggles.added, int(toggles.toggled_CL[0].sum()), *sizes
+
+
+class _TokenLayout(NamedTuple):
+    """The tokens of a pass, as indices into the images' concatenated tokens, with padding.
+
+    Attributes:
+        shared_BS: The prefix tokens and the patches of each common set.
+        groups_BCG: Each candidate's private tokens: the prefix tokens and any added patches.
+        is_shared_BS: False for the padding of the sets.
+        is_candidate_BC: False for the padding of the candidates.
+        is_seen_BCS: Whether a candidate sees each patch of the set. It has no prefix tokens.
+    """
+
+    shared_BS: np.ndarray
+    groups_BCG: np.ndarray
+    is_shared_BS: np.ndarray
+    is_candidate_BC: np.ndarray
+    is_seen_BCS: np.ndarray
+
+
+def _lay_out_tokens(toggles: list[Toggles], n_prefix: int) -> _TokenLayout:
+    """Pad the sets and the candidates of several images to equal sizes."""
+    visible_BL = np.stack([entry.visible_L for entry in toggles])
+    n_images, n_patches = visible_BL.shape
+    n_shared_B = n_prefix + visible_BL.sum(1)
+    n_candidates_B = np.array([len(entry.toggled_CL) for entry in toggles])
+    is_shared_BS = np.arange(n_shared_B.max()) < n_shared_B[:, None]
+    is_candidate_BC = np.arange(n_candidates_B.max()) < n_candidates_B[:, None]
+    toggled_BCL = np.zeros((*is_candidate_BC.shape, n_patches), dtype=bool)
+    toggled_BCL[is_candidate_BC] = np.concatenate([entry.toggled_CL for entry in toggles])
+
+    # Sorting lists the marked patches first. Any patches after them serve as padding.
+    patches_BS = (~visible_BL).argsort(kind="stable")[:, : n_shared_B.max() - n_prefix]
+    n_added = toggles[0].toggled_CL[0].sum() if toggles[0].added else 0
+    added_BCG = (~toggled_BCL).argsort(kind="stable")[:, :, :n_added]
+    is_removed_BCS = np.take_along_axis(toggled_BCL, patches_BS[:, None], 2)
+    first_token_B1 = (n_prefix + n_patches) * np.arange(n_images)[:, None]
+    return _TokenLayout(
+        shared_BS=first_token_B1 + _prepend_prefix_tokens(patches_BS, n_prefix),
+        groups_BCG=first_token_B1[:, None] + _prepend_prefix_tokens(added_BCG, n_prefix),
+        is_shared_BS=is_shared_BS,
+        is_candidate_BC=is_candidate_BC,
+        is_seen_BCS=is_shared_BS[:, None, n_prefix:] & ~is_removed_BCS,
+    )
+
+
+def _prepend_prefix_tokens(patches: np.ndarray, n_prefix: int) -> np.ndarray:
+    """Turn the patch indices along the last axis into token indices that start with the prefix."""
+    prefix = np.broadcast_to(np.arange(n_prefix), (*patches.shape[:-1], n_prefix))
+    return np.concatenate([prefix, n_prefix + patches], -1)
 
 
 def _run_frozen_pass(
-    vit: Any, images: list[tuple[EmbeddedImage, Toggles]], n_frozen: int
+    model: Model, images: list[tuple[EmbeddedImage, Toggles]], n_frozen: int
 ) -> Tensor:
-    """Estimate the features (B, C, D) of all coalitions of images with equal shapes.
+    """Estimate the features of all coalitions, with one row each, image after image.
 
     In the first `n_frozen` blocks, the coalitions of an image share the tokens of their common set.
     """
+    vit = require_timm_vit(model)
     n_prefix = vit.num_prefix_tokens
-    shared_BSD = torch.stack(
-        [gather_visible_tokens(image, toggles.visible_L, n_prefix) for image, toggles in images]
-    )
-    groups_BCGD = torch.stack(
-        [_build_groups(image, toggles, n_prefix) for image, toggles in images]
-    )
-    host_removed_BCS = removed_BCS = None
-    if not images[0][1].added:
-        host_removed_BCS = np.stack(
-            [toggles.toggled_CL[:, toggles.visible_L] for _, toggles in images]
-        )
-        removed_BCS = to_device(torch.from_numpy(host_removed_BCS), shared_BSD.device)
+    layout = _lay_out_tokens([toggles for _, toggles in images], n_prefix)
+    upload = partial(copy_array_to_device, device=model.device)
+    source_SD = torch.cat([image.tokens_LD for image, _ in images])
+    shared_BSD = source_SD[upload(layout.shared_BS)]
+    groups_BCGD = source_SD[upload(layout.groups_BCG)]
+    unseen_BCS = None if layout.is_seen_BCS.all() else upload(~layout.is_seen_BCS)
+    mask_B11S = None if layout.is_shared_BS.all() else upload(layout.is_shared_BS)[:, None, None]
 
-    for block in vit.blocks[: min(n_frozen, len(vit.blocks) - 1)]:
+    for index, block in enumerate(vit.blocks[:n_frozen]):
+        is_last = index == len(vit.blocks) - 1
         shared_BSD, groups_BCGD = _run_frozen_block(
-            block, shared_BSD, groups_BCGD, removed_BCS, n_prefix
+            block, shared_BSD, groups_BCGD, unseen_BCS, mask_B11S, n_prefix, is_last=is_last
         )
     # From here on, each pair of an image and a candidate is one row.
-    if n_frozen < len(vit.blocks):
-        rows = _build_private_sequences(shared_BSD[:, n_prefix:], groups_BCGD, host_removed_BCS)
-        rows = vit.blocks[n_frozen:-1](rows)
-        prefix_rows = run_block_on_first_tokens(vit.blocks[-1], rows, n_prefix)
-    else:
-        _, groups_BCGD = _run_frozen_block(
-            vit.blocks[-1], shared_BSD, groups_BCGD, removed_BCS, n_prefix, is_last=True
-        )
-        prefix_rows = groups_BCGD[:, :, :n_prefix].flatten(0, 1)
-    return vit.forward_head(vit.norm(prefix_rows)).unflatten(0, groups_BCGD.shape[:2])
+    if n_frozen == len(vit.blocks):
+        candidates = upload(np.flatnonzero(layout.is_candidate_BC))
+        return vit.forward_head(vit.norm(groups_BCGD.flatten(0, 1)[candidates, :n_prefix]))
+    source_SD = torch.cat([groups_BCGD.flatten(0, 2), shared_BSD[:, n_prefix:].flatten(0, 1)])
+    index_T, lengths_R = _locate_private_tokens(layout)
+    packing = RowPacking(lengths_R, source_SD, pads=model.uses_gpu_batching)
+    x_TD = packing.gather(source_SD, index_T)
+    return compute_packed_features(vit, x_TD, packing, first_block=n_frozen)
 
 
-def _build_private_sequences(
-    patches_BSD: Tensor, groups_BCGD: Tensor, removed_BCS: np.ndarray | None
-) -> Tensor:
-    """Give each candidate its own copy of the set's patches, without the patches that it removes.
+def _locate_private_tokens(layout: _TokenLayout) -> tuple[np.ndarray, np.ndarray]:
+    """Return each candidate's group and the patches that it sees, and the lengths of these R rows.
 
-    The result has the shape (B * C, tokens, D).
+    The indices count the tokens of all groups first, and then the patches of all sets.
     """
-    n_images, n_candidates, _, width = groups_BCGD.shape
-    copies_BCSD = patches_BSD[:, None].expand(-1, n_candidates, -1, -1)
-    if removed_BCS is not None:
-        remaining = np.nonzero(~removed_BCS)[2].reshape(n_images, n_candidates, -1)
-        indices = to_device(torch.from_numpy(remaining), patches_BSD.device)
-        copies_BCSD = copies_BCSD.gather(2, indices[..., None].expand(-1, -1, -1, width))
-    return torch.cat([groups_BCGD, copies_BCSD], 2).flatten(0, 1)
+    groups_BCG, is_candidate_BC = layout.groups_BCG, layout.is_candidate_BC
+    n_patches = layout.is_seen_BCS.shape[2]
+    image_R, _ = is_candidate_BC.nonzero()
+    own_RG = np.arange(groups_BCG.size).reshape(groups_BCG.shape)[is_candidate_BC]
+    patches_RS = groups_BCG.size + n_patches * image_R[:, None] + np.arange(n_patches)
+    is_kept_RL = np.hstack([np.ones(own_RG.shape, bool), layout.is_seen_BCS[is_candidate_BC]])
+    return np.hstack([own_RG, patches_RS])[is_kept_RL], is_kept_RL.sum(1)
 
 
 def _run_frozen_block(
     block: Any,
     shared_BSD: Tensor,
     groups_BCGD: Tensor,
-    removed_BCS: Tensor | None,
+    unseen_BCS: Tensor | None,
+    shared_mask_B11S: Tensor | None,
     n_prefix: int,
     *,
-    is_last: bool = False,
+    is_last: bool,
 ) -> tuple[Tensor, Tensor]:
     """Run a timm block in eval mode, and return the new shared tokens and the new groups.
 
@@ -302,30 +328,29 @@ def _run_frozen_block(
     attended = _attend_from_groups(
         [tensor[:, :, n_shared:].unflatten(2, group_shape) for tensor in heads],
         [tensor[:, :, None, n_prefix:n_shared] for tensor in heads[1:]],
-        removed_BCS,
+        unseen_BCS,
     )
     if is_last:
         tokens = tokens[:, n_shared:]
     else:
         queries, keys, values = (tensor[:, :, :n_shared] for tensor in heads)
-        shared_BHSd = scaled_dot_product_attention(queries, keys, values)
+        shared_BHSd = scaled_dot_product_attention(queries, keys, values, shared_mask_B11S)
         attended = torch.cat([shared_BHSd.transpose(1, 2).flatten(2), attended], 1)
-    tokens = tokens + block.ls1(attention.proj(attention.norm(attended)))
-    tokens = tokens + block.ls2(block.mlp(block.norm2(tokens)))
+    tokens = finish_block(block, tokens, attended)
     if is_last:
         return shared_BSD, tokens.unflatten(1, group_shape)
     return tokens[:, :n_shared], tokens[:, n_shared:].unflatten(1, group_shape)
 
 
 def _attend_from_groups(
-    group_qkv: list[Tensor], patch_kv: list[Tensor], removed_BCS: Tensor | None
+    group_qkv: list[Tensor], patch_kv: list[Tensor], unseen_BCS: Tensor | None
 ) -> Tensor:
     """Let each group attend to the set's patches and to itself.
 
     Args:
         group_qkv: The queries, keys and values of the groups, each (B, H, C, G, d).
         patch_kv: The keys and values of the set's patches, each (B, H, 1, S, d).
-        removed_BCS: True for the patches that a candidate must not attend to.
+        unseen_BCS: True for the patches that a candidate must not attend to.
 
     Returns:
         The attention output of the group tokens, with the heads concatenated (B, C * G, D).
@@ -334,8 +359,8 @@ def _attend_from_groups(
     patch_keys, patch_values = patch_kv
     scale = group_queries.shape[-1] ** -0.5
     to_patches_BHCGS = group_queries @ patch_keys.transpose(-1, -2) * scale
-    if removed_BCS is not None:
-        to_patches_BHCGS = to_patches_BHCGS.masked_fill(removed_BCS[:, None, :, None], -torch.inf)
+    if unseen_BCS is not None:
+        to_patches_BHCGS = to_patches_BHCGS.masked_fill(unseen_BCS[:, None, :, None], -torch.inf)
     within_group_BHCGG = group_queries @ group_keys.transpose(-1, -2) * scale
     weights = torch.cat([to_patches_BHCGS, within_group_BHCGG], -1).softmax(-1)
     n_patches = to_patches_BHCGS.shape[-1]

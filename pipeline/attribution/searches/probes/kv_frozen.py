@@ -91,7 +91,7 @@ class KvFrozenEstimator:
             self._last_pass_step = step
             evaluation = self._set_function(build_candidate_sets(walk.picked_N, candidates))
             estimates = yield from run_with_probe(evaluation, self._probe)
-            self._gain_N[candidates] = estimates.value_C.numpy() - get_current_value(walk)
+            self._gain_N[candidates] = estimates.score_C - get_current_value(walk)
         return get_current_value(walk) + self._gain_N[candidates]
 
 

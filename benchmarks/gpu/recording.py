@@ -1,0 +1,87 @@
+"""Record the model's answers to the requests of an image, and read them back."""
+
+import pickle
+import zlib
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from jobs import evaluate
+from pipeline.inference.engine import Engine, Request, Task
+from pipeline.inference.game import Outputs
+from pipeline.studies.base.registry import build_work
+from pipeline.studies.base.work import load_configured_model
+
+IMAGES_IN_FLIGHT = 16
+
+
+class Recording(NamedTuple):
+    """The checksum and the answer of each request for coalitions, and the resulting orders."""
+
+    checksums: list[int]
+    answers: list[Outputs]
+    orders: list[list[int]]
+
+
+def load_work(overrides: list[str], device: str = "cpu") -> Any:
+    """Build the computation that a worker of `pixel-quorum evaluate` runs."""
+    settings = evaluate.main.settings(overrides)
+    return build_work("evaluate", settings, model=load_configured_model(settings, device))
+
+
+def start_task(work: Any, ref: Any) -> Task:
+    """Decode an image, and return the coroutine that computes its rows."""
+    image = work.prepare_image(ref, work.expected_rows, {})
+    return work.compute_rows(image, work.expected_rows, {})
+
+
+def compute_checksum(request: Request) -> int | None:
+    """Return a checksum of the requested coalitions, or None for a request without any."""
+    rows: Any = request.rows
+    while isinstance(rows, tuple):  # A probe wraps its coalitions into a single row.
+        if hasattr(rows, "coalitions_CN"):
+            return zlib.crc32(rows.coalitions_CN.numpy().tobytes())
+        rows = rows[0]
+    return None
+
+
+def list_orders(rows: list[dict[str, Any]]) -> list[list[int]]:
+    """Return the order of each row. A failed row raises RuntimeError."""
+    if errors := [row["error"] for row in rows if row["status"] != "ok"]:
+        raise RuntimeError(errors[0])
+    return [row["order"].tolist() for row in rows]
+
+
+def record_images(overrides: list[str], folder: Path) -> None:
+    """Record the images that have no file yet, with the batching of a CPU."""
+    work = load_work(overrides)
+    folder.mkdir(parents=True, exist_ok=True)
+    tasks = (
+        _record_task(start_task(work, ref), path)
+        for index, ref in enumerate(work.data.index())
+        if not (path := folder / f"{index}.pickle").exists()
+    )
+    list(Engine(work.model.with_packed_convolutions()).run(tasks, in_flight=IMAGES_IN_FLIGHT))
+
+
+def read_recording(folder: Path, index: int) -> Recording:
+    """Read the recording of one image, which may be from another checkout."""
+    checksums, answers, orders = pickle.loads((folder / f"{index}.pickle").read_bytes())
+    return Recording(checksums, [Outputs(*fields) for fields in answers], orders)
+
+
+def _record_task(task: Task, path: Path) -> Task:
+    checksums, answers = [], []
+    reply: Any = None
+    while True:
+        try:
+            request = task.send(reply)
+        except StopIteration as stop:
+            path.write_bytes(pickle.dumps((checksums, answers, list_orders(stop.value))))
+            return
+        reply = yield request
+        if (checksum := compute_checksum(request)) is not None:
+            outputs = reply.answer
+            checksums.append(checksum)
+            answers.append(
+                (outputs.classes, outputs.read_CR, outputs.n_classes, None, outputs.has_entropy)
+            )

@@ -1,0 +1,208 @@
+"""Run real searches through the engine with a GPU's batching, and measure the calls."""
+
+import gc
+import time
+from collections import Counter, deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from benchmarks.gpu.operations import OperationCounter
+from benchmarks.gpu.recording import (
+    Recording,
+    compute_checksum,
+    list_orders,
+    load_work,
+    read_recording,
+    start_task,
+)
+from pipeline.inference.engine import Engine, Request, Task, batching
+from pipeline.inference.masking.token_drop import EmbedProgram
+
+try:
+    from pipeline.inference.engine import image_limit
+except ImportError:  # A baseline may be older than this module, and than `Model.imitates_gpu`.
+    image_limit = None
+
+
+@dataclass(eq=False)
+class SampledProgram:
+    """Counts all calls of a program, and computes every `stride`-th. The others answer None.
+
+    Attributes:
+        rows: The number of rows of each call.
+        tokens: The tokens of all calls.
+        sampled: The totals of the computed calls.
+        excluded_s: The CPU time in `launch` and `answer`, which includes the arithmetic.
+    """
+
+    program: Any
+    stride: int
+    rows: list[int] = field(default_factory=list)
+    tokens: int = 0
+    sampled: Counter = field(default_factory=Counter)
+    excluded_s: float = 0.0
+
+    def __post_init__(self) -> None:
+        self.lengths = self.program.lengths
+        self.mixes_lengths = getattr(self.program, "mixes_lengths", None)
+
+    def launch(self, model: Any, pieces: list[Any], count_forwards: Any) -> list[Any]:
+        """Return the answers to a batch."""
+        started_at = time.thread_time()
+        tokens = sum(int(np.mean(self.lengths(model, rows)) * len(rows) + 0.5) for rows in pieces)
+        answers = [None] * len(pieces)
+        # A random sample cannot fall into step with the search.
+        if not self.rows or not np.random.default_rng(len(self.rows)).integers(self.stride):
+            launched_at = time.thread_time()
+            with OperationCounter(self.sampled):
+                outputs = self.program.launch(model, pieces, lambda _: None)
+            answers = self.program.answer(outputs, pieces)
+            self.sampled["seconds"] += time.thread_time() - launched_at
+            self.sampled.update(calls=1, tokens=tokens)
+        self.rows.append(sum(map(len, pieces)))
+        self.tokens += tokens
+        count_forwards(self.rows[-1])
+        self.excluded_s += time.thread_time() - started_at
+        return answers
+
+    def answer(self, outputs: list[Any], pieces: list[Any]) -> list[Any]:
+        """Return the answers, which `launch` has already split."""
+        return outputs
+
+    def join(self, answers: list[Any], order: np.ndarray) -> Any:
+        """Join the parts of a request if all were computed."""
+        is_computed = all(answer is not None for answer in answers)
+        return self.program.join(answers, order) if is_computed else None
+
+    def estimate_totals(self) -> Counter:
+        """Scale the sample to all calls. The engine itself waits once for each call."""
+        sampled, n_calls = self.sampled, len(self.rows)
+        scale = n_calls / sampled["calls"]
+        return Counter(
+            calls=n_calls,
+            waits=n_calls + scale * sampled["waits"],
+            operations=scale * sampled["operations"],
+            launches_s=scale * (sampled["seconds"] - sampled["operations_s"]),
+            flops=sampled["flops"] * self.tokens / sampled["tokens"],
+        )
+
+
+@dataclass
+class Replay:
+    """Answers tasks from their recordings. With a `stride` of 1, they get the computed answers."""
+
+    stride: int
+    programs: dict[Any, SampledProgram] = field(default_factory=dict)
+    compared_values: list[tuple[Any, Any]] = field(default_factory=list)
+    n_equal_orders: int = 0
+
+    def run_task(self, task: Task, recording: Recording) -> Task:
+        """Pass the requests of a task to sampled programs, and compare it with its recording."""
+        recorded = zip(recording.checksums, recording.answers, strict=True)
+        reply: Any = None
+        while True:
+            try:
+                request = task.send(reply)
+            except StopIteration as stop:
+                self.n_equal_orders += list_orders(stop.value) == recording.orders
+                return
+            reply = yield Request(self._get_sampled_program(request.program), request.rows)
+            if (checksum := compute_checksum(request)) is None:
+                continue
+            recorded_checksum, answer = next(recorded, (None, None))
+            if checksum == recorded_checksum and reply.answer is not None:
+                self.compared_values.append((reply.answer, answer))
+            if self.stride > 1:
+                if checksum != recorded_checksum:
+                    raise RuntimeError("A search has left its recording. Record the images again.")
+                reply = type(reply)(answer, *reply[1:])
+
+    def _get_sampled_program(self, program: Any) -> Any:
+        if (sampled := self.programs.get(program)) is None:
+            stride = 1 if isinstance(program, EmbedProgram) else self.stride
+            sampled = self.programs[program] = SampledProgram(program, stride)
+        return sampled
+
+
+def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task]) -> int:
+    """Run tasks with a worker's default number of images in flight, and return its maximum."""
+    n_planned = engine.choose_images_in_flight(*work.measure_smallest_request())
+    if image_limit is None:
+        deque(engine.run(tasks, in_flight=n_planned), 0)
+        return n_planned
+    # The arithmetic on a CPU says nothing about the work that a kill of a GPU's worker would lose.
+    clock = (lambda: 0.0) if work.model.imitates_gpu else time.monotonic
+    max_images = image_limit.count_fitting_images(work.model)
+    limit = image_limit.AdaptiveImageLimit(engine, n_planned, max_images, clock)
+    max_in_flight = 0
+    for task in tasks:
+        while engine.in_flight >= limit.n_images:
+            engine.step()
+        engine.add(task, lambda _: limit.record_finished_image())
+        max_in_flight = max(max_in_flight, engine.in_flight)
+    while engine.step():
+        pass
+    return max_in_flight
+
+
+def replay_images(
+    overrides: list[str], folder: Path, n_images: int, stride: int, tokens: int | None
+) -> dict[str, float]:
+    """Return the costs of one image. The recorded images repeat until there are `n_images`."""
+    work = load_work(overrides)
+    if image_limit is not None:
+        work = replace(work, model=replace(work.model, imitates_gpu=True))
+    engine = Engine(work.model, tokens_per_batch=tokens or batching.GPU_TOKENS_PER_BATCH)
+    engine._max_launched = batching.GPU_QUEUED_BATCHES
+    work.check_settings()
+    whole_image = Counter()
+    with torch.inference_mode(), OperationCounter(whole_image):
+        work.model.logits(torch.zeros(1, *work.model.preprocessing["input_size"]))
+    refs = list(work.data.index())
+    recordings = [read_recording(folder, index) for index in range(len(refs))]
+    gc.freeze()  # A worker does the same after its imports.
+
+    replay = Replay(stride)
+    started_at = time.thread_time()
+    indices = (index % len(refs) for index in range(n_images))
+    tasks = [replay.run_task(start_task(work, refs[index]), recordings[index]) for index in indices]
+    decoded_at = time.thread_time()
+    max_in_flight = run_like_a_worker(work, engine, tasks)
+    programs = replay.programs.values()
+    search_s = time.thread_time() - decoded_at - sum(program.excluded_s for program in programs)
+
+    totals = sum((program.estimate_totals() for program in programs), Counter())
+    totals.update(search_s=search_s, decoding_s=decoded_at - started_at)
+    totals.update(passes=totals["flops"] / whole_image["flops"], equal=replay.n_equal_orders)
+    return {name: total / n_images for name, total in totals.items()} | {
+        "in_flight": max_in_flight,
+        "median_rows": float(np.median([rows for program in programs for rows in program.rows])),
+        "difference": max(
+            float((computed.value_C - recorded.value_C).abs().max())
+            for computed, recorded in replay.compared_values
+        ),
+    }
+
+
+def measure_on_gpu(overrides: list[str], device: str) -> tuple[float, float]:
+    """Return one worker's images per second, and the share of the time in which kernels ran."""
+    work = load_work(overrides, device)
+    work.check_settings()
+    refs = list(work.data.index())
+
+    def run_images() -> None:
+        run_like_a_worker(work, Engine(work.model), (start_task(work, ref) for ref in refs))
+
+    # The profiler slows the host down, so the speed comes from a second run.
+    with torch.profiler.profile(activities=[torch.profiler.ProfilerActivity.CUDA]) as profile:
+        run_images()
+    kernels_s = sum(event.self_device_time_total for event in profile.key_averages()) / 1e6
+    started_at = time.monotonic()
+    run_images()
+    seconds = time.monotonic() - started_at
+    return len(refs) / seconds, kernels_s / seconds
