@@ -1,14 +1,17 @@
 """Measure whole commands with all their processes, and keep the finished measurements."""
 
 import json
+import multiprocessing
 import os
 import signal
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
+from pkgutil import resolve_name
 from typing import Any
 
 import psutil
@@ -26,6 +29,18 @@ def use_checkout(checkout: Path) -> None:
     assert Path(str(import_module("pipeline").__file__)).is_relative_to(checkout)
 
 
+def call_in_checkout(checkout: Path, function: str, *arguments: Any) -> Any:
+    """Call a benchmark's `module:function` in a new process, with the library of a checkout."""
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
+        return process.submit(_import_and_call, checkout.resolve(), function, *arguments).result()
+
+
+def _import_and_call(checkout: Path, function: str, *arguments: Any) -> Any:
+    import_module(function.rpartition(".")[0])  # The checkout may have a benchmark of that name.
+    use_checkout(checkout)
+    return resolve_name(function)(*arguments)
+
+
 def measure_command(
     checkout: Path,
     arguments: Sequence[str],
@@ -33,6 +48,7 @@ def measure_command(
     marks: Sequence[str] = (),
     *,
     until: str | None = None,
+    kill_when: Callable[[], bool] | None = None,
     variables: Mapping[str, str] | None = None,
     statuses: Sequence[int] = (0,),
 ) -> dict[str, Any]:
@@ -44,6 +60,7 @@ def measure_command(
         log: The file that receives the output.
         marks: Texts of the output at whose first appearance the times are noted.
         until: A text of the output at which the measurement ends, and the command is stopped.
+        kill_when: Once this is true, the measurement ends, and all processes get SIGKILL.
         variables: Further environment variables.
         statuses: The exit statuses that are no failure.
 
@@ -75,8 +92,14 @@ def measure_command(
                 job.send_signal(signal.SIGINT)
                 job.wait()
                 return result
+            if kill_when and kill_when():
+                for process in cpu_by_process:
+                    with suppress(psutil.Error):
+                        process.kill()
+                job.wait()
+                return result
             time.sleep(POLL_INTERVAL_S)
-    if job.returncode not in statuses or until:
+    if job.returncode not in statuses or until or kill_when:
         raise RuntimeError(f"`{' '.join(command)}` has failed. Its output is in {log}.")
     return result
 

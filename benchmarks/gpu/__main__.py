@@ -1,15 +1,12 @@
 """The command line of the benchmark. Each checkout is measured in a process of its own."""
 
 import argparse
-import multiprocessing
 from collections.abc import Mapping
-from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
-from pkgutil import resolve_name
-from typing import Any
 
 from benchmarks import gpu
-from benchmarks.commands import use_checkout
+from benchmarks.commands import call_in_checkout
+from benchmarks.turns import restart_in_worker_environment
 
 ROOT = Path(__file__).resolve().parents[2]
 MODELS = {
@@ -18,17 +15,6 @@ MODELS = {
 }
 RATES = {"vit_tiny": 17_666, "resnet18": 13_537}
 """Images of 224 pixels per second on an RTX 4090 with mixed precision, from timm's results."""
-
-
-def call_in_checkout(checkout: Path, function: str, *arguments: Any) -> Any:
-    """Call a `module:function` of this package with the library of a checkout."""
-    context = multiprocessing.get_context("fork")
-    with ProcessPoolExecutor(1, context, use_checkout, (checkout.resolve(),)) as process:
-        return process.submit(_call, f"{gpu.__name__}.{function}", *arguments).result()
-
-
-def _call(function: str, *arguments: Any) -> Any:
-    return resolve_name(function)(*arguments)
 
 
 def estimate_speed(
@@ -98,12 +84,16 @@ def main() -> None:
         "target=prediction",
     ]
     if options.device:
-        speed, busy = call_in_checkout(ROOT, "replay:measure_on_gpu", overrides, options.device)
+        speed, busy = call_in_checkout(
+            ROOT, "benchmarks.gpu.replay:measure_on_gpu", overrides, options.device
+        )
         print(f"One worker computes {speed:.1f} images/s, and keeps the card {busy:.0%} busy.")
         return
     case = f"{options.model}-{options.method}-grid{options.grid}-{options.pixels}"
     folder = options.out / options.data.resolve().name / case
-    call_in_checkout(options.baseline or ROOT, "recording:record_images", overrides, folder)
+    call_in_checkout(
+        options.baseline or ROOT, "benchmarks.gpu.recording:record_images", overrides, folder
+    )
     runs = {"replay": (ROOT, options.stride)}
     if options.real:
         runs["real run"] = (ROOT, 1)
@@ -113,7 +103,7 @@ def main() -> None:
     columns = []
     for checkout, stride in runs.values():
         arguments = (overrides, folder, options.images, stride, options.tokens)
-        costs = call_in_checkout(checkout, "replay:replay_images", *arguments)
+        costs = call_in_checkout(checkout, "benchmarks.gpu.replay:replay_images", *arguments)
         columns.append(estimate_speed(costs, rate, options.launch_us, options.cores))
     print(f"| {case}, for each image | {' | '.join(runs)} |\n|---|{'---|' * len(runs)}")
     for name in columns[0]:
@@ -121,4 +111,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    restart_in_worker_environment()
     main()

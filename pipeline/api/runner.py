@@ -14,6 +14,8 @@ from ..curves.explainer import Explainer, segment_by_heatmap
 from ..errors import UsageError
 from ..inference.answers import Answer, attach_question, request_question
 from ..inference.engine import Engine
+from ..inference.engine.batching import MAX_IMAGES_IN_FLIGHT
+from ..inference.engine.image_limit import count_fitting_images
 from ..inference.fast_copies import FAST_PRECISIONS, attach_fast_copy, choose_ranking_precision
 from ..inference.game import OBJECTIVES, Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
@@ -29,10 +31,8 @@ from .presets import resolve_component
 from .result_arrays import ArrayBlocks, CompactRegions, compact_regions
 from .results import Explained
 
-MAX_IN_FLIGHT_BY_DEVICE = {"cpu": 16}
-"""The number of images that are processed at the same time, by device type."""
-DEFAULT_MAX_IN_FLIGHT = 64
-"""The same number for all other devices, which gain more from large batches."""
+MAX_IN_FLIGHT_ON_CPU = 16
+"""The number of images that are processed at the same time. A GPU gets as many as fit."""
 MIN_IMAGES_FOR_PACKING = 2
 """Packing a CNN takes about as long as it saves on the two curves of one image."""
 PROGRESS_DELAY_S = 5
@@ -71,7 +71,9 @@ def explain_stream(
         curve_masking=masking,
         judge=resolve_component("judge", metric),
     )
-    max_in_flight = MAX_IN_FLIGHT_BY_DEVICE.get(model.device.type, DEFAULT_MAX_IN_FLIGHT)
+    max_in_flight = MAX_IN_FLIGHT_ON_CPU
+    if model.uses_gpu_batching:
+        max_in_flight = min(MAX_IMAGES_IN_FLIGHT, count_fitting_images(model))
     in_flight = min(n_images or max_in_flight, max_in_flight)
     task_builder = _TaskBuilder(explainer, answer, ArrayBlocks(in_flight))
     tasks = (task_builder.explain_item(index, *item) for index, item in enumerate(items))

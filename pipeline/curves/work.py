@@ -24,6 +24,7 @@ import torch
 from torch import Tensor
 
 from ..attribution.methods import Method
+from ..attribution.methods.captum import Captum
 from ..attribution.methods.stored_heatmaps import StoredHeatmaps
 from ..attribution.metrics.direction import get_declared_directions
 from ..core.storage import RowKind
@@ -46,6 +47,7 @@ from ..inference.masking.token_drop import TokenDrop
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, View, build_blank_view
 from ..inference.players.png import decode_regions, encode_regions
+from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from .dry_run import run_dry_run
@@ -83,6 +85,7 @@ class CurvesWork(Explainer, Work):
     """
 
     kind: ClassVar[RowKind] = CURVES
+    adapts_to_load: ClassVar[bool] = True
     has_large_steps: ClassVar[bool] = True
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
@@ -386,6 +389,18 @@ class CurvesWork(Explainer, Work):
             judge=self.judge,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
+        )
+
+    @property
+    def can_share_gpu(self) -> bool:
+        """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
+        own_prefix = f"{__name__.partition('.')[0]}."
+        components = [self.players, self.prior, self.masking, self.judge, *self.methods.values()]
+        return self.answer is None and all(
+            type(component).__module__.startswith(own_prefix)
+            and not isinstance(component, Captum | SegmentAnything)
+            for component in components
+            if component is not None
         )
 
     def measure_smallest_request(self) -> tuple[int, int]:

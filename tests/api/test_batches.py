@@ -81,7 +81,7 @@ def test_missing_file_is_reported_before_any_image_is_transformed():
 
 @pytest.mark.parametrize("form", [list, iter])
 def test_images_are_read_lazily_and_released(form, tmp_path, monkeypatch):
-    monkeypatch.setitem(runner.MAX_IN_FLIGHT_BY_DEVICE, "cpu", 4)
+    monkeypatch.setattr(runner, "MAX_IN_FLIGHT_ON_CPU", 4)
     Image.fromarray(PIXELS).save(tmp_path / "x.png")
     references: list[weakref.ref] = []
     live_counts = []

@@ -20,6 +20,7 @@ OUT_OF_MEMORY_PHRASES = (
     "can't allocate memory",  # The host
     "not enough memory",  # The host, on Windows
     "failed to allocate memory",  # ONNX Runtime
+    "memoryerror",  # A failed row names the class of its exception.
 )
 """Lower-case parts of the messages with which libraries report that memory has run out."""
 
@@ -51,6 +52,14 @@ def describe_device(kind: str) -> str:
     with suppress(AttributeError, AssertionError, RuntimeError):
         return f"{kind}, {torch.get_device_module(kind).get_device_name()}"
     return kind
+
+
+def read_smallest_cuda_memory() -> int:
+    """Return the bytes of the smallest CUDA device, or 0 if there is none."""
+    with suppress(AssertionError, RuntimeError, ValueError):
+        cards = map(torch.cuda.get_device_properties, range(torch.cuda.device_count()))
+        return min(card.total_memory for card in cards)
+    return 0
 
 
 def to_device(tensor: Tensor, device: torch.device) -> Tensor:
@@ -108,12 +117,16 @@ def is_out_of_memory(error: BaseException | None) -> bool:
     """
     if error is None:
         return False
-    message = str(error).lower()
     return (
         isinstance(error, torch.OutOfMemoryError | MemoryError)
-        or any(phrase in message for phrase in OUT_OF_MEMORY_PHRASES)
+        or reports_out_of_memory(str(error))
         or is_out_of_memory(error.__cause__)
     )
+
+
+def reports_out_of_memory(message: str) -> bool:
+    """Check whether the message of an exception or of a failed row says that memory ran out."""
+    return any(phrase in message.lower() for phrase in OUT_OF_MEMORY_PHRASES)
 
 
 def _are_cards_too_old() -> bool:

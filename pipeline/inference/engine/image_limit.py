@@ -77,7 +77,7 @@ class AdaptiveImageLimit(ImageLimit):
         """Choose the limit anew from the mean size of a request and the mean cost of an image."""
         super().record_finished_image()
         counters = self._engine.counters
-        if not counters.tokens:
+        if not (counters.tokens and counters.images):
             return
         n_filling = math.ceil(self._wanted_tokens * counters.requests / counters.tokens)
         # The images in flight may have cost more already than the finished images did in all.

@@ -80,8 +80,8 @@ class ClusterConfig:
 
     address: str | None = setting(_CLUSTER_DEFAULTS["address"], REACHABLE_ADDRESS)
     actors: int | None = setting(_CLUSTER_DEFAULTS["actors"], at_least(1))
-    threads: int = setting(_CLUSTER_DEFAULTS["threads"], at_least(1))
-    gpus_per_actor: float = setting(_CLUSTER_DEFAULTS["gpus_per_actor"], GPU_AMOUNT)
+    threads: int | None = setting(_CLUSTER_DEFAULTS["threads"], at_least(1))
+    gpus_per_actor: float | None = setting(_CLUSTER_DEFAULTS["gpus_per_actor"], GPU_AMOUNT)
     cpu_actors: int = setting(_CLUSTER_DEFAULTS["cpu_actors"], at_least(0))
     nodes: int | None = setting(_CLUSTER_DEFAULTS["nodes"], at_least(1))
     node_cpus: int | None = setting(_CLUSTER_DEFAULTS["node_cpus"], at_least(1))

@@ -76,6 +76,7 @@ class PoolJob:
         rows: The number of rows that have become durable.
         failures: The number of those rows that failed, for each error message.
         ended_writers: The writers of the actors that were killed or have died.
+        closing_reports: The last report of each actor that has left the run in order.
     """
 
     run: RunDir
@@ -84,6 +85,7 @@ class PoolJob:
     rows: int = 0
     failures: Counter[str] = field(default_factory=Counter)
     ended_writers: list[str] = field(default_factory=list)
+    closing_reports: list[ActorReport] = field(default_factory=list)
 
 
 class FinalProgress(NamedTuple):
@@ -120,6 +122,18 @@ class ActorPool:
     gpu_problems: set[str] = field(default_factory=set)
     job: PoolJob = field(init=False)
 
+    def change_layout(self, layout: ActorLayout) -> None:
+        """Use another layout for the next run, and end the idle actors that do not fit it."""
+        if layout == self.layout:
+            return
+        previous_idle, self.idle, self.layout = self.idle, [], layout
+        for group in layout.groups:
+            handles = [handle for handle, old in previous_idle if old.resources == group.resources]
+            self.idle += [(handle, group) for handle in handles[: group.actors]]
+        for handle, _ in previous_idle:
+            if all(handle is not kept for kept, _ in self.idle):
+                ray.kill(handle)
+
     def add_idle_actor(self) -> None:
         """Start an actor, which loads the model in the background, and append it to `idle`.
 
@@ -150,7 +164,7 @@ class ActorPool:
             handle, group = self.idle.pop(0)
             member = PoolActor(name, handle, group, now)
             self.members[name] = member
-            self.call_actor(member, "begin", run.kind.study, self.job.settings, name)
+            self.call_actor(member, "begin", run.kind.study, self.job.settings, name, self.layout)
 
     def call_actor(self, member: PoolActor, method: str, *args: Any) -> Any:
         """Call a method of a `Worker` without waiting. The result arrives in `inbox`."""
@@ -258,6 +272,7 @@ class ActorPool:
         if closing_report is None or closing_report.commit_error is not None:
             return self.kill_member(member)
         del self.members[member.name]
+        self.job.closing_reports.append(closing_report)
         if keep_alive and not closing_report.in_flight:
             self.idle.append((member.handle, member.group))
         else:

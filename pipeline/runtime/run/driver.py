@@ -400,6 +400,8 @@ class Driver:
         """
         self.pool.record_report(member, report)
         self.schedule.record_report(member.name, report.done, time.monotonic())
+        if report.window is not None:
+            self.schedule.states[member.name].window = report.window
         if report.done:
             self._commit_errors_by_node.clear()
         if report.commit_error is not None:
@@ -469,7 +471,8 @@ class Driver:
         if self._n_consecutive_startup_deaths < self.limits.tries:
             return
         n_ready = sum(member.is_ready for member in self.pool.members.values())
-        if not n_ready:
+        # A GPU in exclusive mode admits only one of its actors, which may still be starting.
+        if not n_ready and not (self.pool.layout.divides_gpus and self.pool.members):
             raise RunError(
                 f"The workers cannot start: {end_sentence(reason)} A common cause is that the "
                 "model does not fit into memory. Fix the cause, then run the same command again."
@@ -478,7 +481,7 @@ class Driver:
         logger.warning(
             "More workers cannot start: %s Continuing with %d workers.",
             end_sentence(reason),
-            n_ready,
+            n_ready or len(self.pool.members),
         )
 
     def _record_recovered_rows(self, actor: str, rows: Collection[RowIdentity]) -> set[Image]:

@@ -8,6 +8,8 @@ between an image's requests, such as editing, factorising and encoding.
 At most `window` images are in flight, which means between the queue and their durable rows. The
 commit thread writes all rows that have arrived since its previous write as one file. A slow store
 therefore gets fewer requests, and no backlog builds up.
+
+An image that runs out of memory beside other images is computed again, with fewer in flight.
 """
 
 import logging
@@ -25,8 +27,10 @@ import torch
 
 from ...core.counters import Counters
 from ...core.storage import RunDir, Writer
+from ...core.system.devices import reports_out_of_memory
 from ...core.system.retry import call_with_retries
 from ...inference.engine import Engine
+from ...inference.engine.image_limit import AdaptiveImageLimit, ImageLimit
 from ...inference.engine.tasks import run_in_pool
 from ...studies.base.work import KnownRows, Row, Work
 from .schedule import ActorReport, Image, Lease
@@ -42,6 +46,8 @@ MAX_HOST_THREADS = 16
 """Each thread may hold the images of a whole class, and all threads share one interpreter."""
 IMAGES_PER_HOST_THREAD = 8
 """This bounds the images that are being decoded or committed while the engine is full."""
+MAX_GROUPING_S = 0.5
+"""Finished images wait this long for more, because a file costs as much as a cheap image."""
 
 
 class ImagePipeline:
@@ -58,9 +64,13 @@ class ImagePipeline:
         deadline_s: The time limit of one image. Images past half of it are reported as slow.
         on_fatal_error: Called with an exception that has ended the engine thread.
         cores: The number of CPU cores that this worker may use.
+        max_images: If it is given, the number of images in the engine follows their requests, up
+            to this limit.
+        gpu: The name of the worker's GPU in its reports.
 
     Attributes:
-        window: The largest number of images in flight.
+        window: The largest number of images in flight. It grows only with a report, so that the
+            driver knows which images a crash may be due to.
     """
 
     def __init__(
@@ -74,6 +84,8 @@ class ImagePipeline:
         deadline_s: float,
         on_fatal_error: Callable[[BaseException], None],
         cores: int = 1,
+        max_images: int | None = None,
+        gpu: str = "",
     ):
         host_threads = max(MIN_HOST_THREADS, min(MAX_HOST_THREADS, cores))
         if work.has_heavy_host_steps and images_in_engine > 1:
@@ -81,12 +93,15 @@ class ImagePipeline:
         self.work = work
         self.engine = engine
         self.writer = writer
-        self.images_in_engine = images_in_engine
+        self.limit = ImageLimit(images_in_engine)
+        if max_images is not None:
+            self.limit = AdaptiveImageLimit(engine, images_in_engine, max_images)
         self.threads = threads
         self.deadline_s = deadline_s
         self.on_fatal_error = on_fatal_error
-        images_outside_engine = min(IMAGES_PER_HOST_THREAD * host_threads, images_in_engine // 2)
-        self.window = images_in_engine + max(2, images_outside_engine)
+        self._gpu = gpu
+        self._host_threads = host_threads
+        self.window = self._count_wanted_window()
 
         # The stages of the pipeline. None in a `SimpleQueue` ends the thread that reads it.
         self._queue: deque[Lease] = deque()
@@ -165,9 +180,18 @@ class ImagePipeline:
             self.writer.close()
         return self.wait_for_report()
 
+    def _count_images_outside_engine(self) -> int:
+        """Return how many images may be decoded or committed while the engine is full."""
+        return max(2, min(IMAGES_PER_HOST_THREAD * self._host_threads, self.limit.n_images // 2))
+
+    def _count_wanted_window(self) -> int:
+        return self.limit.n_images + self._count_images_outside_engine()
+
     def _is_report_due(self, low_watermark: int) -> bool:
         """Return whether a report should be sent without waiting for its timeout."""
         if self._is_closed or self._commit_error is not None:
+            return True
+        if self._count_wanted_window() >= 2 * self.window:
             return True
         return bool(self._done) and len(self._queue) + len(self._in_flight_since) <= low_watermark
 
@@ -177,6 +201,7 @@ class ImagePipeline:
         since = self._in_flight_since
         oldest = min(since, key=since.__getitem__, default=None)
         used_s = self._measure_used_seconds(now)
+        self.window = self._count_wanted_window()
         report = ActorReport(
             done=self._done,
             rows=self._n_durable_rows,
@@ -189,6 +214,8 @@ class ImagePipeline:
             seconds=now - self._started_at,
             sealed=self.writer.last_claim,
             commit_error=self._commit_error,
+            window=max(self.window, len(since)),
+            gpu=self._gpu,
         )
         self._done = []
         self._n_durable_rows = 0
@@ -207,18 +234,19 @@ class ImagePipeline:
     def _decode(self, lease: Lease) -> None:
         """Read an image and pass its task to the engine. An unreadable image gets failed rows."""
         image, ref, missing_rows, _ = lease
+        n_allowed = self.limit.n_images
         try:
             stored_orders = read_stored_orders(self.work, lease) if lease.orders else {}
             prepared = self.work.prepare_image(ref, missing_rows, stored_orders)
         except Exception as error:
             failed_rows = self.work.build_failed_rows(ref.shard, ref.key, missing_rows, error)
-            self._rows.put((image, failed_rows))
+            self._queue_rows(lease, n_allowed, failed_rows)
         else:
             self._shared_wait_s_at_decode[image] = self._shared_wait_s
             task = self.work.compute_rows(prepared, missing_rows, stored_orders)
             if self.work.has_heavy_host_steps:
                 task = run_in_pool(task, self._submit_host_step)
-            self._tasks.put((image, task))
+            self._tasks.put((lease, task))
 
     def _submit_host_step(self, resume: Callable[[Any], Any], reply: Any) -> Future:
         """Resume a task on a host thread. Once the pipeline is closed, end it without rows."""
@@ -251,18 +279,30 @@ class ImagePipeline:
         """
         engine = self.engine
         while not engine.in_flight or (
-            engine.in_flight < self.images_in_engine and not self._tasks.empty()
+            engine.in_flight < self.limit.n_images and not self._tasks.empty()
         ):
             item = self._tasks.get()
             if item is None:
                 return False
-            image, task = item
-            engine.add(task, partial(self._queue_rows, image))
+            lease, task = item
+            engine.add(task, partial(self._queue_rows, lease, self.limit.n_images))
         return True
 
-    def _queue_rows(self, image: Image, rows: Sequence[Row]) -> None:
-        """Pass the rows of a finished image to the commit thread."""
-        self._rows.put((image, rows))
+    def _queue_rows(self, lease: Lease, n_allowed: int, rows: Sequence[Row]) -> None:
+        """Pass the rows of an image to the commit thread, or start it again if memory ran out.
+
+        `n_allowed` is the number of images that could be in the engine when this image started.
+        """
+        errors = (str(row["error"]) for row in rows if row["status"] != "ok")
+        with self._changed:
+            if n_allowed > 1 and any(map(reports_out_of_memory, errors)):
+                self.limit.record_out_of_memory(n_allowed)
+                self._in_flight_since[lease.image] = time.monotonic()
+                if not self._is_closed:
+                    self._host_pool.submit(self._decode, lease)
+                return
+            self.limit.record_finished_image()
+        self._rows.put((lease.image, rows))
 
     def _run_committer(self) -> None:
         """Stage rows as they arrive and seal them periodically. An error of the store ends this.
@@ -301,11 +341,14 @@ class ImagePipeline:
         rows: list[Row] = []
         try:
             item = self._rows.get(timeout=timeout_s)
+            deadline = time.monotonic() + MAX_GROUPING_S
             while item is not None:
                 image, image_rows = item
                 images.append(image)
                 rows += image_rows
-                item = self._rows.get_nowait()
+                n_wanted = min(self._count_images_outside_engine() // 2, len(self._in_flight_since))
+                wait_s = deadline - time.monotonic() if len(images) < n_wanted else 0.0
+                item = self._rows.get(timeout=max(0.0, wait_s))
         except queue.Empty:
             return images, rows, False
         return images, rows, True

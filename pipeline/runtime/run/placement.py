@@ -11,18 +11,15 @@ import ray
 from ...core.system.allocation import read_memory_limit
 from ...errors import UsageError
 from .embedded_ray import PREPARED_RESOURCE
-from .settings import ClusterSettings
+from .settings import DEFAULT_THREADS, ClusterSettings
+from .workload import ASSUMED_GPU_BYTES, MIN_WORKER_BYTES, Resources, Workload
 
 logger = logging.getLogger(__name__)
 
-Resources = Mapping[str, float]
-"""Ray's resources of a node or a cluster, such as `{"CPU": 8.0, "GPU": 1.0}`."""
 RESOURCE_NAMES = {"num_cpus": "CPU", "num_gpus": "GPU"}
 """The resource that each of Ray's actor options reserves."""
 RESOURCE_STEPS = 1e4
 """The number of steps into which Ray divides one CPU or GPU."""
-MIN_WORKER_BYTES = 2**30
-"""The memory to allow for a worker with PyTorch and a small model."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,12 +49,14 @@ class ActorLayout:
         threads: The number of PyTorch threads in each actor.
         gpu_name: The kind and name of the GPUs, if they are on this machine.
         gpu_problem: The reason why GPUs are not used, if PyTorch or the model cannot use them.
+        divides_gpus: Whether the actors share GPUs although no setting has asked for that.
     """
 
     groups: tuple[ActorGroup, ...]
     threads: int
     gpu_name: str = ""
     gpu_problem: str = ""
+    divides_gpus: bool = False
 
     def describe(self) -> str:
         """Return the line that tells the user on which devices the run computes."""
@@ -80,6 +79,7 @@ def plan_actor_layout(
     nodes: Sequence[Resources] = (),
     *,
     model: Mapping[str, Any] | None = None,
+    workload: Workload | None = None,
 ) -> ActorLayout:
     """Give each actor a GPU or a fraction of a GPU if the cluster has any, and otherwise CPU cores.
 
@@ -94,6 +94,8 @@ def plan_actor_layout(
             cluster that this process has joined.
         nodes: The resources of each node. By default, `total` is treated as a single node.
         model: The settings of the model, if they are known.
+        workload: The size of the run. It chooses `threads` and `gpus_per_actor` where they are
+            null, unless the settings give a number of actors.
 
     Returns:
         The actors to start.
@@ -105,24 +107,38 @@ def plan_actor_layout(
         total = ray.cluster_resources()
         nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
     nodes = nodes or [total]
+    if cluster["address"] is None and (memory_limit := read_memory_limit()) is not None:
+        # Ray knows the limit of a container, but not that of a job scheduler.
+        nodes = [
+            {**node, "memory": min(node.get("memory", math.inf), memory_limit)} for node in nodes
+        ]
     if intended_nodes := list_intended_nodes(cluster, nodes):
         nodes, total = intended_nodes, sum_resources(intended_nodes)
-        cluster = {**cluster, "threads": min(cluster["threads"], int(nodes[0]["CPU"]))}
-    if not (total.get("GPU", 0.0) and cluster["gpus_per_actor"]):
-        return _plan_without_gpus(cluster, total, nodes)
+        if (cluster["threads"] or DEFAULT_THREADS) > nodes[0]["CPU"]:
+            cluster = {**cluster, "threads": int(nodes[0]["CPU"])}
+    if cluster["actors"] or cluster["cpu_actors"]:
+        workload = None
+    if not total.get("GPU", 0.0) or cluster["gpus_per_actor"] == 0:
+        return _plan_without_gpus(cluster, total, nodes, workload)
     if model and str(model.get("_target_")).endswith(".OnnxFile"):
-        layout = _plan_without_gpus(cluster, total, nodes)
+        layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem="An ONNX file runs only on CPUs, so no GPU is reserved.")
     if cluster["address"] is not None or PREPARED_RESOURCE not in total:  # It is not embedded.
-        return _plan_with_gpus(cluster, total, nodes)
+        return _plan_with_gpus(cluster, total, nodes, workload, ASSUMED_GPU_BYTES)
     # Ray counts GPUs without asking PyTorch, which is imported only now because that is slow.
-    from ...core.system.devices import choose_device, describe_device, describe_missing_gpu
+    from ...core.system.devices import (
+        choose_device,
+        describe_device,
+        describe_missing_gpu,
+        read_smallest_cuda_memory,
+    )
 
     device = choose_device()
     if device == "cpu":
-        layout = _plan_without_gpus(cluster, total, nodes)
+        layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem=describe_missing_gpu())
-    return replace(_plan_with_gpus(cluster, total, nodes), gpu_name=describe_device(device))
+    layout = _plan_with_gpus(cluster, total, nodes, workload, read_smallest_cuda_memory())
+    return replace(layout, gpu_name=describe_device(device))
 
 
 def list_intended_nodes(cluster: ClusterSettings, present: Sequence[Resources]) -> list[Resources]:
@@ -135,11 +151,14 @@ def list_intended_nodes(cluster: ClusterSettings, present: Sequence[Resources]) 
         return []
     largest_gpus, largest_cpus = max(map(_get_size, present), default=(0.0, 0.0))
     node = {
-        "CPU": cpus or largest_cpus or cluster["threads"],  # A head may offer no core.
+        # A head may offer no core.
+        "CPU": cpus or largest_cpus or cluster["threads"] or DEFAULT_THREADS,
         "GPU": largest_gpus if gpus is None else gpus,
     }
+    # A present node of that size also tells the memory.
+    node = next((other for other in present if _get_size(other) == _get_size(node)), node)
     intended: list[Resources] = [node] * (n_nodes or 1)
-    resource = "GPU" if node["GPU"] and cluster["gpus_per_actor"] != 0 else "CPU"
+    resource = "GPU" if node.get("GPU") and cluster["gpus_per_actor"] != 0 else "CPU"
     return intended if sum_resources(intended)[resource] >= sum_resources(present)[resource] else []
 
 
@@ -154,16 +173,23 @@ def _get_size(node: Resources) -> tuple[float, float]:
 
 
 def _plan_with_gpus(
-    cluster: ClusterSettings, total: Resources, nodes: Sequence[Resources]
+    cluster: ClusterSettings,
+    total: Resources,
+    nodes: Sequence[Resources],
+    workload: Workload | None,
+    gpu_bytes: int,
 ) -> ActorLayout:
     """Plan the GPU actors, and the `cluster.cpu_actors` that work beside them.
 
     With an embedded Ray, the number of GPU actors is limited to what fits, and `UsageError` is
     raised if a single actor is too large for the machine.
     """
-    threads = cluster["threads"]
+    n_sharing = 1
+    if workload and cluster["gpus_per_actor"] is None:
+        n_sharing = workload.count_workers_per_gpu(nodes, gpu_bytes)
+    gpus_per_actor = cluster["gpus_per_actor"] or _round_down(1 / n_sharing)
+    threads = cluster["threads"] or (1 if n_sharing > 1 else DEFAULT_THREADS)
     n_cpu_actors = cluster["cpu_actors"]
-    gpus_per_actor = cluster["gpus_per_actor"]
     cpu_actor_fraction = n_cpu_actors * threads / max(total.get("CPU", 1.0), 1.0)
     n_slots, cores = _count_gpu_slots(gpus_per_actor, nodes, max(0.0, 1 - cpu_actor_fraction))
     n_actors = cluster["actors"] or n_slots or 1
@@ -177,19 +203,27 @@ def _plan_with_gpus(
         groups.append(ActorGroup(actors=n_cpu_actors, resources={"num_cpus": float(threads)}))
     for group in groups:
         _check_one_actor_fits(group, total, cluster)
-    return ActorLayout(groups=tuple(groups), threads=threads)
+    return ActorLayout(groups=tuple(groups), threads=threads, divides_gpus=n_sharing > 1)
 
 
 def _plan_without_gpus(
-    cluster: ClusterSettings, total: Resources, nodes: Sequence[Resources]
+    cluster: ClusterSettings,
+    total: Resources,
+    nodes: Sequence[Resources],
+    workload: Workload | None,
 ) -> ActorLayout:
     """Plan CPU actors. If the requested actors do not fit, each gets fewer cores and threads."""
-    n_slots = sum(int(node.get("CPU", 0.0)) // cluster["threads"] for node in nodes)
+    is_large = workload is not None and workload.suits_one_worker_per_core(nodes)
+    threads = cluster["threads"] or (1 if is_large else DEFAULT_THREADS)
+    n_slots = sum(int(node.get("CPU", 0.0)) // threads for node in nodes)
     if cluster["address"] is None and (memory_limit := read_memory_limit()) is not None:
         n_slots = min(n_slots, memory_limit // MIN_WORKER_BYTES - 1)  # The driver needs as much.
     n_actors = cluster["actors"] or cluster["cpu_actors"] or max(1, n_slots)
     cores_per_actor = _round_down(total.get("CPU", 1.0) / n_actors)
-    threads = max(1, min(cluster["threads"], int(cores_per_actor)))
+    threads = max(1, min(threads, int(cores_per_actor)))
+    if cluster["address"] is None and not (cluster["threads"] or cluster["actors"]):
+        # The first actor starts before the workload is known, and has to fit either layout.
+        cores_per_actor = min(cores_per_actor, 1)
     group = ActorGroup(actors=n_actors, resources={"num_cpus": min(threads, cores_per_actor)})
     return ActorLayout(groups=(group,), threads=threads)
 

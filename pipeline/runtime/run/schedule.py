@@ -86,6 +86,8 @@ class ActorReport:
         seconds: The wall time since the worker became ready.
         sealed: The number of the writer's last claim. Rows of later claims are not reported yet.
         commit_error: The error with which the store refused rows, if any.
+        window: The number of images that can be in flight until the next report, if it is known.
+        gpu: A name of the worker's GPU that is unique in the cluster, or "" on a CPU.
     """
 
     done: list[Image]
@@ -99,6 +101,8 @@ class ActorReport:
     seconds: float
     sealed: int = 0
     commit_error: Exception | None = None
+    window: int | None = None
+    gpu: str = ""
 
 
 @dataclass
@@ -382,7 +386,9 @@ class Schedule:
         n_unmeasured = len(self.states) - n_measured + self.starting_actors
         mean_speed = self._total_speed / n_measured if n_measured else 1.0
         fraction = (state.speed or mean_speed) / (self._total_speed + mean_speed * n_unmeasured)
-        return max(1, min(level, math.ceil(self.waiting * fraction)))
+        # Only the queue shrinks early. A window that did so would leave the last batches small.
+        n_in_flight = min(state.window, int((self.waiting + self._total_held) * fraction))
+        return max(1, n_in_flight, min(level, math.ceil(self.waiting * fraction)))
 
     def _take_waiting(self, max_images: int) -> list[Span]:
         """Remove and return up to `max_images` images from the front of the queue."""

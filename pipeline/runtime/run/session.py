@@ -457,6 +457,9 @@ class RunSession(ExitStack):
         """
         from ...inference.engine.memory import release_freed_memory
         from .driver import Driver
+        from .gpu_usage import describe_gpu_usage
+        from .placement import plan_actor_layout
+        from .workload import describe_workload
 
         started_at = time.monotonic()
         if self.on_worklist:
@@ -469,6 +472,9 @@ class RunSession(ExitStack):
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
+        if workload := describe_workload(worklist, self.images):
+            cluster, model = pool.settings["cluster"], pool.settings["model"]
+            pool.change_layout(plan_actor_layout(cluster, model=model, workload=workload))
         self._display.open_progress(run.options.out, self.study, pool.layout.describe())
 
         stop = early_stopping or self.stop
@@ -485,6 +491,7 @@ class RunSession(ExitStack):
             run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
         )
         driver.evaluate()
+        usage = describe_gpu_usage(pool.job.closing_reports, run.settings["engine"]["precision"])
 
         error = None
         if not driver.is_finished:
@@ -500,6 +507,7 @@ class RunSession(ExitStack):
             computed_rows=pool.job.rows,
             counters=pool.job.counters,
             seconds=time.monotonic() - started_at,
+            remarks=[usage] if usage else [],
             error=error,
         )
 

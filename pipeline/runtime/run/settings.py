@@ -2,6 +2,9 @@
 
 from typing import TypedDict
 
+DEFAULT_THREADS = 2
+"""The threads of a worker if neither `cluster.threads` nor the size of the run chooses them."""
+
 
 class ClusterSettings(TypedDict):
     """The `cluster` settings after validation. `conf/cluster/local.yaml` explains each of them.
@@ -11,8 +14,8 @@ class ClusterSettings(TypedDict):
 
     address: str | None
     actors: int | None
-    threads: int
-    gpus_per_actor: float
+    threads: int | None
+    gpus_per_actor: float | None
     cpu_actors: int
     nodes: int | None
     node_cpus: int | None

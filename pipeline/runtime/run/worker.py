@@ -19,8 +19,12 @@ from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
+from .placement import ActorLayout
 from .schedule import ActorReport, Image, Lease
 from .settings import ClusterSettings
+
+TENSOR_MEMORY_FRACTION = 0.75
+"""The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
 
 
 @dataclass(frozen=True)
@@ -72,13 +76,11 @@ class Worker:
         torch.set_num_threads(threads)
         self._lifetime = ExitStack()  # It ends with this process, which serves one command.
         self._lifetime.enter_context(share_listings())
-        self.threads = threads
-        self.cores = threads if device == "cpu" else _count_cores_beside_gpu()
         self.model = load_configured_model(settings, device).with_packed_convolutions()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
 
     async def begin(
-        self, study: str, settings: Mapping[str, Any], writer_name: str
+        self, study: str, settings: Mapping[str, Any], writer_name: str, layout: ActorLayout
     ) -> tuple[int, str, str, str, int | None]:
         """Prepare for the images of a run. The driver makes no other call until this returns.
 
@@ -86,6 +88,7 @@ class Worker:
             study: The name of the study, such as `evaluate`.
             settings: The complete settings of the run.
             writer_name: The registered writer under whose name this worker stages its rows.
+            layout: The workers of this run.
 
         Returns:
             The number of images that can be in flight here, the ID of this Ray node, the name of
@@ -93,38 +96,49 @@ class Worker:
             the number of workers for which this host has memory, or None for any number.
         """
         from ...core.system.allocation import measure_free_memory
+        from ...inference.engine.image_limit import count_fitting_images
         from ...inference.engine.memory import release_freed_memory
         from ...studies.base import registry
         from ...studies.base.work import build_provenance
         from .image_pipeline import ImagePipeline
 
         options = read_options(_WorkerOptions, settings)
+        on_cpu = self.model.device.type == "cpu"
+        node_share, node_cores = _measure_node_share("CPU" if on_cpu else "GPU")
+        gpu_share = min(1, ray.get_runtime_context().get_assigned_resources().get("GPU", 1))
+        if layout.divides_gpus and self.model.device.type == "cuda":
+            _limit_gpu_memory(gpu_share)
         work = registry.build_work(study, settings, model=self.model)
         self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
         if self.model.fast_copy is not None:
             self.model.fast_copy.load()
-        if self.model.device.type != "cpu":  # The driver has run the same check on a CPU.
+        if not on_cpu:  # The driver has run the same check on a CPU.
             work.check_settings()
         writer = Writer(
             RunDir(options.out, work.kind), writer_name, build_provenance(settings, work)
         )
         images_in_engine = options.engine.images_in_flight
+        max_images = None
         if not images_in_engine:
             images_in_engine = self.engine.choose_images_in_flight(*work.measure_smallest_request())
+            if work.adapts_to_load:
+                max_images = count_fitting_images(self.model, node_share, gpu_share)
+        node = ray.get_runtime_context().get_node_id()
         self.pipeline = ImagePipeline(
             work,
             self.engine,
             writer,
             images_in_engine=images_in_engine,
-            threads=self.threads,
+            threads=layout.threads,
             deadline_s=options.cluster["image_deadline_s"],
             on_fatal_error=_exit_process,
-            cores=self.cores,
+            cores=layout.threads if on_cpu else int(node_share * node_cores),
+            max_images=max_images,
+            gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
         )
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
         gc.collect()
         release_freed_memory()
-        node = ray.get_runtime_context().get_node_id()
         n_bytes = work.estimate_worker_bytes()
         max_workers = max(1, measure_free_memory() // n_bytes) if n_bytes else None
         return self.pipeline.window, node, socket.gethostname(), self.gpu_problem, max_workers
@@ -166,12 +180,19 @@ class Worker:
         return report
 
 
-def _count_cores_beside_gpu() -> int:
-    """Return the same share of this node's cores as this worker has of the node's GPUs."""
+def _measure_node_share(resource: str) -> tuple[float, float]:
+    """Return this worker's share of its node's `CPU` or `GPU`, and the cores of that node."""
     context = ray.get_runtime_context()
     node = next(node for node in ray.nodes() if node["NodeID"] == context.get_node_id())
-    gpu_share = context.get_assigned_resources()["GPU"] / node["Resources"]["GPU"]
-    return int(gpu_share * node["Resources"].get("CPU", 0))
+    share = context.get_assigned_resources().get(resource, 1) / node["Resources"].get(resource, 1)
+    return share, node["Resources"].get("CPU", 0)
+
+
+def _limit_gpu_memory(gpu_share: float) -> None:
+    """Keep this worker's batches from taking the memory of the other workers of its GPU."""
+    import torch
+
+    torch.cuda.set_per_process_memory_fraction(TENSOR_MEMORY_FRACTION * gpu_share)
 
 
 def _enter_working_directory(directory: str, out: str) -> None:

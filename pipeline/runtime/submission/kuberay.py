@@ -83,7 +83,7 @@ class KubeRay:
         cluster = get_cluster_settings(settings)
         if cluster is None:
             return []
-        if 0 < self.gpus < cluster["gpus_per_actor"]:
+        if 0 < self.gpus < (cluster["gpus_per_actor"] or 0):
             raise UsageError(
                 f"cluster.gpus_per_actor={cluster['gpus_per_actor']:g}: A worker cannot span "
                 f"several pods. Lower this setting, or raise submit.gpus={self.gpus}."

@@ -63,7 +63,7 @@ class RayJobs:
         growth = {}
         if self.growing and self.gpus:
             least_gpus = max(
-                1, cluster["gpus_per_actor"], self.gpus / (cluster["nodes"] or math.inf)
+                1, cluster["gpus_per_actor"] or 1, self.gpus / (cluster["nodes"] or math.inf)
             )
             node_gpus = cluster["node_gpus"] or math.ceil(least_gpus)
             growth = {"nodes": math.ceil(self.gpus / node_gpus), "node_gpus": node_gpus}

@@ -24,6 +24,7 @@ from ...core.compat.old_members import serve_old_members
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import RunError, UsageError
 from ..run.progress_marker import PROGRESS_MARKER_VARIABLE
+from ..run.settings import DEFAULT_THREADS
 from .backend import Job, Log, State, get_cluster_settings
 from .job_folder import SubmissionFolder
 from .programs import run_command
@@ -238,7 +239,7 @@ class Slurm:
             if value is not None
         ]
         cluster = get_cluster_settings(job.settings) or {}
-        extra_cores = cluster.get("cpu_actors", 0) * cluster.get("threads", 1)
+        extra_cores = cluster.get("cpu_actors", 0) * (cluster.get("threads") or DEFAULT_THREADS)
         resources = choose_resources(split_options(self.options), self.gpus, extra_cores)
         return ["--requeue", *resources, *directives, *self.options]
 

@@ -62,6 +62,8 @@ class Work:
         kind: The schema and location of the rows that this work produces.
         version: A part of the fingerprint in `from_settings`. Increase it when the results change.
         source_kind: The kind of the stored rows that this work reuses. None means `kind`.
+        adapts_to_load: Whether the numbers of workers and of images in flight may grow with the
+            run. An image in flight must then need only a few times the memory of its pixels.
         has_large_steps: Whether the steps of its searches have dozens of candidates, which then
             share most of their fp32 arithmetic in a CNN.
         has_heavy_host_steps: Whether `compute_rows` edits or encodes images between its requests.
@@ -85,6 +87,7 @@ class Work:
     kind: ClassVar[RowKind]
     version: ClassVar[int] = 1
     source_kind: ClassVar[RowKind | None] = None
+    adapts_to_load: ClassVar[bool] = False
     has_large_steps: ClassVar[bool] = False
     has_heavy_host_steps: ClassVar[bool] = False
     added_column: ClassVar[str | None] = None
@@ -192,6 +195,11 @@ class Work:
         A host gives images only to as many of its workers as its free memory allows.
         """
         return 0
+
+    @property
+    def can_share_gpu(self) -> bool:
+        """Whether the engine can split all work on a GPU until it fits a part of the memory."""
+        return False
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Measure the smallest request that an image sends to the engine. It may run the model.
