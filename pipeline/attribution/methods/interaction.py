@@ -79,6 +79,8 @@ class SinglePlayerValues:
 
     def _store(self, coalitions_CN: np.ndarray, outputs: Outputs) -> None:
         """Keep the values of those coalitions that show or hide exactly one player."""
+        if len(coalitions_CN) == 1 and 1 < np.count_nonzero(coalitions_CN) < self._n_players - 1:
+            return  # This is the usual request of a cheap search.
         sizes = coalitions_CN.sum(1).tolist()
         for objective, size in (("insertion", 1), ("deletion", self._n_players - 1)):
             if size in sizes:

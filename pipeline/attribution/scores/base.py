@@ -70,7 +70,8 @@ class SetValues:
     @property
     def rows(self) -> list["SetValues"]:
         """A `SetValues` of length 1 for each set. Each is a view of this object's tensors."""
-        return [self[row : row + 1] for row in range(len(self))]
+        n_sets = len(self.score_C)
+        return [self] if n_sets == 1 else [self[row : row + 1] for row in range(n_sets)]
 
     @classmethod
     def cat(cls, parts: Sequence["SetValues"]) -> "SetValues":

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 import numpy as np
+import torch
 from torch import Tensor
 
 from ...core.components.limits import Component, one_of, setting
@@ -68,7 +69,8 @@ class TargetValue:
     def __call__(self, picked_CN: Tensor) -> Generator[Query, Any, SetValues]:
         """Return the score of each set, at the cost of one forward pass per set."""
         shows_picked = self._score.visible == "picked"
-        outputs: Outputs = yield Coalitions(picked_CN if shows_picked else ~picked_CN)
+        visible_CN = picked_CN if shows_picked else torch.from_numpy(~picked_CN.numpy())
+        outputs: Outputs = yield Coalitions(visible_CN)
         prediction_C, target = outputs.read_CR[:, -2], outputs.classes[0]
         reached_C = prediction_C == target if self._score.sign > 0 else prediction_C != target
         if self._has_no_goal:

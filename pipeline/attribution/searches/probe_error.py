@@ -1,5 +1,6 @@
 """Track how wrong a probe is about each player, with a Kalman filter."""
 
+from functools import lru_cache
 from statistics import fmean
 
 import numpy as np
@@ -26,8 +27,7 @@ class ProbeErrorFilter:
     def __init__(self, n_players: int):
         self.mean_N = np.zeros(n_players)
         self._covariance_NN = np.zeros((n_players, n_players))
-        self._step_correlation_NN = np.full((n_players, n_players), SHARED_VARIANCE_FRACTION)
-        np.fill_diagonal(self._step_correlation_NN, 1)
+        self._step_correlation_NN = _build_step_correlation(n_players)
         self._step_variance: float | None = None
         self._squared_z_scores: list[float] = []
 
@@ -57,16 +57,27 @@ class ProbeErrorFilter:
 
     def observe(self, players: np.ndarray, errors_C: np.ndarray) -> None:
         """Update the estimate with observed errors: exact values minus the probe's estimates."""
-        mean_N, covariance_NN = self.mean_N, self._covariance_NN
-        for player, error in zip(players.tolist(), errors_C.tolist(), strict=True):
-            row_N, column_N = covariance_NN[player], covariance_NN[:, player]
-            residual = error - mean_N.item(player)
-            variance = row_N.item(player)
-            if variance > 1e-12:
-                self._squared_z_scores.append(residual * residual / variance)
-                kalman_gain_N = column_N / variance
-                mean_N += kalman_gain_N * residual
-                covariance_NN -= kalman_gain_N[:, None].dot(row_N[None])
-            mean_N[player] = error
-            row_N.fill(0)
-            column_N.fill(0)
+        for player, error in zip(players, errors_C, strict=True):
+            self.observe_player(player, error)
+
+    def observe_player(self, player: int, error: float) -> None:
+        """Update the estimate with the observed error of one player."""
+        row_N, column_N = self._covariance_NN[player], self._covariance_NN[:, player]
+        residual = error - self.mean_N.item(player)
+        variance = row_N.item(player)
+        if variance > 1e-12:
+            self._squared_z_scores.append(residual * residual / variance)
+            kalman_gain_N = column_N / variance
+            self.mean_N += kalman_gain_N * residual
+            self._covariance_NN -= kalman_gain_N[:, None].dot(row_N[None])
+        self.mean_N[player] = error
+        row_N.fill(0)
+        column_N.fill(0)
+
+
+@lru_cache(maxsize=16)
+def _build_step_correlation(n_players: int) -> np.ndarray:
+    """Return the correlations (N, N) of the errors' changes. All filters share this array."""
+    correlation_NN = np.full((n_players, n_players), SHARED_VARIANCE_FRACTION)
+    np.fill_diagonal(correlation_NN, 1)
+    return correlation_NN

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 import numpy as np
-import torch
+from scipy.special import erf
 
 from ...core.components.limits import Component, at_least, inside, setting
 from ...inference.game import Game, Outputs, Query
@@ -14,7 +14,7 @@ from ...inference.players import build_prefix_coalitions
 from ..scores import SetFunction, SetValues, get_curve_slope
 from ..scores.curve import compute_sigmoid
 from .base import SearchResult, Stop
-from .candidates import argmax_with_ties, build_candidate_sets
+from .candidates import argmax_with_ties, argsort_descending, build_candidate_sets
 from .probe_error import ProbeErrorFilter
 from .probes import Probe
 from .probes.stale import Stale
@@ -127,33 +127,33 @@ class Screened(Component, place="search"):
         if all(map(self.probe.verifies_all, range(step + 1))):
             # All later estimates build on the first steps, so a fast copy's errors would persist.
             set_function = get_exact_function(set_function)
-        unverified_C = np.ones(len(candidates), dtype=bool)
-        chunks: list[np.ndarray] = []
-        chunk_values: list[SetValues] = []
-        best: SetValues | None = None
-        while (n_allowed := max_verified - sum(map(len, chunks))) > 0:
+        errors = filters[0]
+        estimate_N = np.zeros(len(walk.picked_N))
+        estimate_N[candidates] = estimate_C
+        unverified_N = ~walk.picked_N
+        verified: dict[int, SetValues] = {}
+        best_score, slope = -math.inf, 1.0
+        while (n_allowed := max_verified - len(verified)) > 0:
+            (unverified,) = unverified_N.nonzero()
             # The priority is the expected value at first, and then the expected improvement.
-            priority_C = estimate_C + filters[0].mean_N[candidates]
-            if chunk_values:
-                best = _find_better_set(best, chunk_values[-1])
-                std_C = filters[0].get_std(candidates)
-                priority_C = compute_expected_improvement(priority_C, std_C, float(best.score_C[0]))
-                expected_loss = get_curve_slope(set_function, best) * priority_C[unverified_C].sum()
-                if expected_loss <= self.risk:
+            priority_C = (estimate_N + errors.mean_N)[unverified]
+            if verified:
+                std_C = errors.get_std(unverified)
+                priority_C = compute_expected_improvement(priority_C, std_C, best_score)
+                if slope * sum(priority_C.tolist()) <= self.risk:
                     break
-            ranked = np.where(unverified_C, -priority_C, np.inf).argsort(kind="stable")
-            chunk = ranked[: min(chunk_size, n_allowed)]
-            chunk.sort()
-            players = candidates[chunk]
+            players = _select_highest(unverified, priority_C, min(chunk_size, n_allowed))
             values = yield from set_function(build_candidate_sets(walk.picked_N, players))
-            errors_C = values.score_C - estimate_C[chunk]
-            for error_filter in filters:
-                error_filter.observe(players, errors_C)
-            unverified_C[chunk] = False
-            chunks.append(players)
-            chunk_values.append(values)
-        budget.spend(sum(map(len, chunks)), n_picked=1)
-        return _take_best(walk, chunks, chunk_values, set_function.tie)
+            for player, point in zip(players.tolist(), values.rows, strict=True):
+                score = point.score_C.item()
+                for error_filter in filters:
+                    error_filter.observe_player(player, score - estimate_N.item(player))
+                if score > best_score:
+                    best_score, slope = score, get_curve_slope(set_function, point)
+                unverified_N[player] = False
+                verified[player] = point
+        budget.spend(len(verified), n_picked=1)
+        return _take_best(walk, verified, set_function.tie)
 
     def _take_while_saturated(
         self, walk: Walk, set_function: SetFunction, expected_C: np.ndarray, budget: "SetBudget"
@@ -199,28 +199,21 @@ def _get_first_probability(outputs: Outputs) -> float:
     return compute_sigmoid(outputs.value_array_C.item(0))
 
 
-def _find_better_set(best: SetValues | None, values: SetValues) -> SetValues:
-    """Return the row of `values` with the highest value, unless `best` is at least as high."""
-    row = int(values.score_C.argmax())
-    if best is None or values.score_C[row] > best.score_C[0]:
-        return values[row : row + 1]
-    return best
+def _select_highest(players: np.ndarray, priority_C: np.ndarray, count: int) -> np.ndarray:
+    """Return the players with the highest priorities in their given order. The first wins a tie."""
+    if count == 1:
+        index = int(priority_C.argmax())
+        return players[index : index + 1]
+    return players[np.sort(argsort_descending(priority_C)[:count])]
 
 
-def _take_best(
-    walk: Walk, chunks: list[np.ndarray], chunk_values: list[SetValues], tie: float
-) -> SetValues:
+def _take_best(walk: Walk, verified: dict[int, SetValues], tie: float) -> SetValues:
     """Append the player with the highest value, and return that value. The lowest index wins."""
-    verified = sorted(
-        (player, row, values)
-        for players, values in zip(chunks, chunk_values, strict=True)
-        for row, player in enumerate(players.tolist())
-    )
-    score_C = np.array([values.score_C[row] for _, row, values in verified])
-    player, row, values = verified[argmax_with_ties(score_C, tie)]
-    best_value = values[row : row + 1]
-    walk.take(player, best_value)
-    return best_value
+    players = sorted(verified)
+    score_C = np.concatenate([verified[player].score_C for player in players])
+    best = players[argmax_with_ties(score_C, tie)]
+    walk.take(best, verified[best])
+    return verified[best]
 
 
 class SetBudget:
@@ -243,5 +236,5 @@ def compute_expected_improvement(mean_C: np.ndarray, std_C: np.ndarray, best: fl
     std_C = np.maximum(std_C, 1e-12)
     z_C = (mean_C - best) / std_C
     density_C = np.exp(-0.5 * z_C**2) / math.sqrt(2 * math.pi)
-    cumulative_C = torch.special.ndtr(torch.from_numpy(z_C)).numpy()
+    cumulative_C = 0.5 * (1 + erf(z_C * math.sqrt(0.5)))
     return std_C * (density_C + z_C * cumulative_C)

@@ -218,7 +218,7 @@ class Engine:
         # The FLOPs of mixed rows are interpolated, so a few lengths have to be counted first.
         mixes = state.mixes_lengths and len(state.flops_by_length) == COUNTED_LENGTHS
         all_rows = range(pending.n_rows)
-        if isinstance(lengths, int | np.integer):
+        if not isinstance(lengths, np.ndarray):
             length = max(1, int(lengths))
             entry = QueuedRows(pending, all_rows, [length] * pending.n_rows)
             self._pools[state, ANY_LENGTH if mixes else length].add(entry)
