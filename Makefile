@@ -92,9 +92,8 @@ reference: setup ## write docs/reference from conf/ and the schemas
 	$(BIN)/python -m docs.reference
 	$(BIN)/python -m docs.labels
 
-benchmark: setup ## time the search against a naive implementation, and the work around the model
+benchmark: setup ## time the search against a naive implementation
 	$(BIN)/python -m benchmarks.moxi --every 28
-	$(BIN)/python -m benchmarks.host
 
 clean: ## remove runs and packed data
 	rm -rf runs data outputs multirun

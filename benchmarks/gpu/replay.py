@@ -137,7 +137,8 @@ def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task]) -> int:
         return n_planned
     # The arithmetic on a CPU says nothing about the work that a kill of a GPU's worker would lose.
     clock = (lambda: 0.0) if work.model.imitates_gpu else time.monotonic
-    max_images = image_limit.count_fitting_images(work.model)
+    free_bytes = image_limit.measure_usable_memory(work.model)
+    max_images = image_limit.count_fitting_images(work.model, free_bytes)
     limit = image_limit.AdaptiveImageLimit(engine, n_planned, max_images, clock)
     max_in_flight = 0
     for task in tasks:

@@ -32,7 +32,9 @@ from .result_arrays import ArrayBlocks, CompactRegions, compact_regions
 from .results import Explained
 
 MAX_IN_FLIGHT_ON_CPU = 16
-"""The number of images that are processed at the same time. A GPU gets as many as fit."""
+"""The number of images that are processed at the same time."""
+USABLE_GPU_BYTES = 4 * 2**30
+"""The memory on which the number for a GPU is based. The caller may need the rest."""
 MIN_IMAGES_FOR_PACKING = 2
 """Packing a CNN takes about as long as it saves on the two curves of one image."""
 PROGRESS_DELAY_S = 5
@@ -73,7 +75,7 @@ def explain_stream(
     )
     max_in_flight = MAX_IN_FLIGHT_ON_CPU
     if model.uses_gpu_batching:
-        max_in_flight = min(MAX_IMAGES_IN_FLIGHT, count_fitting_images(model))
+        max_in_flight = min(MAX_IMAGES_IN_FLIGHT, count_fitting_images(model, USABLE_GPU_BYTES))
     in_flight = min(n_images or max_in_flight, max_in_flight)
     task_builder = _TaskBuilder(explainer, answer, ArrayBlocks(in_flight))
     tasks = (task_builder.explain_item(index, *item) for index, item in enumerate(items))

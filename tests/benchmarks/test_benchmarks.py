@@ -1,7 +1,6 @@
 """The benchmarks run the same games as the jobs, and their timing helpers are fair."""
 
 import importlib
-import json
 import os
 import sys
 from unittest.mock import Mock
@@ -9,9 +8,10 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 import torch
+from PIL import Image
 
-from benchmarks import gpu, host, turns
-from pipeline.inference.engine import Engine
+from benchmarks import turns
+from benchmarks.gpu import recording, replay
 from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 
 
@@ -20,9 +20,9 @@ from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
     [
         "audit",
         "certainty",
-        "gpu",
-        "host",
+        "gpu.__main__",
         "index",
+        "large_run",
         "moxi",
         "perturbations",
         "resume",
@@ -35,18 +35,6 @@ from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 )
 def test_benchmarks_can_be_imported(name):
     assert importlib.import_module(f"benchmarks.{name}").main
-
-
-def test_null_model_evaluates_every_coalition_of_both_searches():
-    work = host.build_null_work(grid=3)
-    engine = Engine(work.model, tokens_per_batch=40)
-    rows_by_image = list(
-        engine.run([host.create_image_task(work, i) for i in range(3)], in_flight=2)
-    )
-    assert engine.counters.forwards == 3 * (2 + 2 * 9 * 10 // 2)
-    for rows in rows_by_image:
-        assert [row["status"] for row in rows] == ["ok", "ok"]
-        assert all(sorted(row["order"]) == list(range(9)) for row in rows)
 
 
 def test_benchmark_restarts_once_with_the_worker_environment(monkeypatch):
@@ -79,18 +67,21 @@ def test_ratio_cancels_a_slowdown_of_both_sides():
     assert low < value < high and value == pytest.approx(1)
 
 
-@pytest.mark.slow
-def test_gpu_benchmark_runs_every_schedule(tmp_path, capsys):
-    arguments = ["--device", "cpu", "--short", "--budget", "2", "--in-flight", "2"]
-    gpu.main([*arguments, "--out", str(tmp_path)])
-    rows = [line for line in capsys.readouterr().out.splitlines() if line.startswith("| test_")]
-    assert len(rows) == 2 * 2 * len(gpu.SCHEDULES)
-    lines = json.loads((tmp_path / "gpu.json").read_text())["lines"]
-    assert {line["schedule"] for line in lines} == set(gpu.SCHEDULES)
-    forwards = {
-        (line["model"], line["schedule"], line["in flight"]): line["forwards/image"]
-        for line in lines
-    }
-    for model, grid in gpu.SHORT_CASES:
-        n = grid**2
-        assert forwards[model, "fp32", 1] == forwards[model, "bf16", 4] == 2 + n + n - 1
+@pytest.mark.thorough
+def test_a_replay_makes_the_calls_of_a_real_run(tmp_path, monkeypatch):
+    monkeypatch.setattr(replay, "gc", Mock())
+    (images := tmp_path / "images").mkdir()
+    for index, pixels in enumerate(np.random.default_rng(0).integers(256, size=(2, 80, 80, 3))):
+        Image.fromarray(pixels.astype(np.uint8)).save(images / f"{index}.png")
+    overrides = [f"dataset={images}", "model=test_vit", "model.weights=random", "players.grid=5"]
+    overrides += ["model.kwargs.depth=2", "masking=token_drop", "methods=[moxi_fast]"]
+    recording.record_images(overrides, tmp_path)
+    real, replayed = (
+        replay.replay_images(overrides, tmp_path, 2, stride, None) for stride in (1, 3)
+    )
+    assert real["equal"] == replayed["equal"] == 1 and real["difference"] < 1e-4
+    assert replayed["calls"] == real["calls"] == real["waits"]
+    for name in ("passes", "operations"):
+        assert replayed[name] == pytest.approx(real[name], rel=0.15)
+    with pytest.raises(RuntimeError, match="left its recording"):
+        replay.replay_images([*overrides, "methods.moxi_fast.quality=draft"], tmp_path, 2, 3, None)

@@ -55,13 +55,8 @@ class ProbeErrorFilter:
         self.mean_N = other.mean_N.copy()
         self._covariance_NN = other._covariance_NN.copy()
 
-    def observe(self, players: np.ndarray, errors_C: np.ndarray) -> None:
-        """Update the estimate with observed errors: exact values minus the probe's estimates."""
-        for player, error in zip(players, errors_C, strict=True):
-            self.observe_player(player, error)
-
     def observe_player(self, player: int, error: float) -> None:
-        """Update the estimate with the observed error of one player."""
+        """Update the estimate with one player's exact value minus the probe's estimate."""
         row_N, column_N = self._covariance_NN[player], self._covariance_NN[:, player]
         residual = error - self.mean_N.item(player)
         variance = row_N.item(player)

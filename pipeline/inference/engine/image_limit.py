@@ -94,11 +94,16 @@ class AdaptiveImageLimit(ImageLimit):
         )
 
 
-def count_fitting_images(model: Model, host_share: float = 1.0, gpu_share: float = 1.0) -> int:
-    """Estimate how many images in flight fit into a share of the free memory of host and GPU."""
+def measure_usable_memory(model: Model, host_share: float = 1.0, gpu_share: float = 1.0) -> float:
+    """Return a worker's share of the free bytes of the host, or of its GPU if that is less."""
     free_bytes = host_share * measure_free_memory()
-    if model.device.type == "cuda":
-        free_bytes = min(free_bytes, gpu_share * torch.cuda.mem_get_info(model.device)[0])
+    if model.device.type != "cuda":
+        return free_bytes
+    return min(free_bytes, gpu_share * torch.cuda.mem_get_info(model.device)[0])
+
+
+def count_fitting_images(model: Model, free_bytes: float) -> int:
+    """Estimate how many images in flight fit into memory beside their batches."""
     tensor_bytes = 4 * math.prod(model.preprocessing["input_size"])
     image_bytes = COPIES_PER_IMAGE * tensor_bytes + SEARCH_BYTES_PER_IMAGE
     return max(1, int(MEMORY_FRACTION * free_bytes / image_bytes))

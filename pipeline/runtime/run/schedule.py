@@ -26,6 +26,8 @@ Image = tuple[int, int]
 """An image as the number of its shard in the worklist and its position in that shard's index."""
 PREFETCH_S = 20.0
 """The seconds of work that an actor holds in its queue."""
+MIN_LARGE_WINDOW = 32
+"""An actor that needs this many images to fill its batches takes its last share all at once."""
 REPORT_INTERVAL_S = 2.0
 MAX_REPORTS_PER_S = 500
 """The reports that a driver can handle in total. With many actors, each one reports less often."""
@@ -386,9 +388,9 @@ class Schedule:
         n_unmeasured = len(self.states) - n_measured + self.starting_actors
         mean_speed = self._total_speed / n_measured if n_measured else 1.0
         fraction = (state.speed or mean_speed) / (self._total_speed + mean_speed * n_unmeasured)
-        # Only the queue shrinks early. A window that did so would leave the last batches small.
+        level = min(level, math.ceil(self.waiting * fraction))
         n_in_flight = min(state.window, int((self.waiting + self._total_held) * fraction))
-        return max(1, n_in_flight, min(level, math.ceil(self.waiting * fraction)))
+        return max(level, n_in_flight if n_in_flight >= MIN_LARGE_WINDOW else 1)
 
     def _take_waiting(self, max_images: int) -> list[Span]:
         """Remove and return up to `max_images` images from the front of the queue."""

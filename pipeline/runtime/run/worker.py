@@ -96,7 +96,7 @@ class Worker:
             the number of workers for which this host has memory, or None for any number.
         """
         from ...core.system.allocation import measure_free_memory
-        from ...inference.engine.image_limit import count_fitting_images
+        from ...inference.engine.image_limit import count_fitting_images, measure_usable_memory
         from ...inference.engine.memory import release_freed_memory
         from ...studies.base import registry
         from ...studies.base.work import build_provenance
@@ -122,7 +122,8 @@ class Worker:
         if not images_in_engine:
             images_in_engine = self.engine.choose_images_in_flight(*work.measure_smallest_request())
             if work.adapts_to_load:
-                max_images = count_fitting_images(self.model, node_share, gpu_share)
+                free_bytes = measure_usable_memory(self.model, node_share, gpu_share)
+                max_images = count_fitting_images(self.model, free_bytes)
         node = ray.get_runtime_context().get_node_id()
         self.pipeline = ImagePipeline(
             work,

@@ -140,7 +140,8 @@ def test_error_filter_matches_gaussian_conditioning():
             error_filter.advance(np.zeros(1))
         players = rng.choice(n, 2, replace=False)
         step_errors = rng.standard_normal(2)
-        error_filter.observe(players, step_errors)
+        for player, error in zip(players, step_errors, strict=True):
+            error_filter.observe_player(player, error)
         observed += (step * n + players).tolist()
         errors += step_errors.tolist()
     latest = np.arange((steps - 1) * n, steps * n)

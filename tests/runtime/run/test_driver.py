@@ -34,6 +34,7 @@ ACTOR_DEATH = RayActorError(error_msg="killed")
 
 class ToyWork(SimpleNamespace):
     kind = CURVES
+    adapts_to_load = False
     expected_rows = [("moxi", "insertion")]
     fingerprints = {"moxi": "f"}
     order_fingerprints: dict = {}
@@ -104,6 +105,12 @@ def make_row_identity(key: str) -> tuple:
 
 def get_assignments(driver: Driver) -> dict[str, list[int]]:
     return {name: driver.pool.assigned_positions[name] for name in driver.pool.members}  # type: ignore
+
+
+def test_a_worker_gets_more_images_once_it_reports_a_larger_window(make_driver):
+    driver = make_driver(images=40, window=3)
+    deliver_result(driver, "a", "exchange", replace(make_report(), window=12))
+    assert get_assignments(driver) == {"a": list(range(12))}
 
 
 def test_suspects_are_bisected_apart_from_other_images(make_driver):
@@ -418,6 +425,7 @@ def test_stopped_run_counts_only_durable_rows_as_computed(make_driver, monkeypat
     monkeypatch.setattr(module, "Driver", lambda *_: driver)
     started = Mock(**{"result.return_value": driver.pool})
     settings = {"out": driver.run.out, "cluster": {"address": "auto"}, "lock": {"wait_s": 0}}
+    settings["engine"] = {"precision": "fp32"}
     with RunSession("evaluate", StopSignal(), record=Mock()) as session:
         monkeypatch.setattr(session._workers, "start", lambda _: started)
         session.lock_run_directory(settings)

@@ -242,3 +242,18 @@ def test_writer_cannot_seal_after_takeover(run):
     with pytest.raises(Exception, match="was taken over"):
         pipeline.writer.close()
     assert run.read(["key"])["key"].to_pylist() == ["000"]
+
+
+def test_images_that_run_out_of_memory_are_repeated_with_fewer_in_flight(run):
+    class HungryWork(ToyWork):
+        def compute_rows(self, ref, wanted, known):
+            if pipeline.limit.n_images > 2 or ref.key == "007":
+                return self.build_failed_rows(ref.shard, ref.key, wanted, "CUDA out of memory.")
+            return (yield from super().compute_rows(ref, wanted, known))
+
+    pipeline = start_pipeline(run, HungryWork(), in_engine=16)
+    pipeline.add_leases(make_numbered_leases(40))
+    assert sorted(wait_for_images(pipeline, 40)) == [(0, i) for i in range(40)]
+    assert pipeline.close().window <= 5
+    rows = run.read(["key", "status"]).to_pylist()
+    assert len(rows) == 40 and [row["key"] for row in rows if row["status"] != "ok"] == ["007"]

@@ -28,6 +28,11 @@ def assign(schedule: Schedule, actor: str, now: float = 0.0) -> list[int]:
     ]
 
 
+def test_large_windows_stay_full_until_the_end():
+    schedule = make_schedule(800, 512, 512)
+    assert [len(assign(schedule, actor)) for actor in "ab"] == [400, 400]
+
+
 def test_few_images_are_shared_out_evenly():
     schedule = make_schedule(8, 64, 64)
     assert [assign(schedule, "a"), assign(schedule, "b")] == [[0, 1, 2, 3], [4, 5]]
