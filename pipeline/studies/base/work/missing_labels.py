@@ -35,7 +35,9 @@ def check_samples_have_labels(data: Shards, refs: Iterable[SampleRef]) -> None:
         except Exception as error:
             detail = format_one_line(error).rstrip(".")
         if labels_are_in_json and "json" in ref.members:
-            detail = f"the JSON fields are {', '.join(_list_json_fields(ref)) or 'none'}"
+            fields = _list_json_fields(ref)
+            if str(data.label).removeprefix("json.") not in fields:
+                detail = f"the JSON fields are {', '.join(fields) or 'none'}"
     whole = replace(data, **dict.fromkeys(SELECTION_SETTINGS))
     shards = whole.sample_labels(MAX_SEARCHED_SHARDS, np.random.default_rng(0))
     if any((labels >= 0).any() for _, _, labels in shards):
