@@ -30,7 +30,6 @@ from ..models.layers import make_example_image
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""
-MAX_CAUSE_LENGTH = 200
 Result = TypeVar("Result")
 
 
@@ -173,7 +172,7 @@ def _run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Re
         names_setting = message.startswith((setting, setting.rpartition(".")[2], "model."))
         raise UsageError(message if names_setting else f"{setting}: {message}") from None
     except Exception as error:
-        cause = end_sentence(format_one_line(error)[:MAX_CAUSE_LENGTH])
+        cause = end_sentence(format_one_line(error))
         if location := locate_plugin_error(error):
             raise UsageError(
                 f"{setting}: The plugin raised {type(error).__name__} in {location}: {cause}"

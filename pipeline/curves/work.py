@@ -16,7 +16,7 @@ Step 3 is defined in the base class, in `explainer.py`.
 """
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
 
@@ -25,7 +25,6 @@ from torch import Tensor
 
 from ..attribution.methods import Method
 from ..attribution.methods.captum import Captum
-from ..attribution.methods.stored_heatmaps import StoredHeatmaps
 from ..attribution.metrics.direction import get_declared_directions
 from ..core.storage import RowKind
 from ..data import Sample, SampleRef
@@ -35,7 +34,6 @@ from ..data.content import (
     METRIC_BOXES_INPUT,
     PLAYERS_INPUT,
     add_inputs,
-    keep_own_heatmap,
 )
 from ..inference.answers import attach_question, request_question
 from ..inference.engine import Engine, Task
@@ -50,8 +48,10 @@ from ..inference.players.png import decode_regions, encode_regions
 from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
+from ..studies.base.work.base import ModelFiles
 from .dry_run import run_dry_run
 from .explainer import Explainer, OrderResult, has_interactions, restore_order, segment_by_heatmap
+from .heatmap_inputs import HeatmapInputs
 from .rows import CURVES
 
 END_POINT_FORWARDS = 2
@@ -111,12 +111,7 @@ class CurvesWork(Explainer, Work):
             box_field = getattr(component, "field", None)
             if box_field and has_interpreted_boxes(sample, box_field):
                 sample = add_inputs(sample, {name: self._class_names_hash.encode()})
-        heatmaps = {
-            method.input_name: method.read_external_file(sample)
-            for method in self._stored_heatmaps.values()
-        }
-        if heatmaps:
-            sample = add_inputs(replace(sample, members={**sample.members, **heatmaps}), heatmaps)
+        sample = self._heatmaps.attach(sample)
         read_external_file = getattr(self.players, "read_external_file", None)
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
@@ -129,17 +124,12 @@ class CurvesWork(Explainer, Work):
         return [
             *super()._describe_reading(),
             stamp_external_files and stamp_external_files(),
-            *(method.files.compute_stamp() for method in self._stored_heatmaps.values()),
+            *self._heatmaps.stamps.values(),
         ]
 
     @cached_property
-    def _stored_heatmaps(self) -> dict[str, StoredHeatmaps]:
-        """The methods that read their heatmaps from files, by name."""
-        return {
-            name: method
-            for name, method in self.methods.items()
-            if isinstance(method, StoredHeatmaps)
-        }
+    def _heatmaps(self) -> HeatmapInputs:
+        return HeatmapInputs(self.methods, self.data, self.model)
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -225,7 +215,7 @@ class CurvesWork(Explainer, Work):
                 self._build_result_row(sample, method_name, objective, results.get(objective))
                 for objective in objectives
             ]
-        return [self._keep_own_inputs(row | image_columns) for row in rows]
+        return [self._heatmaps.keep_own_inputs(row | image_columns) for row in rows]
 
     def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
         """Check whether an earlier release has stored a search's order without its own values."""
@@ -238,13 +228,6 @@ class CurvesWork(Explainer, Work):
         if is_own_row and self._lacks_interactions(method_name, stored_row):
             return order._replace(columns=stored_row)
         return order
-
-    def _keep_own_inputs(self, row: Row) -> Row:
-        """Remove the heatmaps of other methods from a row's `content`, which it does not use."""
-        if not self._stored_heatmaps:
-            return row
-        method = self._stored_heatmaps.get(row["method"])
-        return row | {"content": keep_own_heatmap(row["content"], method and method.input_name)}
 
     def predict_and_select_target(
         self, image: PreparedImage, row: Row
@@ -402,6 +385,10 @@ class CurvesWork(Explainer, Work):
             for component in components
             if component is not None
         )
+
+    def check_model_files(self) -> list[ModelFiles]:
+        """Match the stored heatmaps with the images."""
+        return list(self._heatmaps.check())
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.

@@ -24,8 +24,10 @@ MASKS_INPUT = ":masks"
 """The name of the files outside the dataset that hold the masks of an image's object."""
 HEATMAP_INPUT_PREFIX = ":heatmap-"
 """The start of the name of a stored heatmap. Only the rows of its own method record it."""
-ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT)
-"""The inputs on which an order depends, besides a stored heatmap. Others matter to the metric."""
+REREAD_SUFFIX = ".2"
+"""It follows the hash of a heatmap that earlier releases have read differently, or not at all."""
+ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT, HEATMAP_INPUT_PREFIX)
+"""The inputs on which an order depends. Others matter to the metric."""
 
 
 def add_inputs(sample: Sample, inputs: Mapping[str, bytes]) -> Sample:
@@ -46,13 +48,22 @@ def split_content(content: str | None) -> dict[str, str]:
     return {name: value for name, _, value in entries}
 
 
-def keep_own_heatmap(content: str, own_name: str | None) -> str:
-    """Remove all stored heatmaps from a value of `content`, except the one with this name."""
+def keep_own_heatmaps(content: str, own_names: Collection[str]) -> str:
+    """Remove all stored heatmaps from a value of `content`, except those with these names."""
     return " ".join(
         entry
         for entry in content.split(" ")
-        if not entry.startswith(HEATMAP_INPUT_PREFIX) or entry.partition("=")[0] == own_name
+        if not entry.startswith(HEATMAP_INPUT_PREFIX) or entry.partition("=")[0] in own_names
     )
+
+
+def list_heatmap_hashes(content: str | None) -> list[str]:
+    """Return the hashes of the files of the stored heatmaps that a value of `content` records."""
+    return [
+        value.removesuffix(REREAD_SUFFIX)
+        for name, value in split_content(content).items()
+        if name.startswith(HEATMAP_INPUT_PREFIX)
+    ]
 
 
 def have_different_inputs(
@@ -60,7 +71,7 @@ def have_different_inputs(
 ) -> bool:
     """Return whether an input that two values of `content` both record has different hashes.
 
-    `names` limits the comparison to these inputs and the stored heatmaps.
+    `names` limits the comparison to these inputs. `HEATMAP_INPUT_PREFIX` means all heatmaps.
     """
     if first == second:
         return False
@@ -68,5 +79,9 @@ def have_different_inputs(
     return any(
         first_hashes[name] != second_hashes[name]
         for name in first_hashes.keys() & second_hashes.keys()
-        if names is None or name in names or name.startswith(HEATMAP_INPUT_PREFIX)
+        if names is None or _get_input_kind(name) in names
     )
+
+
+def _get_input_kind(name: str) -> str:
+    return HEATMAP_INPUT_PREFIX if name.startswith(HEATMAP_INPUT_PREFIX) else name

@@ -1,13 +1,18 @@
 """Read files that belong to the samples of a dataset, but are stored in another folder or tars."""
 
 import hashlib
+import os
 import threading
-from collections import defaultdict
-from collections.abc import Sequence
+import zipfile
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 
 import fsspec
+import numpy as np
 
+from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 from .byte_ranges import read_with_retries
 from .folder_form import is_folder_of_tars
@@ -17,103 +22,140 @@ from .shard_index import ShardIndex
 from .shard_listing import is_directory
 from .shards import Shards
 
+N_EXAMPLE_NAMES = 3
+
+FileReader = Callable[[], bytes | None]
+
+
+@dataclass(frozen=True, eq=False, slots=True)
+class KeyedFile:
+    """One file. `stem` is its path without the extension, and `tar` is empty outside a tar."""
+
+    tar: str
+    stem: str
+    extension: str
+    read: FileReader
+
+    def __str__(self) -> str:
+        return f"{self.tar}/{self.stem}.{self.extension}".lstrip("/")
+
 
 class KeyedFiles:
-    """Finds the file `<key>.<extension>` of a sample. Any thread may call `read`.
+    """The files with one extension in a folder, in tars or in an .npz file. Threads may share it.
 
     Args:
         setting: The name of the setting, for error messages.
-        location: The path or URL of a folder, or tars in any form that `dataset.shards` takes.
-        extensions: The extensions to try, in lower case and in the order of preference.
+        location: A path or URL, or tars in any form that `dataset.shards` takes.
+        extension: What follows the stem of a file's name. The arrays of an .npz file have `npy`.
     """
 
-    def __init__(self, setting: str, location: str, extensions: Sequence[str]):
+    def __init__(self, setting: str, location: str, extension: str):
         self._setting = setting
-        self._location = location.rstrip("/")
-        self._extensions = extensions
-        self._lock = threading.Lock()
+        self.location = location.rstrip("/")
+        self._is_npz = location.endswith(".npz") and not os.path.isdir(location)
+        self.extension = "npy" if self._is_npz else extension
+        self._lock = threading.RLock()
         self._tars: list[ShardIndex] | None = None
-        self._positions: dict[str, list[tuple[ShardIndex, int]]] = defaultdict(list)
+        self._listing: list[KeyedFile] | None = None
 
     def check(self) -> None:
-        """Raise UsageError if the location does not exist or its tars cannot be read."""
+        """Raise UsageError if the location does not exist, is unreadable or is a single array."""
         if self._index_tars():
             return
-        with translate_storage_errors(self._setting, self._location):
-            fs, root = fsspec.core.url_to_fs(self._location)
+        with translate_storage_errors(self._setting, self.location):
+            fs, root = fsspec.core.url_to_fs(self.location)
             if not fs.exists(root):
                 raise FileNotFoundError
+            is_single_file = fs.isfile(root)
+        if is_single_file and not self._is_npz:
+            raise UsageError(
+                f"{self._setting}={self.location}: This is a single file, and a stack does not say "
+                "which image each entry belongs to. Save a folder with a file <key>.npy for each "
+                "image, or one .npz file whose arrays are named after the images."
+            )
 
     def compute_stamp(self) -> str:
         """Return a text that changes when any of the files does."""
         if tars := self._index_tars():
             return " ".join(index.stamp for index in tars)
-        return stamp_folder(self._setting, self._location)
+        return stamp_folder(self._setting, self.location)
 
-    def read(self, shard: str, key: str) -> tuple[str, bytes]:
-        """Return the name and the content of a sample's file.
+    @property
+    def listing(self) -> list[KeyedFile]:
+        """The files with the extension, which are listed once."""
+        with self._lock:
+            if self._listing is None:
+                ending = f".{self.extension}".lower()
+                self._listing = [
+                    KeyedFile(tar, name[: -len(ending)], self.extension, read)
+                    for tar, name, read in self._iter_files()
+                    if name.lower().endswith(ending)
+                ]
+            return self._listing
 
-        Raises:
-            ValueError: If the file is missing, or if several tars have one and none of them has the
-                name of the sample's shard.
-        """
-        found = self._read_member(shard, key) if self._index_tars() else self._read_file(key)
-        if found is None:
-            names = " or ".join(f"'{key}.{extension}'" for extension in self._extensions)
-            raise ValueError(f"{self._location} has no file {names}. Add it, or correct the path.")
-        return found
+    def list_example_names(self) -> list[str]:
+        """Return the names of the first files, with any extension."""
+        return [name for _, name, _ in islice(self._iter_files(), N_EXAMPLE_NAMES)]
 
-    def _read_file(self, key: str) -> tuple[str, bytes] | None:
-        """Read a sample's file from the folder, or return None if it has none."""
-        for extension in self._extensions:
-            url = f"{self._location}/{key}.{extension}"
-            content = read_with_retries(partial(read_optional_file, url), url)
-            if content is not None:
-                return f"{key}.{extension}", content
-        return None
+    def read_from_folder(self, stem: str) -> bytes | None:
+        """Read a file without listing the folder. None means no such file, or no folder."""
+        if self._is_npz or self._index_tars():
+            return None
+        return self._read_file(f"{stem}.{self.extension}")
 
-    def _read_member(self, shard: str, key: str) -> tuple[str, bytes] | None:
-        """Read a sample's file from the tars, or return None if they have none."""
-        refs = [index.get_ref(position) for index, position in self._positions.get(key, ())]
-        refs = [ref for ref in refs if not ref.members.keys().isdisjoint(self._extensions)]
-        refs = [ref for ref in refs if ref.shard == shard] or refs
-        if len(refs) > 1:
-            raise ValueError(
-                f"Several tars of {self._location} have a file for '{key}'. Give each tar the name "
-                "of the shard that holds its images."
-            )
-        for ref in refs:
-            extension = next(name for name in self._extensions if name in ref.members)
-            return f"{key}.{extension}", read_sample_members(ref, [extension])[extension]
-        return None
+    def _read_file(self, name: str) -> bytes | None:
+        url = f"{self.location}/{name}"
+        return read_with_retries(partial(read_optional_file, url), url)
+
+    def _iter_files(self) -> Iterator[tuple[str, str, FileReader]]:
+        """Yield the tar, the name and the reader of every file."""
+        if tars := self._index_tars():
+            for index in tars:
+                for position, ref in enumerate(index.iter_refs(np.arange(len(index)))):
+                    for extension in ref.members:
+                        read = partial(_read_member, index, position, extension)
+                        yield index.shard, f"{ref.key}.{extension}", read
+            return
+        with translate_storage_errors(self._setting, self.location):
+            fs, root = fsspec.core.url_to_fs(self.location)
+            if self._is_npz:
+                with translate_errors(f"{self.location} is no .npz file", "Save it again."):
+                    archive = zipfile.ZipFile(to_local_path(self.location) or fs.open(root))
+                names, read = archive.namelist(), archive.read
+            else:
+                fs.invalidate_cache()
+                names = [path.removeprefix(root).lstrip("/") for path in fs.find(root)]
+                read = self._read_file
+        yield from (("", name, partial(read, name)) for name in names)
 
     def _index_tars(self) -> list[ShardIndex]:
-        """Index the tars on the first call. The result is empty for a folder of plain files."""
+        """Index the tars on the first call. The result is empty for any other location."""
         with self._lock:
             if self._tars is None:
                 self._tars = self._load_indexes() if self._has_tars() else []
-                for index in self._tars:
-                    for position, key in enumerate(index.keys.to_pylist()):
-                        self._positions[key].append((index, position))
             return self._tars
 
     def _has_tars(self) -> bool:
         """Check whether the location names tars, or a folder whose data is in tars."""
-        if path := to_local_path(self._location):
+        if path := to_local_path(self.location):
             return is_folder_of_tars(path) if is_directory(path) else ".tar" in path
-        if not is_directory(self._location):
+        if not is_directory(self.location):
             return True
-        with translate_storage_errors(self._setting, self._location):
-            fs, root = fsspec.core.url_to_fs(self._location)
+        with translate_storage_errors(self._setting, self.location):
+            fs, root = fsspec.core.url_to_fs(self.location)
             return bool(fs.glob(f"{root}/*.tar"))
 
     def _load_indexes(self) -> list[ShardIndex]:
         """Index the tars as those of a dataset, with errors that name the right setting."""
         try:
-            tars = Shards(name="files", shards=self._location)
+            tars = Shards(name="files", shards=self.location)
             return [index for index, _ in tars.select_samples()]
         except UsageError as error:
             raise UsageError(str(error).replace("dataset.shards", self._setting)) from None
+
+
+def _read_member(index: ShardIndex, position: int, extension: str) -> bytes:
+    return read_sample_members(index.get_ref(position), [extension])[extension]
 
 
 def stamp_folder(setting: str, url: str) -> str:

@@ -8,7 +8,7 @@ Layouts are measured by `pipeline.models.layout_detection`, unless the architect
 """
 
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
@@ -19,7 +19,7 @@ from torch import Tensor, nn
 from ..errors import UsageError
 from .exported import MAP_LAYER, ExportedNetwork
 from .layer_outputs import LayerOutput, record_layer_outputs
-from .layers import make_example_image, watch_outputs
+from .layers import make_example_image, replace_submodule, watch_outputs
 from .layout_detection import OutputChanges, PerturbedImages
 from .map_layouts import ImageTokenLayout, MapLayout
 from .questions import QuestionNetwork, get_network_class_name
@@ -54,11 +54,15 @@ class FeatureMap:
 
 
 def find_feature_map(
-    module: nn.Module, size: Sequence[int], layer: str | None, like: Tensor
+    module: nn.Module,
+    size: Sequence[int],
+    layer: str | None,
+    like: Tensor,
+    setting: str = "model.cam_layer",
 ) -> FeatureMap:
     """Find the layer that CAM methods read, and the layout of its output.
 
-    `size` is (C, H, W), and `like` has the network's device and dtype.
+    `size` is (C, H, W), and `like` has the network's device and dtype. Errors name `setting`.
     """
     if program_map := _find_program_map(module, layer):
         return program_map
@@ -68,10 +72,31 @@ def find_feature_map(
             return decoder_map
     vit_map = _get_timm_vit_map(module, size) if isinstance(module, VisionTransformer) else None
     if layer:
-        return _measure_chosen_layer(module, layer, vit_map, PerturbedImages(size, like))
+        return _measure_chosen_layer(module, layer, vit_map, PerturbedImages(size, like), setting)
     if vit_map and vit_map.layer in dict(module.named_modules()):
         return vit_map
     return _search_layers(module, size, like)
+
+
+def find_input_map(
+    module: nn.Module, size: Sequence[int], layer: str, like: Tensor, setting: str
+) -> FeatureMap:
+    """Do the same as `find_feature_map` for the first input of a layer."""
+    tapped = replace_submodule(module, layer, _InputTap(module.get_submodule(layer)))
+    return replace(find_feature_map(tapped, size, f"{layer}.input", like, setting), layer=layer)
+
+
+class _InputTap(nn.Module):
+    """Stands in for a layer, and makes its first input the output of the submodule `input`."""
+
+    def __init__(self, layer: nn.Module):
+        super().__init__()
+        self.input = nn.Identity()
+        self.layer = layer
+
+    def forward(self, first: Any, *others: Any, **keywords: Any) -> Any:
+        """Call the layer."""
+        return self.layer(self.input(first), *others, **keywords)
 
 
 def _find_program_map(module: nn.Module, layer: str | None) -> FeatureMap | None:
@@ -214,7 +239,7 @@ def _get_timm_vit_map(vit: Any, size: Sequence[int]) -> FeatureMap:
 
 
 def _measure_chosen_layer(
-    module: nn.Module, layer: str, vit_map: FeatureMap | None, images: PerturbedImages
+    module: nn.Module, layer: str, vit_map: FeatureMap | None, images: PerturbedImages, setting: str
 ) -> FeatureMap:
     """Return the feature map of the layer that the user chose, or raise UsageError.
 
@@ -223,18 +248,22 @@ def _measure_chosen_layer(
     network_name = get_network_class_name(module)
     if layer not in dict(module.named_modules()):
         raise UsageError(
-            f"model.cam_layer={layer!r}: {network_name} has no such layer. Use a name from the "
+            f"{setting}={layer!r}: {network_name} has no such layer. Use a name from the "
             "network's named_modules()."
         )
+    outputs = record_layer_outputs(module, images.x_BCHW[:1], with_gradients=False)
+    image = next((output for output in outputs if output.name == layer and output.is_image), None)
+    if image and _has_channels_first(image, outputs):
+        return _build_channels_first_map(image)
     changes = _record_output_changes(module, [layer], images)[layer]
     if vit_map and len(changes.shape) == 3 and changes.shape[1] == vit_map.layout.n_tokens:
         return FeatureMap(layer, vit_map.layout)
     layout = changes.infer_layout(images)
     if layout is None:
         raise UsageError(
-            f"model.cam_layer={layer!r}: The output of this layer of {network_name} "
+            f"{setting}={layer!r}: The output of this layer of {network_name} "
             f"({changes.description}) is not a spatial map of the image. Choose another layer, or "
-            "set model.cam_layer=null to have one chosen automatically."
+            f"set {setting}=null to have one chosen automatically."
         )
     if layout.axes == "BDhw":
         return FeatureMap(layer, layout)
@@ -327,6 +356,20 @@ def _is_convolution_output(image: LayerOutput, outputs: Sequence[LayerOutput]) -
     has_same_grid = (height, width) == (conv_height, conv_width)
     is_pooled = channels == conv_channels and height <= conv_height and width <= conv_width
     return has_same_grid or is_pooled
+
+
+def _has_channels_first(image: LayerOutput, outputs: Sequence[LayerOutput]) -> bool:
+    """Return whether an output is known to have the axes (B, D, h, w) without a measurement.
+
+    A measurement fails for a small map whose cells all see the whole image.
+    """
+    if isinstance(image.module, nn.Conv2d | nn.BatchNorm2d):
+        return True
+    may_have_channels_last = len(set(image.shape[1:])) == 1 and any(
+        isinstance(output.module, nn.Linear | nn.LayerNorm) and output.is_image
+        for output in outputs
+    )
+    return _is_convolution_output(image, outputs) and not may_have_channels_last
 
 
 def _find_first_norm_of_last_block(

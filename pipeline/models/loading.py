@@ -16,13 +16,14 @@ from torch.optim.swa_utils import AveragedModel
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 from .classifier_head import compute_logits
-from .cpu_passes.conv_fusion import fold_batch_norms, fuse_activations
+from .cpu_passes.conv_fusion import merge_layers
 from .examination import (
     BATCH_TOLERANCE,
     describe_internal_normalisation,
     examine_network,
 )
 from .layers import get_module_device, get_module_dtype, make_example_image
+from .merged_layers import MergedNetwork
 from .model import Model
 from .outputs import NON_FINITE_LOGITS_MESSAGE, expand_binary_logit
 from .questions import QuestionNetwork
@@ -96,8 +97,10 @@ def prepare_model(
         logger.warning(warning)
     check_class_count(logits_1K.shape[1], output)
 
+    optimised = _optimise_for_device(module, x_1CHW, logits_1K, device, PRECISION_DTYPES[precision])
     model = Model(
-        module=_optimise_for_device(module, x_1CHW, logits_1K, device, PRECISION_DTYPES[precision]),
+        module=optimised,
+        merged_network=None if optimised is module else MergedNetwork(optimised, module),
         preprocessing=preprocessing,
         device=torch.device(device),
         name=name,
@@ -259,13 +262,12 @@ def _optimise_for_device(
 ) -> nn.Module:
     """Return the network with fused layers, on its device, in its dtype and best memory format.
 
-    `module` may be changed in place, so use only the result afterwards.
+    If no layers are merged, the result is `module` itself. Otherwise `module` stays unchanged.
 
-    Batch norms are folded on every device, but activations are fused only for the CPU.
+    Batch norms are folded on every device, but activations are fused only for fp32 on a CPU.
     """
-    optimised = fold_batch_norms(module, x_BCHW, logits_BK)
-    if torch.device(device).type == "cpu":
-        optimised = fuse_activations(optimised, x_BCHW, logits_BK)
+    can_fuse = torch.device(device).type == "cpu" and dtype == torch.float32
+    optimised = merge_layers(module, x_BCHW, logits_BK, fuses_activations=can_fuse)
     memory_format = torch.channels_last if _suits_channels_last(module) else torch.contiguous_format
     return optimised.to(device=device, dtype=dtype).to(memory_format=memory_format)  # type: ignore[call-overload]
 

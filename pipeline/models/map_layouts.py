@@ -1,11 +1,12 @@
 """Describe where the spatial grid of an image lies in the output tensor of a layer."""
 
 import math
-from collections.abc import Callable
-from typing import Literal, NamedTuple
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any, Literal, NamedTuple
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 Axes = Literal["BDhw", "BhwD", "BLD", "LBD", "BDL"]
 """The axes of a layer's output, as a shape suffix. `h` and `w` count the cells of a feature map."""
@@ -70,3 +71,34 @@ class ImageTokenLayout(NamedTuple):
             for output_1LD, start in zip(output.split(1), starts, strict=True)
         ]
         return torch.cat(maps)
+
+
+@contextmanager
+def expose_feature_maps(
+    layer: nn.Module, layout: MapLayout | ImageTokenLayout, *, at_input: bool
+) -> Iterator[nn.Module]:
+    """Yield a module through which a layer's output or input passes with the axes (B, D, h, w).
+
+    The network's results do not change. All rows of a batch must belong to the same image.
+    """
+    if layout.axes == "BDhw":
+        yield layer
+        return
+    if isinstance(layout, ImageTokenLayout):
+        layout = MapLayout("BLD", layout.grid_hw, layout.find_starts(1)[0])
+    tap = nn.Identity()
+
+    def pass_through_tap(values: Any) -> Tensor:
+        routed = values.clone()
+        layout.to_maps(routed).copy_(tap(layout.to_maps(values)))
+        return routed
+
+    def route_input(_: nn.Module, inputs: tuple[Any, ...]) -> tuple[Any, ...]:
+        return pass_through_tap(inputs[0]), *inputs[1:]
+
+    if at_input:
+        hook = layer.register_forward_pre_hook(route_input)
+    else:
+        hook = layer.register_forward_hook(lambda _, inputs, output: pass_through_tap(output))
+    with hook:
+        yield tap

@@ -2,7 +2,7 @@
 
 import copy
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any
 
@@ -10,13 +10,16 @@ import torch
 from torch import Tensor, fx, nn
 
 from ..core.compat.old_members import serve_old_members
+from ..core.components import suggest_names
 from ..errors import UsageError
 from .classifier_head import ActivatedHead, BodyAndHead, split_classifier
 from .cpu_passes.conv_fusion import fold_and_fuse_copy
 from .cpu_passes.packed_convs import pack_convolutions
 from .cpu_passes.shared_passes import SharingNetwork, share_passes
-from .feature_maps import FeatureMap, find_feature_map
+from .feature_maps import FeatureMap, find_feature_map, find_input_map
 from .layers import get_module_dtype, make_example_image
+from .logits_adapter import LogitsOf
+from .merged_layers import ORIGINAL_LAYERS, MergedNetwork, trace_output_use
 from .preprocessing import ImagePreprocessor
 from .questions import QuestionNetwork
 from .settings import OutputKind
@@ -29,7 +32,8 @@ class Model:
     """A classifier in eval mode on one device, whose weights need no gradients.
 
     Attributes:
-        module: The network. It maps normalised images (B, C, H, W) to logits (B, K).
+        module: The network. It maps normalised images (B, C, H, W) to logits (B, K). Its layers may
+            be merged for speed, so use `unmerged` to look inside.
         preprocessing: A timm data config: input_size, interpolation, mean, std, crop_pct and
             crop_mode.
         device: The device that holds the weights.
@@ -47,6 +51,7 @@ class Model:
         fast_copy: The `FastCopy` with which searches rank their candidates, or
             None if they rank with the model itself.
         imitates_gpu: Whether a CPU gets the batches of a GPU, in order to test or measure them.
+        merged_network: `module` with the network from which a loader has derived it, or None.
     """
 
     module: nn.Module
@@ -63,6 +68,7 @@ class Model:
     recorded_kwargs: dict[str, Any] = field(default_factory=dict)
     fast_copy: Any = None
     imitates_gpu: bool = False
+    merged_network: MergedNetwork | None = field(default=None, repr=False, compare=False)
     # `replace` resets this field, so that it cannot outlive the module that it was built from.
     _packed_body: nn.Module | None = field(default=None, init=False, repr=False, compare=False)
 
@@ -134,6 +140,54 @@ class Model:
         mean_C11 = torch.tensor(self.preprocessing["mean"])[:, None, None]
         std_C11 = torch.tensor(self.preprocessing["std"])[:, None, None]
         return (colour - mean_C11) / std_C11
+
+    @property
+    def unmerged(self) -> "Model":
+        """This model with its layers as their author defined them, for code that reads a layer."""
+        is_plain = self.unmerged_module is self.module and self._packed_body is None
+        return self if is_plain else self._unmerged
+
+    @property
+    def unmerged_module(self) -> nn.Module:
+        """The network of `unmerged`. It is moved to the device only when `unmerged` is read."""
+        networks = self.merged_network
+        return networks.original if networks and networks.merged is self.module else self.module
+
+    @cached_property
+    def _unmerged(self) -> "Model":
+        """The value of `unmerged` for a model with an optimised network."""
+        module = self.unmerged_module
+        if module is not self.module:
+            with torch.inference_mode(False):
+                module.to(self.device, self.dtype)
+        return replace(self, module=module, merged_network=None, fast_copy=None)
+
+    @property
+    def for_cams(self) -> "Model":
+        """The model whose `feature_layer` to read. Merging never changes the last feature map."""
+        return self.unmerged if self.cam_layer else self
+
+    def find_layer_path(self, name: str) -> str:
+        """Find a layer in `unmerged.module`, which may be a wrapper around the user's network.
+
+        Args:
+            name: A name from the `named_modules()` of the user's network.
+
+        Returns:
+            The argument for `get_submodule`.
+
+        Raises:
+            UsageError: If there is no such layer.
+        """
+        network, prefix = self.unmerged_module, ""
+        paths = dict(network.named_modules(remove_duplicate=False))
+        while isinstance(network, LogitsOf | QuestionNetwork):
+            network, prefix = network.network, f"{prefix}network."
+        for path in (prefix + name, name):
+            if path in paths:
+                return path
+        suggestion = suggest_names(name, [path for path, _ in network.named_modules() if path])
+        raise UsageError(f"layer={name}: The model has no such module. {suggestion}")
 
     def with_packed_convolutions(self, *, folds_norms: bool = False) -> "Model":
         """Return this model with faster fp32 passes on a CPU, if it is a CNN.
@@ -277,8 +331,48 @@ class Model:
 
         Reading this property raises UsageError if the network has no such layer.
         """
+        if self.for_cams is not self:
+            return self.for_cams.feature_map
         like = torch.empty(0, device=self.device, dtype=self.dtype)
         return find_feature_map(self.module, self.preprocessing["input_size"], self.cam_layer, like)
+
+    def find_layer_map(self, path: str, *, at_input: bool = False) -> FeatureMap:
+        """Find the spatial layout of any layer's output. It is measured only once.
+
+        Args:
+            path: A result of `find_layer_path`.
+            at_input: Whether to describe the layer's first input instead.
+
+        Returns:
+            The feature map, whose `layout.to_maps` rearranges such values to (B, D, h, w).
+
+        Raises:
+            UsageError: If the values are no map of the image.
+        """
+        if (path, at_input) not in self._layer_maps:
+            like = torch.empty(0, device=self.device, dtype=self.dtype)
+            find_map = find_input_map if at_input else find_feature_map
+            self._layer_maps[path, at_input] = find_map(
+                self.unmerged.module, self.preprocessing["input_size"], path, like, "layer"
+            )
+        return self._layer_maps[path, at_input]
+
+    @cached_property
+    def _layer_maps(self) -> dict[tuple[str, bool], FeatureMap]:
+        """The results of `find_layer_map`, by its arguments."""
+        return {}
+
+    @cached_property
+    def cam_layer_identity(self) -> dict[str, str]:
+        """What the fingerprint of a result that depends on `cam_layer` must include.
+
+        Earlier releases read some layers only after the next layers had changed their output.
+        """
+        if not self.cam_layer:
+            return {}
+        size = self.preprocessing["input_size"]
+        use = trace_output_use(self.unmerged.module, self.cam_layer, size)
+        return ORIGINAL_LAYERS if use.is_mergeable or use.is_overwritten else {}
 
     @property
     def transformer(self) -> PlainTransformer | None:

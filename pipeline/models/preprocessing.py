@@ -125,10 +125,29 @@ class ImagePreprocessor(Compose):
 
 def resize_label_map(labels_HW: np.ndarray, preprocessing: Mapping[str, Any]) -> np.ndarray:
     """Resize and crop labels below 2**24 as their image is, without blending. Padding is 0."""
-    geometry_only = {**preprocessing, "interpolation": "nearest", "mean": (0.0,), "std": (1.0,)}
-    resize_and_crop = Compose(_create_timm_steps(geometry_only)[:-2])
+    resize_and_crop = Compose(_create_geometry_steps(preprocessing))
     resized = resize_and_crop(Image.fromarray(labels_HW.astype(np.float32)))
     return np.asarray(resized).astype(np.int64)
+
+
+def locate_input_pixels(
+    image_hw: Sequence[int], preprocessing: Mapping[str, Any]
+) -> tuple[tuple[int, int], np.ndarray]:
+    """Return the size to which an image is resized, and which of those pixels the input shows.
+
+    The pixels are numbered row by row, and padding is -1.
+    """
+    resize_image, *crop_steps = _create_geometry_steps(preprocessing)
+    width, height = resize_image(Image.new("L", (image_hw[1], image_hw[0]))).size
+    numbers_HW = np.arange(1, height * width + 1, dtype=np.float32).reshape(height, width)
+    cropped = Compose(crop_steps)(Image.fromarray(numbers_HW))
+    return (height, width), np.asarray(cropped).astype(np.int64) - 1
+
+
+def _create_geometry_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
+    """Return the steps that resize and crop one channel without blending, and pad it with 0."""
+    geometry_only = {**preprocessing, "interpolation": "nearest", "mean": (0.0,), "std": (1.0,)}
+    return _create_timm_steps(geometry_only)[:-2]
 
 
 def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:

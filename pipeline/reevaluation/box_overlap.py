@@ -43,13 +43,13 @@ def add_box_overlap(
     """Measure how much of each heatmap lies inside the object's boxes, in both runs.
 
     This fills the columns `inside`, `against_inside` and `moved` for the images that have boxes.
-    `moved` is `against_inside - inside`. If both rows of a pair have the same fingerprint, `moved`
-    is 0, the image is not read, and the other two columns stay null.
+    `moved` is `against_inside - inside`. If both rows of a pair have the same fingerprint and
+    order, `moved` is 0, the image is not read, and the other two columns stay null.
 
     `runs` has the baseline last. `field` names the boxes in a sample's JSON, and `form` is "xyxy"
     or "xywh". The result includes one note for each reason why images could not be measured.
     """
-    rows = drift.select([*ROW_KEY_COLUMNS, "against_fingerprint"]).to_pylist()
+    rows = drift.select([*ROW_KEY_COLUMNS, "against_fingerprint", "same_order"]).to_pylist()
     rows_by_image = defaultdict[ImageId, list[Row]](list)
     for row in rows:
         rows_by_image[row["shard"], row["key"]].append(row)
@@ -68,7 +68,7 @@ def add_box_overlap(
         changed_rows = []
         for row in image_rows:
             row["moved"] = 0.0
-            if row["fingerprint"] != row["against_fingerprint"]:
+            if row["fingerprint"] != row["against_fingerprint"] or not row["same_order"]:
                 changed_rows.append(row)
         if not changed_rows:
             continue

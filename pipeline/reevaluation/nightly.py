@@ -28,6 +28,7 @@ from ..curves.comparison.agreement import Agreement, save_comparison, summarize_
 from ..curves.comparison.drift import compute_drift, find_most_drifted_images
 from ..curves.comparison.matching import match_rows
 from ..curves.comparison.page import build_comparison_section
+from ..data.content import list_heatmap_hashes
 from ..data.identities import read_identities
 from ..errors import UsageError
 from .accuracy import PredictionCheck, PredictionTests
@@ -156,7 +157,8 @@ def compare_with_baseline(
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-    quantities = [*collect_quantities(drift, tolerance, units), *check.quantities]
+    quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out())
+    quantities += check.quantities
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
     result = NightlyResult(
         baseline=baseline,
@@ -171,6 +173,9 @@ def compare_with_baseline(
     )
 
     inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
+    contents = pairs.sides[0].rows["content"].take(pairs.indices_P).to_pylist()
+    if heatmaps := [value for content in contents for value in list_heatmap_hashes(content)]:
+        inputs["heatmaps"] = heatmaps  # Renewed files keep the fingerprints of their rows.
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     save_comparison(run, drift, agreements)

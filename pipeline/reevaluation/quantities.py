@@ -8,6 +8,8 @@ flips   Whether the prediction of an image has changed.
 """
 
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from types import MappingProxyType
 from typing import Any
 
 import numpy as np
@@ -22,18 +24,32 @@ from .verdicts import Quantity
 
 
 def collect_quantities(
-    drift: pa.Table, tolerance: Mapping[str, float | None], units: Units | None = None
+    drift: pa.Table,
+    tolerance: Mapping[str, float | None],
+    units: Units | None = None,
+    left_out: Mapping[tuple[str, str], int] = MappingProxyType({}),
 ) -> list[Quantity]:
     """Collect the per-image differences of every quantity that has a tolerance.
 
     A tolerance of None skips its kind, and "moved" is omitted where no image has a box overlap.
+    `left_out` counts the baseline's rows without a pair, for each of its methods and objectives.
     """
     drift = drift.append_column(
         "unit", pa.array((units or Units()).number_images(list_image_names(drift)))
     )
     quantities: list[Quantity] = []
-    for group, rows in iter_groups(drift, ("method", "objective", "measure")):
-        quantities += _iter_method_quantities(group, rows, tolerance)
+    groups = list(iter_groups(drift, ("method", "objective", "measure")))
+    compared = {(group["method"], group["objective"]) for group, _ in groups}
+    groups += [
+        ({"method": method, "objective": objective, "measure": None}, drift.slice(0, 0))
+        for method, objective in sorted(left_out.keys() - compared)
+    ]
+    for group, rows in groups:
+        n_missing = left_out.get((group["method"], group["objective"]), 0)
+        quantities += [
+            replace(quantity, n_missing=n_missing)
+            for quantity in _iter_method_quantities(group, rows, tolerance)
+        ]
     if tolerance["flips"] is not None:
         quantities.append(_build_flip_quantity(drift, tolerance["flips"]))
     return quantities
@@ -51,7 +67,7 @@ def _iter_method_quantities(
     has_same_rows = _has_same_fingerprints(rows)
     if tolerance["auc"] is not None:
         measure = group["measure"] or "auc_probability"
-        has_direction = rows["loss"].null_count < len(rows)
+        has_direction = rows["loss"].null_count < max(1, len(rows))
         column = "loss" if has_direction else "difference"
         yield Quantity(
             kind="auc" if measure.startswith("auc_") else measure,

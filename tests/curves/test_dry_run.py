@@ -104,6 +104,8 @@ def test_missing_label_field_is_rejected(work, shards):
     replace(work, data=Shards(name="x", shards=shards, label="json.label")).check_labels(refs)
     with pytest.raises(UsageError, match=r"json.nope: .*fields are label, source"):
         replace(work, data=Shards(name="x", shards=shards, label="json.nope")).check_labels(refs)
+    with pytest.raises(UsageError, match=r"set dataset\.class_names if the labels are class names"):
+        replace(work, data=Shards(name="x", shards=shards, label="json.source")).check_labels(refs)
     with pytest.raises(UsageError, match=r"dataset.label=cls: .*samples contain png, json"):
         replace(work, target="label").check_labels(refs)
 

@@ -178,3 +178,15 @@ def test_the_share_is_a_ratio_of_totals_up_to_the_flip(tmp_path, objective):
     assert f"{objective}_interactions" in [chart.name for chart in study.charts]
     assert study.extra_files["interactions"]["target"].to_pylist() == [None, 1, 2]
     assert "interactions carry 43% [" in study.main_result
+    assert "(without 1 of 8 images" in study.main_result
+
+
+def test_the_last_gain_ends_at_the_curves_own_end_point(tmp_path, caplog):
+    rounded = make_interaction_row("a", "insertion", [1, 1, 1, 1], [0, 1, 0, 0], None)
+    rounded["interaction"][-1] += 0.05
+    unrelated = make_interaction_row("a", "deletion", [1, 1, 1, 1], [0, 1, 0, 0], None)
+    rows = [rounded, unrelated | {"log_odds": [0, 0, 0, 0, 0]}]
+    run = write_parts(tmp_path, (rows, make_provenance("moxi", "moxi")))
+    (summary,) = aggregate_curves(run, AggregationOptions(grid=5, resamples=5)).interactions
+    assert (summary.overall.share, summary.n_left_out) == (pytest.approx(0.2), 0)
+    assert "moxi has no share of interactions for deletion" in caplog.text

@@ -7,7 +7,11 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
+from pipeline.api.presets import build_preset
+from pipeline.attribution.methods.base import list_used_maskings
 from pipeline.attribution.methods.fast import Fast
+from pipeline.attribution.methods.stored_heatmaps import StoredHeatmaps
+from pipeline.core.components import get_component_name
 from pipeline.curves.study import summarize_curves
 from pipeline.errors import UsageError
 from pipeline.studies.base import AggregationOptions
@@ -19,6 +23,7 @@ CLASSES = {
     "search": "fast.Fast",
     "cam": "gradcam.GradCam",
     "control": "random.Random",
+    "occlusion": "occlusion.Occlusion",
     "robust": "robust.Robust",
 }
 QUALITIES = {
@@ -65,6 +70,28 @@ def test_the_second_masking_of_a_search_is_marked_and_does_not_rank(tmp_path):
     qualities = QUALITIES | {"robust": {"zero": 0.9, "blur": 0.9, "fog": 0.6}}
     rows = summarize(tmp_path, qualities).tables["maskings"].rows
     assert rows[2][:5] == ["robust", "0.900*", "0.600", "0.900*", "0.600"]
+
+
+def test_the_fill_of_a_heatmap_method_is_not_unseen(tmp_path):
+    qualities = {"cam": QUALITIES["cam"], "occlusion": QUALITIES["search"]}
+    rows = summarize(tmp_path, qualities).tables["maskings"].rows
+    assert rows[1][:5] == ["Occlusion", "0.600", "0.700", "0.950*", "0.650"]
+
+
+@pytest.mark.parametrize(
+    ("names", "maskings"),
+    [
+        ("rise scorecam libragrad_ig captum.FeatureAblation captum.ShapleyValueSampling", ["zero"]),
+        ("saliency libragrad captum.Saliency heatmaps random_0", []),
+        ("lime moxi_fast", ["fog"]),
+        ("f_tc", ["blur"]),
+    ],
+)
+def test_methods_declare_their_fills(names, maskings):
+    for name in names.split():
+        used = list_used_maskings(build_preset("methods", name), "fog")
+        assert list(map(get_component_name, used)) == maskings, name
+    assert list_used_maskings(StoredHeatmaps(path="maps", fill="blur"), "fog") == ["blur"]
 
 
 def test_too_few_images_prove_no_lead(tmp_path):

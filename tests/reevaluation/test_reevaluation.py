@@ -111,6 +111,24 @@ def decide_runs(run, baseline_run, **overrides):
     ]
 
 
+@pytest.mark.parametrize(
+    ("n_failed", "word"), [(0, "pass"), (3, "inconclusive"), (12, "inconclusive")]
+)
+def test_a_method_does_not_pass_because_its_rows_are_left_out(tmp_path, n_failed, word):
+    runs = []
+    for name, n_lost in (("now", n_failed), ("base", 0)):
+        write_run(tmp_path / name, name)
+        statuses = ["failed"] * n_lost + ["ok"] * (N_IMAGES - n_lost)
+        rows = [make_curve_row(f"{i:02}", "o", "ours", status=s) for i, s in enumerate(statuses)]
+        runs.append(write_parts(tmp_path / name, (rows, make_provenance("o", "ours"))))
+    pairs = match_rows(*runs, across=["model"])
+    quantities = collect_quantities(
+        compute_drift(pairs, 0.5), TOLERANCE, None, pairs.count_left_out()
+    )
+    ours = [quantity for quantity in quantities if quantity.subject == "ours, insertion"]
+    assert [decide_quantity(quantity, RULE).word for quantity in ours] == [word, word]
+
+
 def test_auc_orders_and_flips_get_separate_verdicts(tmp_path):
     base = write_run(tmp_path / "base", "f", order=[0, 1, 2, 3], auc_probability=0.5)
     same = decide_runs(base, base)

@@ -74,8 +74,9 @@ class Method(Protocol):
     - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
     - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
       not evaluate every single player itself. The default is False.
-    - `other_maskings`: the maskings that it uses besides the run's. A comparison under several
-      maskings does not count them as unseen.
+    - `uses_run_masking`: False if it never hides players with the run's masking, as a `HeatMap`.
+    - `other_maskings`: the further maskings, or their names, that it uses as a fill or a baseline.
+      A comparison under several maskings does not count them as unseen.
     """
 
     @property
@@ -130,6 +131,21 @@ class ScoringMethod(Component):
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: `forwards`, for any number of players."""
         return self.forwards
+
+
+def list_used_maskings(method: Any, run_masking: Any) -> list[Any]:
+    """Return the maskings with which a method finds its orders in a run with this masking."""
+    return [
+        *([run_masking] if uses_masking(method) else ()),
+        *getattr(method, "other_maskings", ()),
+    ]
+
+
+def uses_masking(method: Any) -> bool:
+    """Check whether a method hides players with the run's masking. An unknown method may do so."""
+    if hasattr(method, "uses_run_masking"):
+        return method.uses_run_masking
+    return not hasattr(method, "most_forwards") or method.most_forwards(2) > 0
 
 
 def rank_players(scores_N: Tensor) -> list[int]:

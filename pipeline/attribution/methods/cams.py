@@ -75,7 +75,7 @@ class Cam(HeatMap, place="cam"):
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps from 0 to 1, upsampled bilinearly from the layer's resolution."""
         with attach_cam_extractor(CAM_EXTRACTORS[self.kind], model) as extractor:
-            logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
+            logits_BK = model.for_cams.module(images_BCHW.detach().requires_grad_(True))
             maps_Bhw = extract_cams(extractor, require_gradient(logits_BK), targets)
         return upsample_maps(model, maps_Bhw)
 

@@ -3,8 +3,9 @@
 import inspect
 import warnings
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from importlib.metadata import version
 from importlib.util import find_spec
 from typing import Any, ClassVar, NamedTuple
@@ -18,14 +19,20 @@ from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
 from ...inference.game import Game
-from ...inference.masking import WholeImageProgram
+from ...inference.masking import Masking, WholeImageProgram
+from ...inference.masking.zero import Zero
 from ...models import Model
+from ...models.map_layouts import ImageTokenLayout, MapLayout, expose_feature_maps
+from ...models.merged_layers import ORIGINAL_LAYERS, trace_output_use
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
-from .feature_layer import describe_feature_layer, upsample_maps
+from .feature_layer import describe_feature_map, upsample_maps
 from .heatmaps import rank_players_by_heatmap
 
 N_DEFAULT_BASELINES = 2
 """The classes that need a distribution of baselines refuse a single one."""
+CHANNELS_FIRST_CLASSES = ("LayerGradCam", "GuidedGradCam")
+"""The classes that take a layer's second axis for its channels. The others treat all axes alike."""
+LAYER_INPUT_ARGUMENTS = ("attribute_to_layer_input", "attribute_to_neuron_input")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,7 +41,8 @@ class Captum(ScoringMethod):
 
     The class explains the target's logit, one image at a time, with Captum's own defaults. If it
     requires `baselines`, they are the normalised image 0. If it takes a `feature_mask`, its
-    features are the players. The attribution of a layer is resized bilinearly to the input.
+    features are the players. The attribution of a layer is arranged on the image's grid, as for
+    gradcam, and resized bilinearly to the input.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.captum.Captum"
@@ -49,6 +57,8 @@ class Captum(ScoringMethod):
     # seed numpy.random.default_rng([seed, zlib.crc32(key.encode())]).integers(2**32).
     seed: int = 0
 
+    uses_run_masking = False
+
     def __post_init__(self):
         """Raise UsageError if Captum is not installed, without importing it."""
         super().__post_init__()
@@ -58,9 +68,51 @@ class Captum(ScoringMethod):
                 "`pip install 'pixel-quorum[captum]'`."
             )
 
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The masking `zero` if the class compares the image with that baseline."""
+        has_baseline = "baselines" in inspect.signature(self._class.attribute).parameters
+        return (Zero(),) if has_baseline and not np.any(self.arguments.get("baselines")) else ()
+
+    @property
+    def looks_inside(self) -> bool:
+        """Whether the class uses the network's layers. Otherwise it takes a `forward_func`."""
+        return self._needs_layer or "model" in inspect.signature(self._class).parameters
+
+    @property
+    def _class_name(self) -> str:
+        return self.wraps if self.name == "NoiseTunnel" else self.name
+
+    @property
+    def _class(self) -> type[Any]:
+        return _find_captum_class(self._class_name)
+
+    @property
+    def _needs_layer(self) -> bool:
+        return "layer" in inspect.signature(self._class).parameters
+
+    @property
+    def _reads_layer_input(self) -> bool:
+        return any(map(self.arguments.get, LAYER_INPUT_ARGUMENTS))
+
     def of_model(self, model: Model) -> Mapping[str, Any]:
         """Add Captum's version and the default layer to the fingerprint."""
-        return {"captum": version("captum"), **describe_feature_layer(self, model)}
+        fields = {"captum": version("captum"), **describe_feature_map(model)}
+        with suppress(UsageError):  # It is raised again, with the method's name, in the first run.
+            if self._needs_layer and self._was_layer_misread(model.unmerged):
+                return fields | ORIGINAL_LAYERS
+        return fields
+
+    def _was_layer_misread(self, model: Model) -> bool:
+        """Return whether earlier releases may have read other values, or mistaken their axes."""
+        path = self._find_layer_path(model)
+        if self._reads_layer_input or self.layer not in (None, path):
+            return True
+        layout = self._find_layout(model)
+        was_rearranged = self.layer is None and self._class_name not in CHANNELS_FIRST_CLASSES
+        if layout and layout.axes != "BDhw" and not was_rearranged:
+            return True
+        return trace_output_use(model.module, path, model.preprocessing["input_size"]).is_mergeable
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Compute the attribution, and derive one order that serves both objectives."""
@@ -68,6 +120,8 @@ class Captum(ScoringMethod):
         seed = int(game.rng(self.seed).integers(2**32))
         row = _CaptumRow(game.view.image_CHW, game.regions_HW, game.target, seed)
         ((heat_HW, n_forwards),) = yield Request(_CaptumProgram(self), ObjectRows([row]))
+        if game.view.blank:  # A constant heatmap of the synthetic image says nothing of real ones.
+            heat_HW = torch.arange(heat_HW.numel()).view_as(heat_HW).float()
         attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
 
@@ -75,12 +129,25 @@ class Captum(ScoringMethod):
         self, model: Model, image_1CHW: Tensor, regions_HW: Tensor, target: int
     ) -> Tensor:
         """Call Captum for one image, and return its heatmap (H, W)."""
-        is_tunnel = self.name == "NoiseTunnel"
-        attribution_class = _find_captum_class(self.wraps if is_tunnel else self.name)
-        needs_layer = "layer" in inspect.signature(attribution_class).parameters
-        layers = [self._find_layer(model)] if needs_layer else []
-        explainer = attribution_class(model.module, *layers)
+        call_captum = partial(self._call_captum, model, image_1CHW, regions_HW, target)
+        if not self._needs_layer:
+            return call_captum()[0].sum(0)
+        layer = model.module.get_submodule(self._find_layer_path(model))
+        layout = self._find_layout(model)
+        if layout is None:
+            return call_captum(layer)[0].sum(0)
+        if self._class_name in CHANNELS_FIRST_CLASSES:
+            with expose_feature_maps(layer, layout, at_input=self._reads_layer_input) as exposed:
+                maps_1Dhw = call_captum(exposed)
+        else:
+            maps_1Dhw = layout.to_maps(call_captum(layer))
+        return upsample_maps(model, maps_1Dhw.sum(1))[0]
 
+    def _call_captum(
+        self, model: Model, image_1CHW: Tensor, regions_HW: Tensor, target: int, *layer: nn.Module
+    ) -> Tensor:
+        """Return Captum's attribution of the input or of the layer, detached and in fp32."""
+        explainer = self._class(model.module, *layer)
         parameters = inspect.signature(explainer.attribute).parameters
         arguments: dict[str, Any] = {}
         if "target" in parameters:  # The classes for neurons explain no output.
@@ -93,40 +160,30 @@ class Captum(ScoringMethod):
             )
         for name, value in self.arguments.items():
             arguments[name] = tuple(value) if isinstance(value, list) else value
-        if is_tunnel:
+        if self.name == "NoiseTunnel":
             explainer = _find_captum_class(self.name)(explainer)
         with warnings.catch_warnings():
             warnings.filterwarnings("ignore", "Setting (forward, )?backward hooks")
             values = explainer.attribute(image_1CHW.detach().requires_grad_(), **arguments)
-        return self._convert_to_heatmap(model, values, image_1CHW.shape)
-
-    def _find_layer(self, model: Model) -> nn.Module:
-        """Return the module that `layer` names, or else the model's feature layer."""
-        if self.layer is None:
-            return model.module.get_submodule(model.feature_map.layer)
-        modules = dict(model.module.named_modules())
-        if self.layer not in modules:
-            suggestion = suggest_names(self.layer, list(filter(None, modules)))
-            raise UsageError(f"layer={self.layer}: The model has no such module. {suggestion}")
-        return modules[self.layer]
-
-    def _convert_to_heatmap(self, model: Model, values: Any, input_shape: torch.Size) -> Tensor:
-        """Sum an attribution of the input or of a layer over its channels, at the input's size."""
         if not isinstance(values, Tensor):
             raise UsageError(
                 f"Captum's {self.name} returned {type(values).__name__} instead of one tensor. "
                 "Remove arguments such as return_convergence_delta, or choose another layer."
             )
-        if values.shape == input_shape:
-            return values[0].detach().float().sum(0)
-        if self.layer is None and values.shape[1] > 1:
-            values = model.feature_map.layout.to_maps(values)
-        if values.ndim != 4:
-            raise UsageError(
-                f"Captum's {self.name} returned the shape {tuple(values.shape)}, which is no map "
-                "of the image. Set layer to a module whose output has the shape (B, C, H, W)."
-            )
-        return upsample_maps(model, values.sum(1))[0]
+        return values.detach().float()
+
+    def _find_layer_path(self, model: Model) -> str:
+        """Return the path of the module that `layer` names, or else of the feature layer."""
+        return model.feature_layer if self.layer is None else model.find_layer_path(self.layer)
+
+    def _find_layout(self, model: Model) -> MapLayout | ImageTokenLayout | None:
+        """Return the layout of the layer's values. The classes for neurons need none."""
+        if self._class_name.startswith("Neuron"):
+            return None
+        if self.layer is None and not self._reads_layer_input:
+            return model.feature_map.layout
+        path = self._find_layer_path(model)
+        return model.find_layer_map(path, at_input=self._reads_layer_input).layout
 
 
 class _CaptumRow(NamedTuple):
@@ -149,6 +206,7 @@ class _CaptumProgram(WholeImageProgram):
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> list[tuple[Tensor, int]]:
         """Explain the images one by one, so that no result depends on the batch."""
+        model = model.unmerged if self.method.looks_inside else model
         results = [self._explain_row(model, row) for piece in pieces for row in piece]
         count_forwards(sum(n_forwards for _, n_forwards in results))
         return results
@@ -165,7 +223,7 @@ class _CaptumProgram(WholeImageProgram):
         return to_host(heat_HW), sum(batch_sizes)
 
 
-def _find_captum_class(name: str) -> type:
+def _find_captum_class(name: str) -> type[Any]:
     """Return an attribution class of `captum.attr`, or raise UsageError with similar names."""
     from captum import attr
 
@@ -176,6 +234,16 @@ def _find_captum_class(name: str) -> type:
     }
     if name not in classes:
         raise UsageError(f"Captum has no class {name}. {suggest_names(name, list(classes))}")
+    if name.endswith("FeaturePermutation"):
+        raise UsageError(
+            f"Captum's {name} exchanges features between the images of a batch, so it cannot "
+            f"explain a single image. Use {name.replace('Permutation', 'Ablation')}."
+        )
+    if name.endswith(("Attribution", "Base")):
+        raise UsageError(
+            f"Captum's {name} is a base class or a wrapper, which does not explain an image by "
+            "itself. Name a method, such as IntegratedGradients, or write a plugin."
+        )
     return classes[name]
 
 

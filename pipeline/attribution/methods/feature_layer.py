@@ -12,14 +12,20 @@ from ...core.system.devices import to_device
 from ...errors import UsageError
 from ...models import Model
 from ...models.batch_limits import find_batch_limits, map_within_limits
+from .heatmaps import HeatMap
 
 
-def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:
-    """Describe the feature layer for the fingerprint. CAM classes use this as their `of_model`.
+def describe_feature_layer(method: HeatMap, model: Model) -> Mapping[str, Any]:
+    """Describe the feature layer for the fingerprint. CAM classes use this as their `of_model`."""
+    return {
+        **describe_feature_map(model),
+        **model.cam_layer_identity,
+        **HeatMap.of_model(method, model),
+    }
 
-    `method` only takes the position of `self`. The result is empty if the layer has the usual
-    position and layout. See `FeatureMap.fingerprint_fields`.
-    """
+
+def describe_feature_map(model: Model) -> Mapping[str, Any]:
+    """Describe the position and the layout of the feature layer, unless they are the usual ones."""
     try:
         fields = model.feature_map.fingerprint_fields
     except UsageError as error:
@@ -29,14 +35,19 @@ def describe_feature_layer(method: Any, model: Model) -> Mapping[str, Any]:
 
 
 def attach_cam_extractor(extractor_class: type[Any], model: Model) -> Any:
-    """Hook a torchcam extractor into the model's feature layer.
+    """Hook a torchcam extractor into the feature layer of `model.for_cams`.
 
     Use the result in a `with` statement, which removes the hooks at the end.
     """
-    feature_map = model.feature_map
-    return extractor_class(
-        model.module, feature_map.layer, reshape_transform=feature_map.layout.to_maps
+    feature_map, module = model.feature_map, model.for_cams.module
+    extractor = extractor_class(
+        module, feature_map.layer, reshape_transform=feature_map.layout.to_maps
     )
+    if model.cam_layer:  # The next layer gets a copy, because it may work in place.
+        layer = module.get_submodule(feature_map.layer)
+        copying = layer.register_forward_hook(lambda _, inputs, output: output.clone())
+        extractor.hook_handles.append(copying)
+    return extractor
 
 
 def extract_cams(extractor: Any, logits_BK: Tensor, targets: list[int]) -> Tensor:
@@ -57,7 +68,7 @@ def compute_feature_maps(model: Model, images_BCHW: Tensor) -> Tensor:
     def capture(piece_BCHW: Tensor) -> Tensor:
         """Return the feature maps of as many images as the network reads in one call."""
         with attach_cam_extractor(GradCAM, model) as extractor:
-            model.module(piece_BCHW)
+            model.for_cams.module(piece_BCHW)
             return cast(Tensor, extractor.hook_a[0])
 
     return map_within_limits(capture, find_batch_limits(model.module), images_BCHW)

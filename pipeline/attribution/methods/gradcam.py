@@ -58,7 +58,7 @@ class GradCam(HeatMap):
     def _compute_cam(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Compute the heatmaps (B, H, W) of one batch, without augmentation."""
         with attach_cam_extractor(GradCAM, model) as extractor:
-            logits_BK = model.module(images_BCHW.detach().requires_grad_(True))
+            logits_BK = model.for_cams.module(images_BCHW.detach().requires_grad_(True))
             maps_Bhw = extract_cams(extractor, require_gradient(logits_BK), targets)
             if self.eigen_smooth:
                 activations_BDhw = cast(Tensor, extractor.hook_a[0])

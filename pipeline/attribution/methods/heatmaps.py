@@ -1,6 +1,6 @@
 """The base class of methods that compute a heatmap, and the program that batches their images."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, NamedTuple
@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor
 
+from ...core.components.plugin_errors import is_plugin
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
 from ...inference.game import Game
@@ -15,6 +16,8 @@ from ...inference.masking import WholeImageProgram
 from ...inference.players import downsample_heatmap
 from ...models import Model
 from ...models.batch_limits import find_batch_limits, map_within_limits
+from ...models.cpu_passes.conv_fusion import has_mergeable_layers
+from ...models.merged_layers import ORIGINAL_LAYERS
 from .base import (
     Attribution,
     MethodCoroutine,
@@ -39,6 +42,19 @@ class HeatMap(ScoringMethod):
     """
 
     has_one_heatmap = True
+    uses_run_masking = False
+
+    def of_model(self, /, model: Model) -> Mapping[str, Any]:
+        """Describe how the results depend on the model, for the fingerprint.
+
+        Args:
+            model: The model to explain.
+
+        Returns:
+            An entry for a plugin to which earlier releases gave merged layers, or else nothing.
+        """
+        is_affected = is_plugin(self) and has_mergeable_layers(model.unmerged_module)
+        return ORIGINAL_LAYERS if is_affected else {}
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Compute the heatmap and derive one order that serves all objectives."""
@@ -87,7 +103,7 @@ class HeatMap(ScoringMethod):
         """Compute the heatmaps of a batch of images.
 
         Args:
-            model: The model to explain.
+            model: The model to explain. A plugin gets it with its original layers.
             images_BCHW: Normalised images on the model's device. The engine keeps the batch small
                 enough for its autograd graph to fit in memory.
             targets: The class to explain for each image.
@@ -128,7 +144,7 @@ class HeatmapProgram(WholeImageProgram):
         images = [to_device(row.image_CHW, model.device) for row in rows]
         images_BCHW = torch.stack(images).to(model.dtype)
         heat_BHW = map_within_limits(
-            partial(self.method.heatmaps, model),
+            partial(self.method.heatmaps, model.unmerged if is_plugin(self.method) else model),
             find_batch_limits(model.module),
             images_BCHW,
             [row.target for row in rows],

@@ -9,7 +9,7 @@ from torch import Tensor
 from ...core.components.limits import at_least, setting
 from ...errors import UsageError
 from ...inference.engine.device import to_device
-from ...inference.masking import PixelMasking
+from ...inference.masking import Masking, PixelMasking
 from ...inference.masking.zero import Zero
 from ...models import Model
 from .gradients import MultiPointGradientMethod
@@ -42,6 +42,11 @@ class IntegratedGradients(MultiPointGradientMethod, place="integrated_gradients"
                 f"integrated_gradients.baseline={self.baseline!r}: The baseline must be a pixel "
                 "masking, such as {_target_: pipeline.inference.masking.black.Black}."
             )
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The baseline."""
+        return (self.baseline,)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the signed heatmap (H, W), averaged over all steps from the baseline."""

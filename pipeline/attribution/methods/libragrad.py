@@ -3,9 +3,10 @@
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from torch import Tensor
+from torch import Tensor, nn
 
 from ...inference.engine import ForwardCounter, ProgramWrapper, Request, map_requests
+from ...inference.masking import Masking
 from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
 from .heatmaps import HeatMap, HeatmapCoroutine
@@ -26,6 +27,11 @@ class LibraGrad(HeatMap, place="libragrad"):
     rule: BalanceRule = "libragrad"  # The rules of the backward pass: libragrad | attnlrp
 
     version: ClassVar[int] = 2
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The maskings of the wrapped method."""
+        return getattr(self.method, "other_maskings", ())
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes, which is that of the wrapped method."""
@@ -54,5 +60,6 @@ class _BalancedProgram(ProgramWrapper):
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
         """Launch the wrapped program with the modified backward pass."""
-        with balance_gradients(model.module, self.rule):
+        networks = nn.ModuleList([model.module, model.unmerged_module])  # It may run either.
+        with balance_gradients(networks, self.rule):
             return self.program.launch(model, pieces, count_forwards)

@@ -29,6 +29,7 @@ from .base import (
     MethodCoroutine,
     ScoringMethod,
     use_for_all_objectives,
+    uses_masking,
 )
 
 MAX_DEFAULT_WINDOW = 28
@@ -69,6 +70,17 @@ class Mda(ScoringMethod, place="mda"):
     threshold: float = setting(0.9, up_to(1))
 
     searches = False  # The method evaluates its curves under its own maskings, not the run's.
+
+    @property
+    def uses_run_masking(self) -> bool:
+        """Whether the prior order is found under the run's masking."""
+        return self.prior is not None and uses_masking(self.prior)
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The maskings of both stages and of the prior."""
+        of_prior = getattr(self.prior, "other_maskings", ())
+        return (self.insertion_masking, self.deletion_masking, *of_prior)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: the prior, all steps and both curves."""

@@ -16,7 +16,7 @@ from ...errors import UsageError
 from ...inference.engine import Request
 from ...inference.engine.device import to_device
 from ...inference.game import Game
-from ...inference.masking import PixelMasking
+from ...inference.masking import Masking, PixelMasking
 from ...inference.masking.zero import Zero
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
@@ -78,6 +78,11 @@ class Occlusion(HeatMap, place="occlusion"):
         n_forwards = self._count_forwards(image_CHW)
         attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The fill of the window."""
+        return (self.fill,)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return a heatmap (H, W) of the target's mean drop when a window hides the pixel."""

@@ -14,7 +14,7 @@ from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.masking import Masking
 from ...inference.players import Players, View, build_blank_view, compute_rank_scores
 from ...inference.players.patch_grid import PatchGrid
-from .base import Attribution, Explanation, Method, MethodCoroutine
+from .base import Attribution, Explanation, Method, MethodCoroutine, list_used_maskings
 from .heatmaps import rank_players_by_heatmap
 
 NOMINAL_PREPROCESSING = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
@@ -44,6 +44,7 @@ class OwnPlayers(Component):
     sharp: bool = setting(False, later=True)
 
     searches = False
+    uses_run_masking = False
 
     def __post_init__(self):
         """Raise UsageError if `smooth` is set with `sharp`, or without a `PatchGrid`."""
@@ -67,6 +68,15 @@ class OwnPlayers(Component):
     def has_one_heatmap(self) -> bool:
         """Whether `heat` serves every objective. A search may find another order for each."""
         return not self.method.searches
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The maskings of the wrapped method, and of its players' prior."""
+        prior = getattr(self.players, "prior", None)
+        return (
+            *list_used_maskings(self.method, self.masking),
+            *getattr(prior, "other_maskings", ()),
+        )
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes of the method and of its players' prior.

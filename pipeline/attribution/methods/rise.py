@@ -13,6 +13,7 @@ from torch.nn.functional import interpolate
 from ...core.components.limits import at_least, inside, setting
 from ...inference.engine import ForwardCounter, Request
 from ...inference.engine.device import to_device, to_host
+from ...inference.masking.zero import Zero
 from ...models import Model
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .image_copies import ImageCopies, SummingProgram, split_into_requests
@@ -33,6 +34,8 @@ class Rise(HeatMap, place="rise"):
     grid: int = setting(7, at_least(1))  # The number of cells along each side of a mask.
     keep: float = setting(0.5, inside(0, 1))  # The probability that a cell is kept.
     seed: int = 0  # The seed of the masks, which are the same for all images.
+
+    other_maskings = (Zero(),)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the heatmap (H, W): the mean mask, weighted by the target's probability."""

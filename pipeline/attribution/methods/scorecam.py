@@ -17,6 +17,7 @@ from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
 from ...inference.game import Game
 from ...inference.masking import WholeImageProgram
+from ...inference.masking.zero import Zero
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
 from .feature_layer import (
@@ -45,6 +46,7 @@ class ScoreCam(HeatMap, place="scorecam"):
     read: TargetOutput = "logit"  # The output that weights a channel: logit | probability
 
     of_model = describe_feature_layer
+    other_maskings = (Zero(),)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: one per channel, plus the feature map."""
@@ -71,7 +73,7 @@ class ScoreCam(HeatMap, place="scorecam"):
         if not len(maps_Khw):
             raise ValueError(
                 "Every channel of the feature map is constant, so Score-CAM cannot rank the "
-                "players. Choose another model.feature_layer or another method."
+                "players. Choose another model.cam_layer or another method."
             )
         outputs = []
         for masks_Khw in scale_to_unit_range(maps_Khw).split(ROWS_PER_REQUEST):

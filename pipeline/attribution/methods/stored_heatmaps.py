@@ -1,39 +1,38 @@
 """Score heatmaps that another program has computed and stored."""
 
 import io
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import cached_property
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
-from PIL import Image
 from torch import Tensor
 
 from ...core.components import compute_fingerprint
-from ...core.system.error_messages import end_sentence, format_one_line
+from ...core.components.limits import setting
 from ...data import Sample
-from ...data.content import HEATMAP_INPUT_PREFIX
-from ...data.decoding.image_limits import check_image_size
+from ...data.content import HEATMAP_INPUT_PREFIX, REREAD_SUFFIX, add_inputs
+from ...data.file_matching import FileMatcher
 from ...data.keyed_files import KeyedFiles
 from ...errors import UsageError
 from ...inference.game import Game
-from ...inference.players import View
-from ...inference.players.label_maps import align_class_map
+from ...inference.players import View, build_blank_view, upsample_heatmap
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
+from .heatmap_alignment import Coverage, align_heatmap, average_areas
+from .heatmap_files import decode_heatmap_file
 from .heatmaps import rank_players_by_heatmap
-
-CHANNEL_COUNTS = (1, 3)
 
 
 @dataclass(frozen=True, kw_only=True)
 class StoredHeatmaps(ScoringMethod):
     """Ranks the players by the mean of a stored heatmap, which must explain the run's target.
 
-    A heatmap is a NumPy array (H, W), (C, H, W), (H, W, C) or (1, C, H, W), whose channels are
-    summed. With `extension`, it can also be a PyTorch tensor or a grey PNG. A heatmap of the
-    model's input size is used as it is. One of the image's own size is resized and cropped like
-    the image, with nearest-neighbour interpolation. Any other size gives a failed row.
+    A heatmap is an array (H, W), (C, H, W) or (H, W, C), or the cells of a square grid row by row.
+    Channels are summed, and axes of size one are ignored. With `extension`, it can also be an .npz
+    file with one array, a PyTorch tensor or a grey picture. A large map is averaged. A map with
+    fewer cells than there are players is interpolated bilinearly, as for gradcam.
 
     A heatmap is part of its rows' `content`, so only these rows are computed again if it changes.
     """
@@ -42,37 +41,67 @@ class StoredHeatmaps(ScoringMethod):
 
     forwards = 0
     is_stored = True
-    # A folder with a file <key>.npy for each image, or WebDataset tars with such members.
+    # A folder with a file <key>.npy for each image, WebDataset tars with such members, or one .npz
+    # file with an array for each key.
     path: str
-    # What follows the key in a file's name, such as pt, png or saliency.npy.
+    # What follows the key in a file's name, such as npz, pt, png or saliency.npy.
     extension: str = "npy"
+    # What a map shows: input (the model's crop) | image (all of it, even if squashed) | auto (input
+    # for a map of the input's size or a coarser grid, and image for one of the image's size).
+    covers: Coverage = setting("auto", later=True)
+    # The masking with which your method has hidden pixels, such as zero or blur. A comparison under
+    # several maskings does not count it as unseen.
+    fill: str | None = setting(None, later=True)
+
+    @property
+    def other_maskings(self) -> tuple[str, ...]:
+        """The name of the declared masking."""
+        return (self.fill,) if self.fill else ()
 
     @property
     def input_name(self) -> str:
         """The name of the heatmap among the members of a sample, and in the column `content`."""
-        return HEATMAP_INPUT_PREFIX + compute_fingerprint([self.path, self.extension])[:8]
+        covers = [] if self.covers == "auto" else [self.covers]
+        return HEATMAP_INPUT_PREFIX + compute_fingerprint([self.path, self.extension, *covers])[:8]
 
     @cached_property
     def files(self) -> KeyedFiles:
         """The stored heatmaps."""
-        return KeyedFiles("path", self.path, [self.extension.lstrip(".")])
+        return KeyedFiles("path", self.path, self.extension.lstrip("."))
 
-    def read_external_file(self, sample: Sample) -> bytes:
-        """Read a sample's heatmap. It is empty if there is none, for which `explain` fails."""
+    def attach_heatmap(
+        self, sample: Sample, matcher: FileMatcher, preprocessing: Mapping[str, Any]
+    ) -> Sample:
+        """Add the aligned heatmap, or the error for `explain`, to a sample and its content."""
+        name = f"The heatmap of '{sample.key}'"
+        view = replace(build_blank_view(preprocessing), sample=sample)
+        content = b""
         try:
-            return self.files.read(sample.shard, sample.key)[1]
-        except ValueError:
-            return b""
+            content = matcher.read(sample.shard, sample.key)
+            decoded = decode_heatmap_file(name, content, len(view.image_CHW))
+            aligned = align_heatmap(name, decoded.heat_HW, view, self.covers)
+            np.save(buffer := io.BytesIO(), aligned.heat_HW.numpy())
+            members = {self.input_name: buffer.getvalue()}
+            is_read_as_before = decoded.is_read_as_before and aligned.is_read_as_before
+        except ValueError as error:
+            members = {f"{self.input_name}.error": str(error).encode()}
+            is_read_as_before = not content
+        inputs = add_inputs(sample, {self.input_name: content}).content
+        suffix = "" if is_read_as_before else REREAD_SUFFIX
+        return replace(sample, content=inputs + suffix, members={**sample.members, **members})
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Derive one order that serves both objectives, without running the model."""
         yield from ()
         assert game.view is not None and game.regions_HW is not None
-        attribution = rank_players_by_heatmap(self._load_heatmap(game.view), game.regions_HW, 0)
+        heat_hw = self._load_heatmap(game.view)
+        resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
+        heat_HW = resize(heat_hw, game.regions_HW.shape)
+        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, 0)
         return use_for_all_objectives(attribution, self.objectives)
 
     def _load_heatmap(self, view: View) -> Tensor:
-        """Return an image's heatmap at the input size. For a blank view, only `path` is checked."""
+        """Return the attached heatmap. For a blank view, only `path` is checked."""
         if view.blank:
             self.files.check()
             return torch.arange(view.image_CHW[0].numel()).view_as(view.image_CHW[0]).float()
@@ -81,50 +110,16 @@ class StoredHeatmaps(ScoringMethod):
                 "Stored heatmaps exist only for the samples of a dataset. In Python, pass your "
                 "heatmaps to pixel_quorum.judge."
             )
-        sample = view.sample
-        content = sample.members.get(self.input_name)
-        # Without content, reading again raises the cause.
-        content = content or self.files.read(sample.shard, sample.key)[1]
-        name = f"The heatmap '{sample.key}.{self.extension}'"
-        heat_HW = _sum_channels(name, _decode_array(name, content), len(view.image_CHW))
-        if heat_HW.shape == view.image_CHW.shape[1:]:
-            return heat_HW
-        index_HW = align_class_map(name, torch.arange(heat_HW.numel()).view_as(heat_HW), view)
-        return torch.where(index_HW < 0, heat_HW.min(), heat_HW.flatten()[index_HW])
+        if error := view.sample.members.get(f"{self.input_name}.error"):
+            raise ValueError(error.decode())
+        return torch.from_numpy(np.load(io.BytesIO(view.sample.members[self.input_name])))
 
 
-def _decode_array(name: str, content: bytes) -> Tensor:
-    """Read the numbers in a file of NumPy, of PyTorch or in a PNG, without running its code."""
-    try:
-        if content.startswith(b"\x89PNG"):
-            with Image.open(io.BytesIO(content), formats=["PNG"]) as image:
-                check_image_size(*image.size)
-                if image.mode not in ("1", "L", "I", "I;16"):
-                    raise ValueError("Its colours do not give an order. Save it as a grey image.")
-                array = np.asarray(image)
-        elif content.startswith(b"PK"):
-            tensor = torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
-            array = tensor.detach().float().numpy()
-        else:
-            array = np.load(io.BytesIO(content), allow_pickle=False)
-        return torch.from_numpy(array.astype(np.float32, casting="same_kind"))
-    except Exception as error:  # Damaged files raise errors of every type.
-        raise ValueError(
-            f"{name} is no array from numpy.save, tensor from torch.save or grey PNG: "
-            f"{end_sentence(format_one_line(error))}"
-        ) from None
-
-
-def _sum_channels(name: str, values: Tensor, n_input_channels: int) -> Tensor:
-    """Reduce an attribution to (H, W), or raise ValueError if it is not that of one image."""
-    shape = tuple(values.shape)
-    if values.ndim == 4 and len(values) == 1:
-        values = values[0]
-    if values.ndim == 3:
-        for axis in (0, 2):
-            if values.shape[axis] in (*CHANNEL_COUNTS, n_input_channels):
-                values = values.sum(axis)
-                break
-    if values.ndim != 2:
-        raise ValueError(f"{name} has the shape {shape}. Save it as (H, W) or (C, H, W).")
-    return values
+def find_stored_heatmaps(component: Any) -> list[StoredHeatmaps]:
+    """Return the stored heatmaps that a method is, or that it has among its nested settings."""
+    if isinstance(component, StoredHeatmaps):
+        return [component]
+    parts = component if isinstance(component, list | tuple) else ()
+    if is_dataclass(component):
+        parts = [getattr(component, field.name, None) for field in fields(component)]
+    return [stored for part in parts for stored in find_stored_heatmaps(part)]

@@ -25,6 +25,8 @@ from torchvision.transforms.functional import gaussian_blur
 from ...core.compat.old_members import serve_old_members
 from ...core.components.limits import above, at_least, odd, setting
 from ...errors import UsageError
+from ...inference.masking import Masking
+from ...inference.masking.blur import Blur
 from ...models import Model
 from .heatmaps import HeatMap
 from .undesirable_loss import MaskLoss
@@ -88,6 +90,11 @@ class Undesirable(HeatMap):
             if field.type is float and not isfinite(value):
                 raise UsageError(f"{field.name}={value}: The value must be a finite number.")
         super().__post_init__()
+
+    @property
+    def other_maskings(self) -> tuple[Masking, ...]:
+        """The blur of the mask."""
+        return (Blur(sigma=self.sigma, kernel=self.kernel),)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the number of forward passes: one per step, the original and the final image."""

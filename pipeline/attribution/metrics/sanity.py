@@ -22,6 +22,7 @@ from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ProgramWrapper
 from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...models import Model
+from ...models.merged_layers import copy_merged_weights
 from ..methods import Attribution, Explanation
 from .importance import compute_player_importance
 from .protocol import Verdict
@@ -131,5 +132,8 @@ def shuffle_model_weights(model: Model, seed: int) -> Model:
                 shuffled = parameter.flatten()[permutation.to(parameter.device)]
                 parameter.copy_(shuffled.view_as(parameter))
         models_by_seed.clear()
-        models_by_seed[seed] = replace(model, module=module)
+        networks = None
+        if model.unmerged_module is not model.module:
+            networks = copy_merged_weights(module, model.unmerged_module)
+        models_by_seed[seed] = replace(model, module=module, merged_network=networks)
     return models_by_seed[seed]

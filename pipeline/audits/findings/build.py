@@ -68,7 +68,7 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     """Build the object with which a worker computes one step of the search for shortcuts."""
     options = read_options(StepOptions, settings)
     model = model or load_configured_model(settings, device)
-    version = {"findings": ROWS_VERSION, **model.feature_identity}
+    version = {"findings": ROWS_VERSION, **model.feature_identity, **model.cam_layer_identity}
     if options.step == "survey":
         version["columns"] = list(DESCRIPTION_COLUMNS)
     arguments = build_work_arguments(settings, options, model, version)

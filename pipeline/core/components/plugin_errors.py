@@ -1,4 +1,4 @@
-"""Find the line of a plugin in which an error arose."""
+"""Recognise a plugin, and find its line in which an error arose."""
 
 import dataclasses
 import traceback
@@ -7,6 +7,11 @@ from types import FrameType
 
 from .building import PROJECT_PACKAGES
 from .limits import Component
+
+
+def is_plugin(component: object) -> bool:
+    """Return whether the class of a component is defined outside this project."""
+    return type(component).__module__.partition(".")[0] not in PROJECT_PACKAGES
 
 
 def locate_plugin_error(error: BaseException) -> str | None:

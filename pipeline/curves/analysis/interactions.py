@@ -5,9 +5,11 @@ whole order if it has none. Later steps are left out, because the output has sat
 every player looks redundant. The share of interactions is their total over the images, divided by
 the total gain. It is 0 for an additive model, and negative if the players are mostly redundant.
 
-Only rows whose curve follows their order under the masking of their search are used.
+Only rows whose curve follows their order under the masking of their search are used. The others
+are counted.
 """
 
+import logging
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -24,8 +26,11 @@ from ...analysis.statistics.bootstrap import BootstrapSums, draw_unit_weights
 from ...analysis.statistics.intervals import estimate_mean, get_min_sample_size
 from ...attribution.methods.interaction import split_step_gains
 from ...core.storage.parts import to_float_array
+from ...core.system.counts import format_count
 from ...studies.base import AggregationOptions
 from .comparison_groups import ScoredRows
+
+logger = logging.getLogger(__name__)
 
 NEEDED_COLUMNS = ("order", "own_value", "interaction", "fraction", "log_odds", "flip", "auc_top1")
 CURVE_TOLERANCE = 1e-2
@@ -71,6 +76,7 @@ class InteractionSummary:
         real_curve: The mean curve of the images.
         own_curve: The mean curve that adding up the players' own values would give.
         examples: The share of the images in which it is largest, by (dataset, shard, key).
+        n_left_out: The number of successful rows that have no interactions along their curve.
     """
 
     name: GroupName
@@ -83,10 +89,21 @@ class InteractionSummary:
     real_curve: Band
     own_curve: Band
     examples: Mapping[tuple[str, ...], float]
+    n_left_out: int = 0
 
     @property
     def text(self) -> str:
         """The overall share as a phrase that follows the name of the method."""
+        if not self.n_left_out:
+            return self._share_text
+        n_images = format_count(self.overall.n + self.n_left_out, "images")
+        return (
+            f"{self._share_text} (without {self.n_left_out:,} of {n_images}, whose interactions "
+            "are missing or do not add up to their curve)"
+        )
+
+    @property
+    def _share_text(self) -> str:
         if math.isnan(self.overall.share):
             return f"its {self.objective} order gains nothing that interactions could carry"
         change = "rise" if self.objective == "insertion" else "fall"
@@ -115,6 +132,7 @@ def summarize_interactions(
     gain_N, interaction_N = np.full((2, len(stored_rows)), np.nan)
     sums: dict[int, BootstrapSums] = {}
     quantities: dict[int, str] = {}
+    groups_with_player_steps: set[int] = set()
     for indices, table in stored_rows.select(is_candidate_N).read_batches(NEEDED_COLUMNS):
         is_usable_n = np.asarray(
             pc.and_(table["own_value"].is_valid(), table["log_odds"].is_valid())
@@ -123,6 +141,9 @@ def summarize_interactions(
         curves_by_group: dict[int, dict[int, np.ndarray]] = {}
         for index, row in zip(row_n.tolist(), table.to_pylist(), strict=True):
             group = int(scored_rows.group_N[index])
+            if not _has_player_steps(row):
+                continue
+            groups_with_player_steps.add(group)
             if gains := _measure_row(row, scored_rows.keys[group]["objective"], grid_G):
                 gain_N[index], interaction_N[index] = gains.gain, gains.interaction
                 curves_by_group.setdefault(group, {})[index] = gains.curves_K
@@ -133,11 +154,26 @@ def summarize_interactions(
             sums.setdefault(group, BootstrapSums.build_empty(options.resamples, 2 * options.grid))
             sums[group].add(np.stack(list(curves.values())), weights_Rn)
 
+    for key in (
+        scored_rows.keys[group] for group in sorted(groups_with_player_steps - sums.keys())
+    ):
+        logger.warning(
+            "%s has no share of interactions for %s, because its curves do not have the values "
+            "that it measured along its orders.",
+            scored_rows.names[key["fingerprint"]].title,
+            key["objective"],
+        )
     measured = _MeasuredRows(scored_rows, gain_N, interaction_N, options.confidence)
     summaries = [
         measured.summarize(group, sums[group], quantities[group]) for group in sorted(sums)
     ]
     return sorted(summaries, key=lambda summary: summary.objective != "insertion")
+
+
+def _has_player_steps(row: Mapping[str, Any]) -> bool:
+    """Return whether a row's curve has a step for each player of its order."""
+    n_steps = len(row["order"])
+    return len(row["log_odds"]) == 1 + n_steps + (n_steps < len(row["own_value"]))
 
 
 def _measure_row(row: Mapping[str, Any], objective: str, grid_G: np.ndarray) -> _RowGains | None:
@@ -146,10 +182,12 @@ def _measure_row(row: Mapping[str, Any], objective: str, grid_G: np.ndarray) -> 
     real_P = np.array(row["log_odds"])
     n_steps = len(steps.own)
     sign = 1 if objective == "insertion" else -1
-    has_player_steps = len(real_P) == 1 + n_steps + (n_steps < len(row["own_value"]))
-    if not has_player_steps or not np.allclose(
-        sign * np.diff(real_P)[:n_steps], steps.gain, atol=CURVE_TOLERANCE
-    ):
+    gain_S = sign * np.diff(real_P)[:n_steps]
+    if n_steps == len(row["own_value"]):
+        # A search evaluates the end point again, in a batch that may round differently.
+        last_interaction = gain_S[-1] - steps.own[-1]
+        steps = steps._replace(interaction=np.append(steps.interaction[:-1], last_interaction))
+    if not np.allclose(gain_S, steps.gain, atol=CURVE_TOLERANCE):
         return None
     # After an incomplete order, the curve's last step takes all remaining players.
     own_totals = [0.0, *steps.own.cumsum(), sum(row["own_value"])][: len(real_P)]
@@ -174,7 +212,8 @@ class _MeasuredRows:
         """Estimate the shares and the two mean curves of one group of rows."""
         scored_rows = self.scored_rows
         key = scored_rows.keys[group]
-        row_n = np.flatnonzero((scored_rows.group_N == group) & np.isfinite(self.gain_N))
+        is_member_N = (scored_rows.group_N == group) & scored_rows.stored_rows.ok_N
+        row_n = np.flatnonzero(is_member_N & np.isfinite(self.gain_N))
         band = sums.compute_band(len(np.unique(scored_rows.unit_N[row_n])), self.confidence)
         if quantity == "probability":
             band = replace(band, low_G=band.low_G.clip(0, 1), high_G=band.high_G.clip(0, 1))
@@ -193,6 +232,7 @@ class _MeasuredRows:
             real_curve=real_curve,
             own_curve=own_curve,
             examples=self._find_examples(row_n),
+            n_left_out=int(is_member_N.sum()) - len(row_n),
         )
 
     def _estimate_share(self, row_n: np.ndarray) -> InteractionShare:

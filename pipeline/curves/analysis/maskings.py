@@ -14,8 +14,7 @@ from typing import Any
 import numpy as np
 
 from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
-from ...attribution.methods import HeatMap
-from ...attribution.methods.captum import Captum
+from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import LABEL_HEADINGS, shorten_title
@@ -108,13 +107,6 @@ def compare_under_maskings(scored_rows: ScoredRows, confidence: float) -> list[M
     return [comparison for comparison in comparisons if comparison is not None]
 
 
-def uses_masking(method: Any) -> bool:
-    """Check whether a method hides players with the run's masking. An unknown method may do so."""
-    if isinstance(method, HeatMap | Captum):
-        return False
-    return not hasattr(method, "most_forwards") or method.most_forwards(2) > 0
-
-
 def _compare_setup(
     scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], group_label: str, confidence: float
 ) -> MaskingComparison | None:
@@ -196,8 +188,6 @@ def _collect_columns(
             )
             fingerprint = member.fingerprints[0]
             method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
-            used_maskings[title] = [
-                *([masking_by_fingerprint[fingerprint]] if uses_masking(method) else ()),
-                *map(get_component_name, getattr(method, "other_maskings", ())),
-            ]
+            used = list_used_maskings(method, masking_by_fingerprint[fingerprint])
+            used_maskings[title] = list(dict.fromkeys(map(get_component_name, used)))
     return columns_by_title, used_maskings

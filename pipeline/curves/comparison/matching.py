@@ -5,7 +5,7 @@ distinguishes them. Rows without a partner are counted.
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -16,7 +16,12 @@ import pyarrow.compute as pc
 from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.system.counts import format_count, format_subject
-from ...data.content import have_different_inputs
+from ...data.content import (
+    HEATMAP_INPUT_PREFIX,
+    have_different_inputs,
+    keep_own_heatmaps,
+    list_heatmap_hashes,
+)
 from ...errors import UsageError
 
 GAME_COLUMNS = (
@@ -53,12 +58,14 @@ class RunRows:
         rows: The selected rows that were computed successfully.
         index_by_key: The index in `rows` for each match key.
         n_failed: The number of selected rows that failed.
+        methods: The method and objective of all selected rows, including those that failed.
     """
 
     run: RunDir
     rows: pa.Table
     index_by_key: Mapping[MatchKey, int]
     n_failed: int
+    methods: Collection[tuple[str, str]] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -97,7 +104,41 @@ class MatchedRows:
                 f"{self.n_changed_pairs} pairs of rows are not compared, because their image or "
                 "label has changed."
             )
+        for method, n_images in sorted(self._count_reused_heatmaps().items()):
+            notes.append(
+                f"warning: For {format_count(n_images, 'images')}, {method} is compared with the "
+                "same stored heatmaps for both models. A heatmap explains one model, so write "
+                "them again for each checkpoint."
+            )
         return notes
+
+    def count_left_out(self) -> dict[tuple[str, str], int]:
+        """Count the successful rows of `against` without a pair, for each method and objective."""
+        against = self.sides[1]
+        rows = against.rows.select(METHOD_COLUMNS)
+        counts = _count_methods(rows) - _count_methods(rows.take(self.against_indices_P))
+        return {method: counts[method] for method in sorted(against.methods)}
+
+    def _count_reused_heatmaps(self) -> Counter[str]:
+        """Count, by method, the images whose heatmap file is the same for other weights."""
+        columns = ["method", *IMAGE_COLUMNS, "weights", "content"]
+        rows, against_rows = (
+            side.rows.select(columns).take(indices_P)
+            for side, indices_P in zip(
+                self.sides, (self.indices_P, self.against_indices_P), strict=True
+            )
+        )
+        is_candidate_P = pc.and_(
+            pc.not_equal(rows["weights"], against_rows["weights"]),
+            pc.match_substring(rows["content"], HEATMAP_INPUT_PREFIX),
+        )
+        contents = against_rows["content"].filter(is_candidate_P).to_pylist()
+        reused = {
+            (row["method"], row["shard"], row["key"])
+            for row, content in zip(rows.filter(is_candidate_P).to_pylist(), contents, strict=True)
+            if list_heatmap_hashes(row["content"]) == list_heatmap_hashes(content)
+        }
+        return Counter(method for method, _, _ in reused)
 
 
 def match_rows(
@@ -131,10 +172,9 @@ def match_rows(
 
     content = side.rows["content"].take(pa.array(indices_P))
     against_content = against_side.rows["content"].take(pa.array(against_indices_P))
-    # A row without a content hash counts as unchanged.
-    changed_P = np.fromiter(
-        map(have_different_inputs, content.to_pylist(), against_content.to_pylist()), bool
-    )
+    # A row without a content hash counts as unchanged. A stored heatmap is a result to compare.
+    inputs = (keep_own_heatmaps(text or "", ()) for text in content.to_pylist())
+    changed_P = np.fromiter(map(have_different_inputs, inputs, against_content.to_pylist()), bool)
     if changed_P.all():
         raise UsageError(
             f"The runs {run.out} and {against_run.out} have the same keys, but the bytes or the "
@@ -191,6 +231,11 @@ def format_first_values(values: Sequence[str]) -> str:
     return f"{listed}, ..." if len(values) > MAX_LISTED_VALUES else listed
 
 
+def _count_methods(rows: pa.Table) -> Counter[tuple[str, str]]:
+    """Count rows by their method and objective."""
+    return Counter(zip(rows["method"].to_pylist(), rows["objective"].to_pylist(), strict=True))
+
+
 def _select_key_columns(across: Sequence[str]) -> list[str]:
     """Return the columns that must be equal in paired rows, after validating `across`."""
     unknown = [option for option in across if option not in COLUMNS_BY_ACROSS_OPTION]
@@ -229,7 +274,13 @@ def _read_side(
         if fingerprints[first_index] != fingerprints[index]:
             raise UsageError(_format_ambiguity(run, ok_rows, [first_index, index], option))
     n_failed = len(rows) - len(ok_rows)
-    return RunRows(run=run, rows=ok_rows, index_by_key=index_by_key, n_failed=n_failed)
+    return RunRows(
+        run=run,
+        rows=ok_rows,
+        index_by_key=index_by_key,
+        n_failed=n_failed,
+        methods=set(_count_methods(rows)),
+    )
 
 
 def _format_ambiguity(run: RunDir, rows: pa.Table, indices: list[int], option: str) -> str:

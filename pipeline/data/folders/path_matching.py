@@ -140,6 +140,11 @@ def leads_outside(path: str) -> bool:
     return _OUTSIDE_PATH.match(path) is not None
 
 
+def normalize_path(path: str) -> str:
+    """Return the spelling in which `PathMatcher` compares a path."""
+    return "/".join(_split_path(path))
+
+
 def _list_endings(name: str) -> list[str]:
     """Return a path's endings from the longest, and then those that it had before an upload."""
     *directories, stem = _split_path(unquote(name))

@@ -10,6 +10,7 @@ run. Every change is therefore verified against the original logits.
 
 import copy
 import itertools
+import logging
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
@@ -23,6 +24,8 @@ from torch.nn.utils.fusion import fuse_conv_bn_eval
 from torch.utils.flop_counter import conv_flop_count
 
 from ..layers import watch_outputs
+
+logger = logging.getLogger(__name__)
 
 ONEDNN_ACTIVATION_NAMES: dict[type[nn.Module], str] = {
     nn.ReLU: "relu",
@@ -73,7 +76,41 @@ class ConvActivationPair(NamedTuple):
         setattr(self.activation_parent, self.activation_name, self.activation)
 
 
+def has_mergeable_layers(module: nn.Module) -> bool:
+    """Return whether a network has layers that may be folded or fused on some device."""
+    has_norms = any(isinstance(layer, nn.BatchNorm2d) for layer in module.modules())
+    return has_norms or any(_find_declared_pairs(module))
+
+
 @torch.no_grad()
+def merge_layers(
+    module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor, *, fuses_activations: bool
+) -> nn.Module:
+    """Return a copy of a network with merged layers, or else the unchanged network."""
+    try:
+        merged = fold_batch_norms(module, x_BCHW, logits_BK)
+        if fuses_activations and any(_find_declared_pairs(merged)):
+            merged = _copy_network(module) if merged is module else merged
+            merged = fuse_activations(merged, x_BCHW, logits_BK)
+        # If a hook stores features in the original, the copy repeats those of the first image.
+        other_BCHW = x_BCHW.flip(-1) / 2
+        if merged is module or reproduces_logits(module, other_BCHW, merged(other_BCHW)):
+            return merged
+    except Exception as error:  # A network may be impossible to copy, and still works as it is.
+        logger.debug("The network's layers are not merged: %s", error)
+    return module
+
+
+def _copy_network(module: nn.Module) -> nn.Module:
+    """Copy a network, but share its fp32 matrices, which are large and stay as they are."""
+    matrices = {
+        id(weight): weight
+        for weight in module.parameters()
+        if weight.ndim == 2 and weight.dtype == torch.float32
+    }
+    return copy.deepcopy(module, matrices)
+
+
 @torch.no_grad()
 def fold_and_fuse_copy(module: nn.Module, x_BCHW: Tensor) -> nn.Module:
     """Return a faster copy of a network with batch norms, or else the unchanged network."""
@@ -81,10 +118,9 @@ def fold_and_fuse_copy(module: nn.Module, x_BCHW: Tensor) -> nn.Module:
         return module
     try:
         outputs_BD = module(x_BCHW)
-        folded = fold_batch_norms(module, x_BCHW, outputs_BD)
-    except Exception:  # A caller's network may be impossible to copy, and still works as it is.
+    except Exception:  # A caller's network may refuse this batch, and still works as it is.
         return module
-    return module if folded is module else fuse_activations(folded, x_BCHW, outputs_BD)
+    return merge_layers(module, x_BCHW, outputs_BD, fuses_activations=True)
 
 
 def fold_batch_norms(module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor) -> nn.Module:

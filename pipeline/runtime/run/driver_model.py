@@ -4,6 +4,7 @@ import gc
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from ...core.system.credentials import redact_secrets
 from .worker_cache import build_model_key
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ class DriverModel:
         self._model: Model | None = None
         self._key = ""
         self._checked_setups: set[str] = set()
+        self._weights_by_files: dict[str, set[str]] = {}
+        self._announced_matches: set[str] = set()
 
     def load(self, settings: Mapping[str, Any]) -> "Model":
         """Return the model of a run, reusing the previous run's if it is equal."""
@@ -40,6 +43,21 @@ class DriverModel:
             self._model = load_configured_model(settings, "cpu")
             self._key = key
         return self._model
+
+    def check_files(self, work: "Work") -> None:
+        """Say how files such as heatmaps match the images, and if another model has used them."""
+        for files in work.check_model_files():
+            if files.summary not in self._announced_matches:
+                self._announced_matches.add(files.summary)
+                print(redact_secrets(f"{files.setting}: {files.summary}"), flush=True)
+            weights = self._weights_by_files.setdefault(files.identity, set())
+            if weights and work.model.weights_hash not in weights:
+                print(
+                    f"warning: {files.setting} scores the same files for {work.model.name} as for "
+                    "another checkpoint. A heatmap explains one model, so give each its own path.",
+                    flush=True,
+                )
+            weights.add(work.model.weights_hash)
 
     def check_labels(self, settings: Mapping[str, Any], work: "Work") -> list[str]:
         """Check each model against each dataset once, and return the new warnings.

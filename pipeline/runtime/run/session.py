@@ -225,6 +225,7 @@ class RunSession(ExitStack):
             run = run._replace(settings={**settings, "dataset": dataset_settings})
         work.check_settings()
         selections = select_samples(work, settings["dataset"])
+        self.model.check_files(work)
         self.model.check_labels(settings, work)
         self.lock_run_directory(run.settings)
         self._locked.announce_dataset(run.settings, work.data, is_helper=not self.record_scope)

@@ -224,9 +224,9 @@ class _Comparison:
     def _find_change(self, row: _StoredRow, sample: Sample | None) -> str | None:
         """Return what makes a row that the work builds on stale, or None if it is valid.
 
-        The result is "image" (which includes the label), "annotations", or an empty string if the
-        row does not record an input that may have changed. Of a row that only provides its order,
-        only the inputs of the order count.
+        The result is "image" (which includes the label), "heatmaps", "annotations", or an empty
+        string if the row does not record an input that may have changed. Of a row that only
+        provides its order, only the inputs of the order count.
         """
         if sample is None:
             return "image" if row.content else None
@@ -235,6 +235,8 @@ class _Comparison:
             return "image"
         if not _has_label(row, sample):
             return "image"
+        if have_different_inputs(row.content, sample.content, [HEATMAP_INPUT_PREFIX]):
+            return "heatmaps"
         if have_different_inputs(row.content, sample.content, names):
             return "annotations"
         unmatched = split_content(row.content).keys() ^ split_content(sample.content).keys()
@@ -280,9 +282,9 @@ class _Comparison:
                 self.messages.append(f"{shard}: {count} images are now decoded differently.")
             else:
                 self.messages.append(f"{shard} has changed: {count} samples have different bytes.")
-        if causes["annotations"]:
-            count = f"{causes['annotations']} of its {len(index)}"
-            self.messages.append(f"{shard}: {count} images now have other annotations.")
+        for cause in filter(causes.get, ("annotations", "heatmaps")):
+            count = f"{causes[cause]} of its {len(index)}"
+            self.messages.append(f"{shard}: {count} images now have other {cause}.")
 
 
 def _read_without_bytes(read: Callable[[], Sample], members: Iterable[str] = ()) -> Sample | None:

@@ -1,6 +1,7 @@
 """Users' own methods: gradient code in plugins, Captum's classes by name, and stored heatmaps."""
 
 import io
+import json
 import tarfile
 import zlib
 from dataclasses import dataclass
@@ -15,10 +16,12 @@ from captum import attr
 from PIL import Image
 from torch import nn
 
+from jobs import evaluate
 from pipeline.api import explain
 from pipeline.attribution.methods import HeatMap
 from pipeline.attribution.methods.captum import Captum
 from pipeline.errors import UsageError
+from pipeline.runtime.config import command, history
 from tests.support import pets
 from tests.support.forked_workers import add_import_path
 from tests.support.inline_workers import run_job_inline, use_inline_workers
@@ -196,12 +199,12 @@ def score_heatmaps(path, *arguments):
 def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, monkeypatch, location):
     use_inline_workers(monkeypatch)
     ramp_HW = np.arange(32 * 32).reshape(32, 32)
-    files = {"cat/000.npy": encode_array(ramp_HW), "cat/002.npy": encode_array(ramp_HW[:7, :7])}
+    files = {"cat/000.npy": encode_array(ramp_HW), "cat/002.npy": encode_array(ramp_HW[:7, :20])}
     write_files(location, files)
     path = location.removesuffix("/0.tar")
     before = score_heatmaps(path)
     assert before["heatmaps", "cat/000", "insertion"]["order"] == list(range(15, -1, -1))
-    assert "has 7x7 pixels" in before["heatmaps", "cat/002", "insertion"]["error"]
+    assert "has 7x20 pixels" in before["heatmaps", "cat/002", "insertion"]["error"]
     assert "has no file 'dog/001.npy'" in before["heatmaps", "dog/001", "deletion"]["error"]
 
     write_files(location, {f"{key}.npy": encode_array(-ramp_HW[..., None]) for key in KEYS})
@@ -227,3 +230,32 @@ def test_a_missing_folder_of_heatmaps_stops_the_run_at_once(project, monkeypatch
     use_inline_workers(monkeypatch)
     with pytest.raises(UsageError, match=r"methods\.heatmaps.*absent"):
         score_heatmaps("absent")
+
+
+@pytest.mark.thorough
+def test_a_sweep_and_a_night_tell_reused_heatmaps_from_renewed_ones(project, monkeypatch, capsys):
+    use_inline_workers(monkeypatch)
+    torch.save(pets.network(grass=3.01).state_dict(), "new.pth")
+    ramp_hw = np.arange(16).reshape(4, 4)
+    write_files("maps", {f"{key}.png.npy": encode_array(ramp_hw) for key in KEYS})
+    methods = ("methods=[heatmaps]", "methods.heatmaps.path=maps")
+    sweep = ("-m", "model.weights=pets.pth,new.pth", "tracking=disabled", "out=sweep")
+    monkeypatch.setattr(history, "CURRENT_COMMAND", [])
+    monkeypatch.setattr(command, "_configure_logging", lambda *_: None)
+    with pytest.raises(SystemExit, match="0"):
+        evaluate.main._dispatch([*SETTINGS, *methods, *sweep])
+    output = capsys.readouterr().out
+    assert output.count("3 of 3 images: 3 by name") == output.count("the same files") == 1
+
+    def run_night():
+        settings = ("baseline=run", "model.weights=new.pth", "label_check=skip", "out=night")
+        run_job_inline("reevaluate", *settings, "plugins=[tests]")
+        verdict = json.loads(Path("night/verdict.json").read_text())
+        assert {quantity["n"] for quantity in verdict["quantities"][:5]} == {3}
+        means = [entry["mean"] for entry in verdict["quantities"] if entry["kind"] == "orders"]
+        return max(means), "same stored heatmaps" in str(verdict["notes"])
+
+    run_job_inline("evaluate", *SETTINGS, *methods, "model.weights=pets.pth", "out=run")
+    assert run_night() == (0, True)
+    write_files("maps", {f"{key}.png.npy": encode_array(-ramp_hw) for key in KEYS})
+    assert run_night() == (2, False)

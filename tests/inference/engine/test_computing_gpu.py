@@ -90,6 +90,12 @@ def test_a_named_transformer_runs_on_apples_gpu(method):
     assert_same_as_on_cpu("mps", SMALL_VIT.load, method=method, masking="token_drop", grid=2)
 
 
+@pytest.mark.thorough
+def test_a_cam_reads_the_same_layer_on_every_device():
+    cnn = replace(SMALL_VIT, name="test_resnet", kwargs={"num_classes": 5}, cam_layer="conv1.0")
+    assert_same_as_on_cpu("cuda", cnn.load, method="layercam")
+
+
 def test_an_attacked_baseline_is_on_the_device_already():
     method = IntegratedGradients(forwards=2, baseline=build_preset("masking", "fgsm"))
     assert_same_as_on_cpu("cuda", method=method)

@@ -131,6 +131,7 @@ def load_encoder(
 
 def _inspect(model: Model, images_BCHW: Tensor) -> tuple[Tensor, Tensor, Tensor, Tensor]:
     """Return a batch's logits, head features, last feature maps and gradient-times-map heatmaps."""
+    model = model.for_cams
     feature_map = model.feature_map
     outputs: list[Tensor] = []
 

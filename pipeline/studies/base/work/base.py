@@ -9,7 +9,7 @@ import logging
 from collections.abc import Container, Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, ClassVar, Literal, Self
+from typing import Any, ClassVar, Literal, NamedTuple, Self
 
 import torch
 from torch import Tensor
@@ -50,6 +50,20 @@ KnownRows = Mapping[tuple[str, Any], Row]
 
 The keys are (method name, facet). A requested row with nothing to reuse has no entry.
 """
+
+
+class ModelFiles(NamedTuple):
+    """Files that another program has computed from a model, such as heatmaps.
+
+    Attributes:
+        setting: The setting that reads them.
+        identity: A text that changes with their location and their content.
+        summary: Sentences on how they were matched with the images.
+    """
+
+    setting: str
+    identity: str
+    summary: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -178,6 +192,10 @@ class Work:
         Raises:
             UsageError: If a setting would make every image fail.
         """
+
+    def check_model_files(self) -> list[ModelFiles]:
+        """Match any such files with the images, or raise UsageError. Only the driver calls this."""
+        return []
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Estimate the cost of one image.

@@ -1,0 +1,113 @@
+"""Lay a stored heatmap of any size over the model's input."""
+
+from collections.abc import Sequence
+from typing import Literal
+
+import torch
+from torch import Tensor
+
+from ...data.decoding.images import orient_label_map, read_image_size
+from ...inference.players import View, upsample_heatmap
+from ...inference.players.label_maps import align_class_map
+from ...models.preprocessing import locate_input_pixels
+from .heatmap_files import Heatmap
+
+Coverage = Literal["auto", "input", "image"]
+"""What a heatmap shows: the model's input, or the whole image in any aspect ratio."""
+
+
+def align_heatmap(name: str, heat_HW: Tensor, view: View, covers: Coverage) -> Heatmap:
+    """Return a heatmap that covers the input, at the input's resolution or a lower one.
+
+    Padding gets the lowest value. A size that leaves `auto` undecided is a ValueError.
+    """
+    input_hw = tuple(view.image_CHW.shape[1:])
+    if covers != "image" and heat_HW.shape == input_hw:
+        return Heatmap(heat_HW, is_read_as_before=True)
+    if covers == "input":
+        return _limit_resolution(heat_HW, input_hw)
+
+    sample, n_channels = view.sample, len(view.image_CHW)
+    assert sample is not None
+    image_hw = read_image_size(sample.encoded, exif=sample.exif, channels=n_channels)
+    resized_hw, index_HW = locate_input_pixels(image_hw, view.preprocessing)
+    upright_HW = heat_HW
+    if sample.exif is None and heat_HW.shape == read_image_size(
+        sample.encoded, channels=n_channels
+    ):
+        turned_HW = orient_label_map(_number_pixels(heat_HW).numpy(), sample.encoded)
+        upright_HW = _take_pixels(heat_HW, torch.from_numpy(turned_HW))
+
+    is_enlarged = _fits_into(upright_HW.shape, resized_hw)
+    if upright_HW.shape == image_hw:
+        if is_enlarged:
+            nearest_HW = align_class_map(name, _number_pixels(heat_HW), view)
+            return Heatmap(_take_pixels(heat_HW, nearest_HW), is_read_as_before=True)
+    elif covers == "auto":
+        _check_covers_input(name, heat_HW.shape, image_hw, input_hw, resized_hw != input_hw)
+        return _limit_resolution(heat_HW, input_hw)
+    elif resized_hw == input_hw:
+        return _limit_resolution(heat_HW, input_hw)
+    resized_HW = (upsample_heatmap if is_enlarged else average_areas)(upright_HW, resized_hw)
+    return Heatmap(_take_pixels(resized_HW, torch.from_numpy(index_HW)), is_read_as_before=False)
+
+
+def average_areas(heat_HW: Tensor, size: Sequence[int]) -> Tensor:
+    """Resize a map so that each new pixel is the exact mean of the area that it covers."""
+    if heat_HW.shape == tuple(size):
+        return heat_HW
+    rows_hH, columns_wW = map(_compute_overlaps, size, heat_HW.shape)
+    return (rows_hH @ heat_HW.double() @ columns_wW.T).float()
+
+
+def _compute_overlaps(n_new: int, n_old: int) -> Tensor:
+    """Return the share (n_new, n_old) of each new pixel that each old pixel covers, on one axis."""
+    new_edges = torch.arange(n_new + 1)[:, None] * n_old
+    old_edges = torch.arange(n_old + 1) * n_new
+    overlaps = new_edges[1:].minimum(old_edges[1:]) - new_edges[:-1].maximum(old_edges[:-1])
+    return overlaps.clamp_min(0).double() / n_old
+
+
+def _check_covers_input(
+    name: str,
+    size: Sequence[int],
+    image_hw: Sequence[int],
+    input_hw: Sequence[int],
+    is_cropped: bool,
+) -> None:
+    """Raise ValueError unless a map has cells of the input, or the input is the whole image."""
+    has_input_aspect = _have_same_aspect(size, input_hw)
+    if is_cropped:
+        is_clear = has_input_aspect and _fits_into(size, input_hw)
+    else:
+        is_clear = has_input_aspect or _have_same_aspect(size, image_hw)
+    if not is_clear and not size[0] == size[1] <= min(input_hw):  # Grids of patches are square.
+        map_size, image_size, input_size = (f"{h}x{w}" for h, w in (size, image_hw, input_hw))
+        raise ValueError(
+            f"{name} has {map_size} pixels, the image has {image_size} and the model's input has "
+            f"{input_size}, so it is unclear what the map shows. Set the method's covers=image for "
+            "the whole image, or covers=input for the model's input."
+        )
+
+
+def _limit_resolution(heat_HW: Tensor, input_hw: Sequence[int]) -> Heatmap:
+    size = list(map(min, heat_HW.shape, input_hw))
+    return Heatmap(average_areas(heat_HW, size), is_read_as_before=False)
+
+
+def _have_same_aspect(size: Sequence[int], other: Sequence[int]) -> bool:
+    """Return whether two sizes have the same aspect ratio, up to the rounding of the first."""
+    return abs(size[0] * other[1] - size[1] * other[0]) < max(other)
+
+
+def _fits_into(size: Sequence[int], other: Sequence[int]) -> bool:
+    return size[0] <= other[0] and size[1] <= other[1]
+
+
+def _number_pixels(heat_HW: Tensor) -> Tensor:
+    return torch.arange(heat_HW.numel()).view_as(heat_HW)
+
+
+def _take_pixels(heat_HW: Tensor, index_HW: Tensor) -> Tensor:
+    """Look up pixels by their numbers. A negative number stands for padding."""
+    return torch.where(index_HW < 0, heat_HW.min(), heat_HW.flatten()[index_HW])

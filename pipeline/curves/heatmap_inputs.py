@@ -1,0 +1,68 @@
+"""Supply the samples of a run with the stored heatmaps that its methods read."""
+
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+
+from ..attribution.methods import Method
+from ..attribution.methods.stored_heatmaps import find_stored_heatmaps
+from ..data import Sample
+from ..data.content import keep_own_heatmaps
+from ..data.file_matching import FileMatcher
+from ..data.shards import Shards
+from ..errors import UsageError
+from ..models import Model
+from ..studies.base.work.base import ModelFiles, Row
+
+READER_VERSION = 2
+"""Increase it to have stored rows compared with their heatmaps once more."""
+
+
+class HeatmapInputs:
+    """The stored heatmaps of some methods, matched with the images of a dataset."""
+
+    def __init__(self, methods: Mapping[str, Method], data: Shards, model: Model):
+        self._preprocessing = model.preprocessing
+        self._by_method = {name: find_stored_heatmaps(method) for name, method in methods.items()}
+        self._matchers = {
+            stored: FileMatcher(stored.files, data)
+            for of_method in self._by_method.values()
+            for stored in of_method
+        }
+
+    @cached_property
+    def stamps(self) -> dict[str, str]:
+        """For each set of heatmaps, by its `input_name`, a text that changes with its files."""
+        return {
+            stored.input_name: f"{READER_VERSION} {stored.files.compute_stamp()}"
+            for stored in self._matchers
+        }
+
+    def attach(self, sample: Sample) -> Sample:
+        """Add all heatmaps of a sample to its members and its content."""
+        for stored, matcher in self._matchers.items():
+            sample = stored.attach_heatmap(sample, matcher, self._preprocessing)
+        return sample
+
+    def keep_own_inputs(self, row: Row) -> Row:
+        """Remove the heatmaps of other methods from a row's `content`, which it does not use."""
+        if not self._matchers:
+            return row
+        own_names = [stored.input_name for stored in self._by_method[row["method"]]]
+        return row | {"content": keep_own_heatmaps(row["content"], own_names)}
+
+    def check(self) -> Iterator[ModelFiles]:
+        """Match each set of heatmaps with the images, or raise UsageError."""
+        geometry = self._preprocessing.get("crop_mode"), self._preprocessing.get("crop_pct")
+        for name, of_method in self._by_method.items():
+            for stored in of_method:
+                try:
+                    summary = self._matchers[stored].check()
+                except UsageError as error:
+                    raise UsageError(f"methods.{name}: {error}") from None
+                if stored.covers == "auto" and geometry != ("squash", 1):
+                    summary += (
+                        " Maps of the input's size and coarser grids cover the model's crop. Set "
+                        f"methods.{name}.covers=image if they show the whole, squashed image."
+                    )
+                identity = f"{stored.input_name} {self.stamps[stored.input_name]}"
+                yield ModelFiles(f"methods.{name}", identity, summary)
