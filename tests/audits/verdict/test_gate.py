@@ -1,6 +1,8 @@
 """A requirement is met only if it holds whatever the unjudged images would have shown."""
 
+import io
 import json
+import tarfile
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
@@ -10,6 +12,7 @@ import pyarrow as pa
 import pytest
 
 from pipeline.audits.verdict.requested_images import IMAGE_SCHEMA
+from pipeline.data.shards import Shards
 from tests.audits.verdict.generated_rows import (
     describe_images,
     judge_rows,
@@ -128,3 +131,18 @@ def test_an_audit_does_not_pass_a_class_that_it_could_not_judge(cause, tmp_path,
     assert (overall["status"], of_cats["status"]) == ("undecided", "met")
     assert "10 images could not be judged" in overall["text"]
     assert "The table is read with p_cat" in record["text"]
+
+
+@pytest.mark.parametrize(
+    ("names", "labels"), [("cat\ndog", ["dog", "cat", "?"]), ("1,cat\n2,dog", ["2", "1", "-1"])]
+)
+def test_the_labels_of_a_tar_are_known_without_its_images(names, labels, tmp_path):
+    with tarfile.open(tmp_path / "val.tar", "w") as tar:
+        for number, label in enumerate(labels):
+            for extension in ("jpg", "cls"):
+                member = tarfile.TarInfo(f"{number}.{extension}")
+                member.size = len(label)
+                tar.addfile(member, io.BytesIO(label.encode()))
+    (tmp_path / "names.txt").write_text(names)
+    data = Shards(name="val", shards=f"{tmp_path}/val.tar", class_names=f"{tmp_path}/names.txt")
+    assert data.read_listed_labels().tolist() == [1, 0, -1]
