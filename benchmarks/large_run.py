@@ -92,7 +92,7 @@ def measure_run(checkout: Path, data: Path, n_images: int, run: Path, kill: bool
         "wall_s": round(sum(attempt["wall_s"]["end"] for attempt in attempts)),
         "cpu_s": round(sum(attempt["cpu_s"]["end"] for attempt in attempts), 1),
         "peak_gb": round(max(attempt["peak_gb"] for attempt in attempts), 2),
-        "rows (all, different, failed)": rows.aggregate(counts).fetchone(),
+        "rows (all, different, failed)": rows.aggregate(counts).fetchall()[0],
         "offline W&B runs": len(list(run.rglob("*.wandb"))),
         "report_opens_s": round(time_report(run / "report" / "index.html"), 2),
     }
