@@ -36,7 +36,8 @@ from .patterns import expand_braces
 from .samples import SampleRef
 from .shard_index import ShardIndex, build_index_from_locations
 from .shard_listing import derive_shard_names
-from .shards import ShardLocation, Shards
+from .shard_source import ShardLocation
+from .shards import Shards
 
 _OWN_JSON_LABELS = ("json.label", "json.class_name", "json.split", "json.identity")
 """The fields that a reader writes into a sample's JSON. Any other field names a column."""

@@ -1,0 +1,189 @@
+"""Find the class names of a dataset, and turn its labels into class indices."""
+
+from collections.abc import Collection, Sequence
+from copy import copy
+from dataclasses import replace
+from functools import cached_property
+from typing import Any, ClassVar, Self
+
+import numpy as np
+
+from ..errors import UsageError
+from .classes.class_matching import (
+    ClassMapping,
+    expand_class_spellings,
+    load_imagenet_spellings,
+    match_class_names,
+    remap_sample_label,
+)
+from .classes.class_names import (
+    CLASS_NAMES_ADVICE,
+    are_names_numbered_from_one,
+    parse_class_names,
+    read_class_names,
+)
+from .classes.labels import parse_label_value
+from .folders.folder_layout import ClassLevel
+from .parsing.text_reading import read_optional_text
+from .samples import Sample
+from .shard_index import ShardIndex
+from .shard_listing import (
+    CLASS_NAMES_FILE,
+)
+from .shard_source import (
+    MAX_SUMMARIZED_SAMPLES,
+    ShardSource,
+    read_json_fields,
+)
+
+
+class ShardClasses(ShardSource):
+    """The part of `Shards` that knows the classes."""
+
+    _model_class_names: ClassVar[Sequence[str]] = ()
+    """The class names that `with_model_class_names` has set on this instance."""
+
+    def names(self) -> list[str] | None:
+        """Read the class names.
+
+        Returns:
+            The names by class index, from `class_names` or else from the file that packing left
+            beside the tars, or else from the class directories inside the archives. None if there
+            are no names.
+
+        Raises:
+            UsageError: If the file with the names is malformed, or is named but missing.
+        """
+        if self.class_names is None:
+            return self._read_packed_class_names() or self._data_class_names or None
+        if self.class_names == "imagenet":
+            return [spellings[0] for spellings in load_imagenet_spellings()]
+        return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
+
+    def list_unmatched_names(self) -> list[str]:
+        """Return the data's own class names, if `class_names` has none of them and renames them."""
+        is_renamed = self.class_names is not None and self._class_mapping is None
+        return self._data_class_names if is_renamed else []
+
+    def with_model_class_names(self, names: Sequence[str]) -> Self:
+        """Copy the dataset, so that textual labels are looked up among a model's classes."""
+        dataset = copy(self)
+        dataset.__dict__["_model_class_names"] = list(names)
+        return dataset
+
+    def list_open_class_levels(self) -> list[ClassLevel]:
+        """Return the levels of directories among which the classes still have to be chosen."""
+        layout = self.get_folder_layout() if self.class_level is None else None
+        return layout.class_levels if layout and len(layout.class_levels) > 1 else []
+
+    def with_class_level(self, class_level: int) -> Self:
+        """Copy the dataset, with its classes taken from one level of nested directories."""
+        return replace(self, class_level=class_level)
+
+    def list_annotated_classes(self, unknown: Collection[int], n_unnamed: int) -> list[int]:
+        """Return the classes that the labels cover, without the label columns in `unknown`.
+
+        The labels of a dataset without class names are taken to cover `n_unnamed` classes.
+        """
+        own = (i for i in range(len(self._data_class_names) or n_unnamed) if i not in unknown)
+        mapping = self._class_mapping
+        return [index for i in own for index in ((i,) if mapping is None else mapping[i])]
+
+    @cached_property
+    def counts_labels_from_one(self) -> bool:
+        """Whether the labels are numbers from 1, as the lines of the file `class_names` are.
+
+        They are not if the first shard has a label 0, or labels that are names.
+        """
+        if self.class_names in (None, "imagenet"):
+            return False
+        if not are_names_numbered_from_one(str(self.class_names)):
+            return False
+        if self._data_class_names or self._read_packed_class_names():
+            return False
+        index = next(self._load_indexes(self._list_shards()[:1]))
+        if self._label_member == "cls":
+            labels = index.labels
+        else:
+            positions = np.arange(min(len(index), MAX_SUMMARIZED_SAMPLES))
+            values = read_json_fields(index, positions, self._label_member.partition(".")[2])
+            labels = np.array([_parse_label_or_missing(value, ()) for value in values])
+        return bool((labels > 0).any() and not (labels == 0).any())
+
+    def _shift_labels(self, sample: Sample) -> Sample:
+        """Turn labels that count from 1 into class indices, or raise ValueError for a label 0."""
+        if sample.label is None or not self.counts_labels_from_one:
+            return sample
+        labels = (sample.label, *sample.other_labels)
+        if 0 in labels:
+            raise ValueError(
+                f"The label is 0, but dataset.class_names={self.class_names} numbers the classes "
+                "from 1. Number its lines as the labels are numbered."
+            )
+        return remap_sample_label(sample, {label: (label - 1,) for label in labels})
+
+    def _read_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
+        """Return the class indices of some samples, with -1 for a missing or malformed label."""
+        if self._label_member == "cls":
+            return index.labels[positions]
+        names = self._label_names
+        values = read_json_fields(index, positions, self._label_member.partition(".")[2])
+        return np.array([_parse_label_or_missing(value, names) for value in values], dtype=np.int64)
+
+    @property
+    def _label_names(self) -> Sequence[str]:
+        """The class names among which a label is looked up if it is a name."""
+        return self._model_class_names or self._readable_class_names
+
+    @cached_property
+    def _readable_class_names(self) -> list[str]:
+        """The class names, or an empty list if they are unreadable. `names` reports that error."""
+        try:
+            return self.names() or []
+        except UsageError:
+            return []
+
+    def _read_packed_class_names(self) -> list[str] | None:
+        """Read the class names that packing left beside the tars, or return None without them.
+
+        The result is also None unless `shards` is a single directory.
+        """
+        path = self._get_single_directory()
+        if path is None:
+            return None
+        url = f"{path.rstrip('/')}/{CLASS_NAMES_FILE}"
+        text = read_optional_text(url)
+        return parse_class_names(text, url, is_json=False) if text else None
+
+    @property
+    def _data_class_names(self) -> list[str]:
+        """The names of the class directories inside the archives, or else of the boxes."""
+        names = self._archived_folder.layout.class_names if self._archived_folder else []
+        return names or self._box_label_names
+
+    @property
+    def _box_label_names(self) -> list[str]:
+        """The class names of the attached boxes, if the dataset takes its labels from them."""
+        return self._attached_boxes.label_names if self._attached_boxes else []
+
+    @cached_property
+    def _class_mapping(self) -> ClassMapping | None:
+        """The indices in `class_names` of the data's classes.
+
+        It is None if no name matches, in which case `class_names` only renames the classes.
+
+        It is also None if `class_names` is not set, or the data has no class names.
+        """
+        if self.class_names is None or not self._data_class_names:
+            return None
+        listed = expand_class_spellings(self.names() or [])
+        matches = match_class_names(self._data_class_names, listed)
+        return dict(enumerate(matches)) if any(matches) else None
+
+
+def _parse_label_or_missing(value: Any, names: Sequence[str]) -> int:
+    """Parse a JSON label, giving -1 if it is malformed. Reading the sample reports that error."""
+    try:
+        return parse_label_value(value, names=names)
+    except ValueError:
+        return -1

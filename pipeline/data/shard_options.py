@@ -1,0 +1,108 @@
+"""The settings of a dataset, and their checks."""
+
+from dataclasses import dataclass
+from typing import ClassVar, Literal
+
+from ..core.components.limits import above, at_least, check_limits, setting
+from ..errors import UsageError
+from . import selection
+from .classes.labels import check_labels_setting
+from .decoding.arrays import check_window
+from .packers.boxes.coordinates import BoxConvention
+
+
+@dataclass(frozen=True, kw_only=True)
+class ShardOptions:
+    """The fields of `Shards`. The comment at each field describes its setting."""
+
+    name: str  # The name of the dataset in result rows.
+    # A directory, archive (tar, tar.gz, zip), glob, URL, brace pattern or pipe:<command>, or a list
+    # of them. Quote braces in a shell.
+    shards: str | list[str]
+    # Where the label is stored: cls, or json.<field>. For a list or table, the name of a column, or
+    # a list with one column of zeros and ones per class.
+    label: str | list[str] = "cls"
+    # imagenet, <file>.json or <file>.txt. null uses the dataset's own class names, if it has any.
+    class_names: str | None = None
+    # Use only this split or fold, as given by a directory, manifest, list or JSON. train+val
+    # joins two.
+    split: str | None = None
+    # Use only the images in this list: from `pixel-quorum select`, or lines of <path> <label>.
+    keys: str | None = None
+    per_class: int | None = setting(None, at_least(1))  # Use at most this many images per class.
+    limit: int | None = setting(None, at_least(1))  # Use at most this many images in total.
+    seed: int | None = None  # Makes per_class and limit choose at random, not the first images.
+    slice: str | None = None  # i/n uses only slice i of n, counted from 0. This suits job arrays.
+    exif: bool | None = None  # null turns images upright by their EXIF tag. false does not.
+    # If samples have several images: the extension to use, such as png, or the table's column.
+    image: str | None = None
+    # [level, width] of the value range from black to white, such as [40, 400] for CT.
+    window: list[float] | None = None
+    # names treats every label or directory as a class name, even 7 or none. numbers treats
+    # directory names as class indices.
+    labels: str | None = setting(None, later=True)
+    # Which of several nested directories is the class, counted from 1. 0 gives no labels.
+    class_level: int | None = setting(None, at_least(0), later=True)
+    # The model's output for each label in turn, such as [2,0,1], or -1 if it has none. null matches
+    # the classes by name, or else by number.
+    class_outputs: list[int] | None = setting(None, later=True)
+    # Take the classes of a folder or archive from file names such as beagle_12.jpg or cat.7.jpg.
+    class_in_name: bool = setting(False, later=True)
+    all_images: bool = setting(False, later=True)  # Read masks and thumbnails as images too.
+    # The most GB that archives may take in the cache after unpacking. null allows 100 GB, but no
+    # archive may then grow beyond both 1 GB and 100 times its size.
+    cache_gb: float | None = setting(None, above(0), later=True)
+    # Run the pipe:<command> in dataset.shards. Both count only if typed on the command line.
+    allow_pipe: bool = setting(False, later=True)
+    # Bounding boxes: a COCO JSON file, a directory of VOC or YOLO files, a data.yaml, a CSV file
+    # with one row per box, an export of CVAT, LabelMe, Label Studio or FiftyOne, or a list of
+    # these. null looks for them beside a directory of images or inside an archive, and none does
+    # not.
+    boxes: str | list[str] | None = setting(None, later=True)
+    # xyxy, xywh, cxcywh or yxyx. null decides by the kind of file and by the numbers.
+    box_format: str | None = setting(None, later=True)
+    # pixels, fractions or percent. null decides by the numbers.
+    box_units: str | None = setting(None, later=True)
+    # For boxes that were made for an image of another shape: stretch scales them to the image, and
+    # clip takes them as its pixels. With null, such an image fails.
+    box_fit: Literal["stretch", "clip"] | None = setting(None, later=True)
+    only_with_boxes: bool = setting(False, later=True)  # Use only the images that have a box.
+    # The subject of each image, such as a patient: a column, a folder level (-1 is the image's own
+    # folder), or a regular expression for the file name, such as '^(.+)_IMG'. null recognises the
+    # usual columns, such as patient_id, and none does not.
+    identity: str | None = setting(None, later=True)
+    # The column, or the field of the JSON, with each image's split or fold. null recognises it by
+    # its values. none says that all images are held out, whatever their columns say.
+    split_column: str | None = setting(None, later=True)
+    _has_columns: ClassVar[bool] = False
+    """Whether `label` may name columns."""
+
+    def __post_init__(self):
+        check_limits(self, "dataset")
+        check_labels_setting("dataset.labels", self.labels)
+        if self.window is not None:
+            check_window(self.window)
+        if self.seed is not None and self.limit is None and self.per_class is None:
+            raise UsageError(
+                f"dataset.seed={self.seed}: The seed draws a random subset, which needs a size. "
+                "Set dataset.limit or dataset.per_class."
+            )
+        if self.slice is not None:
+            selection.parse_slice(self.slice)
+        _ = self._box_convention  # Building it checks the settings.
+        names_member = self.label == "cls" or str(self.label).startswith("json.")
+        if not (names_member or self._has_columns):
+            raise UsageError(
+                f"dataset.label={self.label!r}: Use 'cls' or 'json.<field>'. For a column of a "
+                "list inside an archive, unpack the archive and give that list as the dataset."
+            )
+
+    @property
+    def _label_member(self) -> str:
+        """The place of the label in a sample: `cls` or `json.<field>`."""
+        return str(self.label)
+
+    @property
+    def _box_convention(self) -> BoxConvention:
+        """The settings for the coordinates of boxes."""
+        return BoxConvention(self.box_format, self.box_units)
