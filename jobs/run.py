@@ -13,6 +13,7 @@ from timm, torchvision or the Hugging Face hub, or a checkpoint.
     pixel-quorum run photos/ model=vit_tiny_patch16_224 masking=token_drop
     pixel-quorum run photos/ model=resnet18 model.weights=mine.pth players.grid=14
     pixel-quorum run photos/ model=resnet50 'methods=[moxi_fast,captum.DeepLift]' tracking=online
+    pixel-quorum run -m photos/ model=resnet18,resnet50    # a sweep, with one report
 """
 
 from dataclasses import dataclass, field
@@ -20,6 +21,7 @@ from typing import Any
 
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
+from pixel_quorum.runtime.sweep import Sweep
 
 
 @dataclass
@@ -30,7 +32,14 @@ class RunConfig(EvaluateConfig):
     display_names: dict[str, Any] = field(default_factory=dict)
 
 
-@entry_point("run", RunConfig, positional_setting="dataset")
+def run_sweep(sweep: Sweep) -> int:
+    """Compute every cell of `run -m`, write one report, and return the exit status."""
+    from pixel_quorum.curves.sweep import sweep_main_job
+
+    return sweep_main_job(sweep)
+
+
+@entry_point("run", RunConfig, sweep=run_sweep, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Compute the missing rows, write the report, and print its main result."""
     from pixel_quorum.curves.run import run_main_job

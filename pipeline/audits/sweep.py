@@ -12,6 +12,7 @@ from ..errors import RunError
 from ..runtime import tracking
 from ..runtime.aggregation import save_study_files
 from ..runtime.sweep import Combination, Sweep
+from ..runtime.sweep.definition import format_value, get_group_name
 from ..runtime.sweep.grid import iterate_combinations, run_in_turn
 from ..runtime.tracking.metadata import get_directory_name
 from .findings.rows import EVIDENCE
@@ -25,7 +26,7 @@ MAX_NAME_LENGTH = 40
 
 def sweep_audits(sweep: Sweep) -> int:
     """Audit each cell in turn, and compare the cells if they differ only in their model."""
-    if {axis.option.lstrip("+").partition(".")[0] for axis in sweep.axes} == {"model"}:
+    if {get_group_name(axis.option) for axis in sweep.axes} == {"model"}:
         return compare_audits(sweep)
     statuses: set[int] = set()
     run_in_turn(sweep, lambda cell: statuses.add(get_exit_status(cell, audit_model(cell))))
@@ -48,7 +49,7 @@ def compare_audits(sweep: Sweep) -> int:
     candidates, earlier = [], None
     for cell in cells:
         own_out = cell.settings["out"]
-        name = redact_secrets(re.sub(r"\\(\W)", r"\1", cell.name))  # Hydra escapes a URL's colon.
+        name = format_value(cell.name)
         if cells_by_out[own_out] > 1:
             own_out = _build_directory(own_out, _name_directory(cell))
         print(f"\n{name}:", flush=True)

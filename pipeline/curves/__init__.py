@@ -3,6 +3,7 @@
 Start with `run`, which has the sequence from the shards to W&B.
 
 Modules:
+    sweep: Runs many combinations of settings, and reports them together.
     announcer: Prints the plan of a run.
     work: The computation for one image.
     explainer: Searches an order, scores it, and computes its interactions.

@@ -24,6 +24,7 @@ from ..runtime.config import history
 from ..runtime.config.composition import list_presets, load_preset
 from ..runtime.run.outcome import Outcome
 from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
+from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from .announcer import RunAnnouncer
 from .rows import CURVES
@@ -98,17 +99,20 @@ def write_report(
     scope: RowScope | None = None,
     *,
     is_tracked: bool = True,
+    cells: Sequence[CellRecord] = (),
+    notes: Sequence[str] = (),
 ) -> None:
     """Aggregate the rows of a run into the HTML report, and print its main result and its path.
 
-    Without a `scope`, the report covers all current curves.
+    Without a `scope`, the report covers all current curves. `cells` and `notes` describe a sweep.
     """
     from ..runtime import aggregation
 
     settings = aggregation.build_report_settings(settings, is_tracked=is_tracked)
-    _, report_path, (summary,) = aggregation.aggregate_and_report(settings, {"evaluate": scope})
-    lines = [f"\n{summary.main_result}\n", prefix + summary.texts.get("answer", "")]
-    print(*filter(None, lines), sep="\n")
+    scopes = {"evaluate": scope}
+    _, report_path, (summary,) = aggregation.aggregate_and_report(settings, scopes, cells, notes)
+    headline = "" if len(cells) > 1 else summary.texts.get("answer", "")  # It is about one cell.
+    print(*filter(None, [f"\n{summary.main_result}\n", prefix + headline]), sep="\n")
     aggregation.print_tracking_location(settings)
     print(f"report: {report_path}", flush=True)
 

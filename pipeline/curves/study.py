@@ -27,8 +27,10 @@ from .analysis.aggregate import (
     GroupSummary,
     aggregate_curves,
 )
+from .analysis.comparison_groups import GROUP_LABELS
 from .analysis.curve_sums import DEFAULT_MEASURE
 from .analysis.paper_tables import PUBLISHED_COLUMNS
+from .report.cells import build_sweep_views
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -62,13 +64,20 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
     if leads := describe_leads(aggregate):
         texts["maskings/leads"] = " ".join(leads)
+    views = build_sweep_views(aggregate)
+    texts |= {
+        f"{name}/verdict": " ".join(view.paragraphs)
+        for name, view in views.items()
+        if view.paragraphs
+    }
+    sweep_tables = {name: view.table for name, view in views.items() if view.table.rows}
     return StudySummary(
         run=run,
         name="summary",
         rows=[group.summary for group in aggregate.groups],
         terminal_text=format_terminal_text(aggregate, tables),
         main_result=format_main_result(aggregate),
-        tables=tables,
+        tables=sweep_tables | tables,
         build_section=partial(build_section, run, aggregate, options),
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
         build_panels=partial(_build_panels, aggregate, options),
@@ -177,8 +186,13 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
 def _build_panels(
     aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
 ) -> dict[str, Panel]:
-    """Build a tracker's tables of the interactions, and of the methods by masking."""
-    panels = build_interaction_panels(aggregate, options.plugins, n_images)
+    """Build a tracker's tables of a sweep, of the interactions, and of the methods by masking."""
+    panels = {
+        f"{name}/methods": Panel("table", view.table.records)
+        for name, view in build_sweep_views(aggregate).items()
+        if view.table.records
+    }
+    panels |= build_interaction_panels(aggregate, options.plugins, n_images)
     for name, table in build_masking_tables(aggregate).items():
         panels[f"{name}/quality"] = Panel("table", table.records)
     return panels
@@ -223,6 +237,7 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         value=summary["value"],
         n=summary["n"],
         more_is_better=aggregate.get_sign(summary) > 0,
+        setup=tuple(map(summary.get, GROUP_LABELS)),
     )
 
 

@@ -22,7 +22,10 @@ SHARED_SETTINGS = ("out", "tracking", "plugins", "display_names")
 
 
 def aggregate_and_report(
-    settings: dict[str, Any], scopes: Mapping[str, RowScope | None] | None = None
+    settings: dict[str, Any],
+    scopes: Mapping[str, RowScope | None] | None = None,
+    cells: Sequence[CellRecord] = (),
+    notes: Sequence[str] = (),
 ) -> tuple[str, str, Sequence[StudySummary]]:
     """Summarise the studies of a run, write the result files and the report, and track them.
 
@@ -32,6 +35,8 @@ def aggregate_and_report(
         settings: The validated settings, with the fields of `AggregateConfig`.
         scopes: The rows to cover, as `summarize_run` takes them. By default, the setting `rows`
             chooses among the rows of all studies.
+        cells: The sweep that `scopes` belong to. Without `scopes`, all recorded cells are used.
+        notes: Further warnings for the top of the report.
 
     Returns:
         The text for the terminal, the path of the report, and the summary of each study. The
@@ -43,11 +48,11 @@ def aggregate_and_report(
     config = read_options(AggregateConfig, settings)
     tracking.check_tracker_available(settings)
     run = Storage(config.out)
-    summaries = registry.summarize_run(settings, scopes)
-    sweep_cells = load_cell_records(run) if scopes is None else []
+    sweep_cells = load_cell_records(run) if scopes is None else cells
+    summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes)
     for summary in summaries:
         save_study_files(run, summary, sweep_cells)
-    notes = _list_notes(summaries)
+    notes = [*notes, *_list_notes(summaries)]
     conclusion = registry.conclude_studies(summaries, read_options(AggregationOptions, settings))
     notes += conclusion.notes
     if conclusion.summary is not None:
@@ -60,7 +65,7 @@ def aggregate_and_report(
     scored_cells = comparison.match_scores_to_cells(sweep_cells, scores)
     if scored_cells:
         paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
-        sections.insert(0, comparison.build_sweep_section(scored_cells))
+        sections.append(comparison.build_sweep_section(scored_cells))
 
     table_names = [name for summary in summaries for name in summary.tables]
     _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)

@@ -15,7 +15,8 @@ from .run.worklist import Worklist
 from .sweep import Sweep
 
 if TYPE_CHECKING:
-    from .sweep.running import PrepareSettings
+    from .sweep.results import SweepResult
+    from .sweep.running import CompleteCell, PrepareSettings
 
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
@@ -97,20 +98,8 @@ def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: "PrepareSet
     `prepare` is applied to the settings of each cell. The returned exit status is 0 if every cell
     succeeded, 2 if every cell had a usage error, and 1 otherwise.
     """
-    from .sweep.running import run_sweep
-
-    def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Verify that the tracker of one run of the sweep is usable, and prepare its settings."""
-        tracking.check_tracker_available(settings)
-        return prepare(settings)
-
-    results = run_sweep(study, kind, sweep, check_and_prepare, record_command)
+    results = compute_sweep(study, kind, sweep, prepare)
     total = results.total
-    if total.computed_images:
-        print(total.format_summary())
-        first_settings = next(result.cell.settings for result in results.cells if result.outcome)
-        with tracking.track_evaluation(first_settings) as log_outcome:
-            log_outcome(total)
     if results.cells:
         print(f"\n{results.format_table()}\n\n{total.row_counts}")
     print_failed_rows(total)
@@ -118,6 +107,31 @@ def complete_sweep(study: str, kind: RowKind, sweep: Sweep, prepare: "PrepareSet
     for out in dict.fromkeys(cell.settings["out"] for cell in successful_cells):
         _print_next_command(out)
     return results.exit_status
+
+
+def compute_sweep(
+    study: str,
+    kind: RowKind,
+    sweep: Sweep,
+    prepare: "PrepareSettings",
+    complete: "CompleteCell | None" = None,
+) -> "SweepResult":
+    """Compute the missing rows of all cells, print a summary, and log it to the tracker."""
+    from .sweep.running import run_sweep
+
+    def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Verify that the tracker of one run of the sweep is usable, and prepare its settings."""
+        tracking.check_tracker_available(settings)
+        return prepare(settings)
+
+    results = run_sweep(study, kind, sweep, check_and_prepare, record_command, complete)
+    total = results.total
+    if total.computed_images:
+        print(total.format_summary())
+        first_settings = next(result.cell.settings for result in results.cells if result.outcome)
+        with tracking.track_evaluation(first_settings) as log_outcome:
+            log_outcome(total)
+    return results
 
 
 def _print_next_command(out: str) -> None:

@@ -10,5 +10,7 @@ Modules:
     agreement: Measures whether images and metrics agree on the ranking of methods.
     best_method: States which method is the best, and how certain that is.
     sufficiency: States how many players are enough for the model's decision.
+    cells: Arranges a sweep as methods by cells, and tests whether their ranking holds.
+    model_differences: Compares the models of a sweep on the images that they predict alike.
     paper_tables: Puts published numbers beside our results.
 """

@@ -29,6 +29,7 @@ from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
+from .cells import Cell, Ranking, collect_cells, rank_in_cells
 from .comparison_groups import ScoredRows, build_stored_method
 from .comparisons import Comparisons, compare_methods
 from .curve_sums import (
@@ -45,6 +46,7 @@ from .curve_sums import (
 )
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
+from .model_differences import ModelComparison, compare_models
 from .paper_tables import (
     build_paper_tables,
     build_published_columns,
@@ -105,6 +107,9 @@ class CurvesAggregate:
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
         masking_comparisons: The methods whose orders were scored under several maskings.
+        cells: The cells of a sweep, if the rows come from one.
+        cell_rankings: The ranking of the methods in those cells, for each objective.
+        model_comparisons: The cells that differ only in their model.
         styles: The display name and the colour of each method.
         confidence: The confidence level of all intervals.
     """
@@ -120,6 +125,9 @@ class CurvesAggregate:
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
     masking_comparisons: list[MaskingComparison]
+    cells: list[Cell]
+    cell_rankings: list[Ranking]
+    model_comparisons: list[ModelComparison]
     styles: MethodStyles
     confidence: float
 
@@ -191,6 +199,8 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     methods = [
         name.method for name in (*names.values(), *(pool.name for pool in scored_rows.pools))
     ]
+    interactions = summarize_interactions(scored_rows, options)
+    cells = collect_cells(scored_rows, options.cells)
     return CurvesAggregate(
         groups=list(groups.values()),
         names=names,
@@ -201,8 +211,11 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         comparisons=comparisons,
         verdicts=find_best_methods(comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
-        interactions=summarize_interactions(scored_rows, options),
+        interactions=interactions,
         masking_comparisons=compare_under_maskings(scored_rows, options.confidence),
+        cells=cells,
+        cell_rankings=rank_in_cells(cells, options.confidence),
+        model_comparisons=compare_models(cells, interactions, options.confidence),
         styles=MethodStyles.load(run, methods, options.display_names),
         confidence=options.confidence,
     )

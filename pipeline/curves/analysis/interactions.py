@@ -71,6 +71,7 @@ class InteractionSummary:
     """The interactions of one method and objective.
 
     Attributes:
+        row_n: The indices of the measured rows, to which `gain_n` and `interaction_n` belong.
         by_class: The share for each target class, the largest first.
         quantity: The y axis of the curves: `probability`, or `output` for a scalar output.
         real_curve: The mean curve of the images.
@@ -83,6 +84,9 @@ class InteractionSummary:
     fingerprint: str
     objective: str
     overall: InteractionShare
+    row_n: np.ndarray
+    gain_n: np.ndarray
+    interaction_n: np.ndarray
     by_class: Mapping[int, InteractionShare]
     quantity: str
     fraction_G: np.ndarray
@@ -226,6 +230,9 @@ class _MeasuredRows:
             fingerprint=key["fingerprint"],
             objective=key["objective"],
             overall=self._estimate_share(row_n),
+            row_n=row_n,
+            gain_n=self.gain_N[row_n],
+            interaction_n=self.interaction_N[row_n],
             by_class=self._estimate_class_shares(row_n),
             quantity=quantity,
             fraction_G=np.linspace(0, 1, len(real_curve.mean_G)),

@@ -106,7 +106,7 @@ class Sufficiency:
         )
 
 
-class _Flips(NamedTuple):
+class Flips(NamedTuple):
     """For each row, the state at which the prediction is restored. Unsuitable rows have NaN.
 
     Attributes:
@@ -134,12 +134,12 @@ def measure_sufficiency(
         One result per comparison group whose curves insert one player per step, most important
         first. The group with the most methods comes first.
     """
-    flips = _read_flips(scored_rows.stored_rows)
+    flips = read_flips(scored_rows.stored_rows)
     all_groups = build_comparison_groups(replace(scored_rows, value_N=flips.needed_N))
     groups = [
         group
         for group in all_groups
-        if group.complete_n.any() and _has_player_steps(scored_rows, group)
+        if group.complete_n.any() and has_player_steps(scored_rows, group)
     ]
     varying_labels = [
         label
@@ -152,7 +152,7 @@ def measure_sufficiency(
     return sorted(results, key=lambda result: -len(result.methods))
 
 
-def _read_flips(stored_rows: StoredRows) -> _Flips:
+def read_flips(stored_rows: StoredRows) -> Flips:
     """Read the flips of the successful insertion rows that explain the predicted class."""
     rows = stored_rows.rows
     explains_other_class = pc.fill_null(pc.not_equal(rows["target"], rows["prediction"]), False)
@@ -160,7 +160,7 @@ def _read_flips(stored_rows: StoredRows) -> _Flips:
     is_suitable_N = stored_rows.ok_N & np.asarray(pc.and_not(is_insertion, explains_other_class))
     suitable_rows = np.flatnonzero(is_suitable_N)
 
-    flips = _Flips(*np.full((len(_Flips._fields), len(stored_rows)), np.nan))
+    flips = Flips(*np.full((len(Flips._fields), len(stored_rows)), np.nan))
     columns = ("flip", "n_players", "order", "probability")
     for indices, table in stored_rows.select(is_suitable_N).read_batches(columns):
         batch_rows = suitable_rows[indices]
@@ -181,7 +181,7 @@ def _read_flips(stored_rows: StoredRows) -> _Flips:
     return flips
 
 
-def _has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
+def has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
     """Return whether a group's curves take one player per step, the most important first."""
     if str(group.labels["judge"] or "").startswith("pixel_steps"):
         return False
@@ -192,7 +192,7 @@ def _has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
 def _measure_group(
     scored_rows: ScoredRows,
     group: ComparisonGroup,
-    flips: _Flips,
+    flips: Flips,
     mean_forwards: Mapping[str, float],
     varying_labels: Sequence[str],
 ) -> Sufficiency:

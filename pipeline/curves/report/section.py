@@ -22,6 +22,7 @@ from ...studies.base import AggregationOptions
 from ...studies.base.titles import LABEL_HEADINGS
 from ..analysis.aggregate import CurvesAggregate, GroupSummary
 from ..analysis.curve_sums import CURVE_COLUMNS
+from .cells import build_sweep_views
 from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .maskings import build_masking_tables, describe_leads
@@ -146,6 +147,7 @@ def _render_html(
             build_result_table(aggregate, summaries_of_measure)
             for summaries_of_measure in group_by_measure(aggregate).values()
         ],
+        sweep_views=build_sweep_views(aggregate),
         masking_tables=list(build_masking_tables(aggregate).values()),
         masking_leads=describe_leads(aggregate),
         interactions=build_interaction_views(aggregate, gallery),

@@ -22,6 +22,7 @@ from ..analysis.curve_sums import (
     HIGHEST_COLUMNS,
     REMOVAL_COLUMNS,
 )
+from .cells import format_sweep
 from .maskings import build_masking_tables, describe_leads
 
 Summary = Mapping[str, Any]
@@ -59,7 +60,7 @@ def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
 
 def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
-    paragraphs = [table.to_text() for table in tables.values()]
+    paragraphs = [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
     paragraphs += describe_leads(aggregate)

@@ -7,7 +7,9 @@ import numpy as np
 
 from ...analysis.report.tables import format_text_table
 from ...inference.game import OBJECTIVES
+from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import CurvesAggregate
+from .cells import format_sweep
 from .maskings import build_masking_tables, describe_leads
 from .tables import build_result_table, group_by_measure, rank_methods
 
@@ -21,6 +23,25 @@ INTERACTIONS_HEADING = (
 
 
 def format_main_result(aggregate: CurvesAggregate) -> str:
+    """Format the result of a run or a sweep.
+
+    The methods of all cells share one ranking only if the sweep changes nothing but the methods.
+    """
+    swept = {get_group_name(option) for cell in aggregate.cells for option in cell.options}
+    format_rest = _format_methods if swept <= {"methods"} else _format_maskings
+    paragraphs = [*format_sweep(aggregate), *format_rest(aggregate)]
+    text = "\n\n".join(filter(None, paragraphs))
+    if not _can_print(BAR_CHARACTERS):
+        text = text.translate(str.maketrans(f"{BAR_CHARACTERS}↑↓", f"{ASCII_BAR_CHARACTERS}^v"))
+    return text
+
+
+def _format_maskings(aggregate: CurvesAggregate) -> list[str]:
+    tables = build_masking_tables(aggregate).values()
+    return [*(table.to_text() for table in tables), *describe_leads(aggregate)]
+
+
+def _format_methods(aggregate: CurvesAggregate) -> list[str]:
     """Format the table of results, the curves, the best methods and the share of interactions."""
     format_title = aggregate.styles.format_title
     tables = [
@@ -32,18 +53,13 @@ def format_main_result(aggregate: CurvesAggregate) -> str:
         f"  {format_title(summary.name.title)}: {summary.text}"
         for summary in aggregate.interactions
     ]
-    paragraphs = [
+    return [
         *tables,
         _format_curves(aggregate),
         "\n".join(["Best method", *best_methods]) if best_methods else "",
-        *(table.to_text() for table in build_masking_tables(aggregate).values()),
-        *describe_leads(aggregate),
+        *_format_maskings(aggregate),
         "\n".join([INTERACTIONS_HEADING, *interactions]) if interactions else "",
     ]
-    text = "\n\n".join(filter(None, paragraphs))
-    if not _can_print(BAR_CHARACTERS):
-        text = text.translate(str.maketrans(f"{BAR_CHARACTERS}↑↓", f"{ASCII_BAR_CHARACTERS}^v"))
-    return text
 
 
 def _format_curves(aggregate: CurvesAggregate) -> str:

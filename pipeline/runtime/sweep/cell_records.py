@@ -1,10 +1,11 @@
 """Read and write `<out>/sweep.json`, which links the cells of all sweeps to their rows."""
 
 import json
-from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
+from ...core.cell_record import CellRecord
 from ...core.system.retry import call_with_retries
 from ...errors import UsageError
 
@@ -12,19 +13,6 @@ if TYPE_CHECKING:
     from ...core.storage import Storage
 
 CELL_RECORDS_FILE = "sweep.json"
-
-
-@dataclass(frozen=True)
-class CellRecord:
-    """The stored description of a cell that has been run.
-
-    Attributes:
-        options: The value of each swept setting.
-        fingerprints: The fingerprint of each method's rows.
-    """
-
-    options: Mapping[str, str]
-    fingerprints: Mapping[str, str]
 
 
 def save_cell_records(storage: "Storage", cells: Sequence[CellRecord]) -> None:

@@ -17,12 +17,14 @@ from ...analysis.report.tables import Table, choose_number_format, format_number
 from ...analysis.report.templates import render_template
 from ...studies.base import CellScore
 from .cell_records import CellRecord
-from .definition import Axis, format_options
+from .definition import Axis, format_options, get_group_name
 
 MAX_CHART_VALUES = 12
 """An option with more values than this is not used as an axis of a chart."""
 MAX_PANELS = 24
 PANELS_PER_ROW = 3
+QUESTION_SETTINGS = ("model", "dataset", "target", "answer")
+"""These settings change what is explained, so a higher score is no better explanation."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,10 +67,10 @@ def match_scores_to_cells(
 
 
 def build_sweep_table(cells: Sequence[CellScores]) -> Table:
-    """Build a table with one row per cell, in which `*` marks the best value of each column."""
+    """Build a table with one row per cell, in which `*` marks the best of comparable values."""
     options = _list_options(cells)
     titles = list(dict.fromkeys(title for cell in cells for title in cell.scores))
-    best_by_title = {title: _find_best_cell(cells, title) for title in titles}
+    best_by_title = {title: _find_best_cells(cells, title) for title in titles}
     rows = []
     records = []
     for index, cell in enumerate(cells):
@@ -76,12 +78,14 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
         n_images = max(score.n for score in cell.scores.values())
         row = [cell.options.get(option, "-") for option in options]
         for title, value in values.items():
-            mark = " *" if best_by_title[title] == index else ""
+            mark = " *" if index in best_by_title[title] else ""
             row.append(format_number(value, choose_number_format([value], ".4f")) + mark)
         rows.append([*row, f"{n_images}"])
         option_values = {option: cell.options.get(option) for option in options}
         records.append({**option_values, **values, "images": n_images})
-    caption = "Cells of the sweep (* marks the best value in a column)"
+    caption = (
+        "Cells of the sweep (* marks the best value among cells that are scored in the same way)"
+    )
     return Table([*options, *titles, "images"], rows, title=caption, records=records)
 
 
@@ -176,8 +180,7 @@ def _draw_panel(
             is_light = float(image.norm(value)) > 0.6  # type: ignore[arg-type]
             colour = "black" if is_light else "white"
             panel.text(x, y, f"{value:.3f}", ha="center", va="center", color=colour, fontsize=8)
-    best = _find_best_cell(cells, title)
-    if best is not None:
+    for best in _find_best_cells(cells, title):
         y, x = coordinates[best]
         style = {"fill": False, "edgecolor": "#d23105", "linewidth": 2}
         panel.add_patch(Rectangle((x - 0.48, y - 0.48), 0.96, 0.96, **style))
@@ -187,13 +190,21 @@ def _draw_panel(
     panel.set_ylabel(y_axis.option, fontsize=8)
 
 
-def _find_best_cell(cells: Sequence[CellScores], title: str) -> int | None:
-    """Return the index of the first cell that is best in the score `title`, if any cell has it."""
-    scored = [i for i, cell in enumerate(cells) if not math.isnan(_get_score(cell, title))]
-    if not scored:
-        return None
-    sign = 1 if cells[scored[0]].scores[title].more_is_better else -1
-    return max(scored, key=lambda i: sign * _get_score(cells[i], title))
+def _find_best_cells(cells: Sequence[CellScores], title: str) -> list[int]:
+    """Return the index of the best cell in each set of cells whose scores can be compared."""
+    rivals_by_setup: dict[Any, dict[int, CellScore]] = {}
+    for index, cell in enumerate(cells):
+        if not math.isnan(_get_score(cell, title)):
+            score = cell.scores[title]
+            question = [
+                x for x in cell.options.items() if get_group_name(x[0]) in QUESTION_SETTINGS
+            ]
+            rivals_by_setup.setdefault((score.setup, frozenset(question)), {})[index] = score
+    return [
+        max(rivals, key=lambda i: rivals[i].value * (1 if rivals[i].more_is_better else -1))
+        for rivals in rivals_by_setup.values()
+        if len({score.value for score in rivals.values()}) > 1
+    ]
 
 
 def _get_score(cell: CellScores, title: str) -> float:

@@ -1,9 +1,11 @@
 """The description of a sweep: its axes, and the settings of a cell."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from ...core.system.credentials import redact_secrets
 from ...errors import RunError, UsageError
 
 
@@ -68,3 +70,13 @@ class Sweep:
 def format_options(options: Mapping[str, str]) -> str:
     """Write swept options as command-line overrides, such as `masking=blur players.grid=7`."""
     return " ".join(f"{option}={value}" for option, value in options.items())
+
+
+def format_value(value: str) -> str:
+    """Return a swept value without secrets, and without Hydra's escapes, as of a URL's colon."""
+    return redact_secrets(re.sub(r"\\(\W)", r"\1", value))
+
+
+def get_group_name(option: str) -> str:
+    """Return the top-level setting of an option, such as `model` for `+model.kwargs.depth`."""
+    return option.lstrip("+").partition(".")[0]

@@ -7,7 +7,8 @@ from ...analysis.report.tables import format_text_table
 from ...core.system.error_messages import format_one_line
 from ...errors import RunError, UsageError
 from ..run.outcome import Outcome
-from .definition import Combination
+from .cell_records import CellRecord
+from .definition import Combination, format_value
 
 MAX_STATUS_LENGTH = 100
 """The number of characters of an error that the table shows."""
@@ -28,6 +29,18 @@ class CellResult:
         if self.outcome is None:
             return RunError("This cell was not started, because another cell failed.")
         return self.outcome.failure
+
+    @property
+    def has_successful_rows(self) -> bool:
+        """Whether the cell has anything to report, even if it has failed."""
+        counts = (self.outcome or Outcome()).row_counts
+        return counts.failures.total() < counts.present
+
+    @property
+    def record(self) -> CellRecord:
+        """The cell as sweep.json stores it."""
+        options = {name: _hide_secrets(value) for name, value in self.cell.options.items()}
+        return CellRecord(options, dict((self.outcome or Outcome()).fingerprints))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,6 +65,12 @@ class SweepResult:
         """Return a text table with one line per combination of the swept settings."""
         headers = ["cell", "images", "rows", "computed", "forwards", "failed", "status"]
         return format_text_table(headers, [_format_row(result) for result in self.cells])
+
+
+def _hide_secrets(value: str) -> str:
+    """Redact a value that has secrets. Any other keeps its escapes, as in earlier records."""
+    shown = format_value(value)
+    return value if shown.replace("\\", "") == value.replace("\\", "") else shown
 
 
 def _format_row(result: CellResult) -> list[str]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from ...core.components import build_component
@@ -22,15 +23,22 @@ from .results import CellResult, SweepResult
 
 PrepareSettings = Callable[[Mapping[str, Any]], dict[str, Any]]
 """Resolves what a cell's settings refer to, and raises `UsageError` if something is missing."""
+CompleteCell = Callable[[RunSession, Combination], Outcome]
+"""Computes the missing rows of one cell."""
 
 
 def run_sweep(
-    study: str, kind: RowKind, sweep: Sweep, prepare: PrepareSettings, record: SettingsRecorder
+    study: str,
+    kind: RowKind,
+    sweep: Sweep,
+    prepare: PrepareSettings,
+    record: SettingsRecorder,
+    complete: CompleteCell | None = None,
 ) -> SweepResult:
     """Run the cells of a sweep. A failing cell does not end the sweep, unless `fail_fast` is set.
 
     `prepare` is applied to each cell's settings before it runs, and `record` receives them once
-    they have passed all checks.
+    they have passed all checks. Without `complete`, each cell is one run of the session.
 
     Raises:
         UsageError: If the settings of the sweep itself are invalid.
@@ -39,7 +47,7 @@ def run_sweep(
     if not sweep.axes:
         raise UsageError("-m: Nothing is swept. Give several values for a setting, as in key=a,b.")
     strategy = build_component(sweep.strategy, "sweep")
-    runner = _SweepRunner(study, kind, sweep, prepare, record, strategy.fail_fast)
+    runner = _SweepRunner(study, kind, sweep, prepare, record, complete, strategy.fail_fast)
     return runner.run_search(strategy) if strategy.adaptive else runner.run_grid()
 
 
@@ -52,6 +60,7 @@ class _SweepRunner:
     sweep: Sweep
     prepare: PrepareSettings
     record: SettingsRecorder
+    complete: CompleteCell | None
     fail_fast: bool
 
     def run_grid(self) -> SweepResult:
@@ -69,7 +78,7 @@ class _SweepRunner:
             RunSession(self.study, stop, record=self.record, cells=len(valid_cells)) as session,
         ):
             for cell in _group_by_directory_and_model(valid_cells):
-                outcomes[cell.name] = _run_cell(session, cell)
+                outcomes[cell.name] = self._run_cell(session, cell)
                 if self.fail_fast and outcomes[cell.name].failure is not None:
                     break
             total = session.compute_total_outcome()
@@ -117,7 +126,7 @@ class _SweepRunner:
                 "out: The run directory differs between trials. Set one out= for the whole search."
             )
             cell = replace(cell, error=error)
-        outcome = _run_cell(session, cell) if cell.error is None else None
+        outcome = self._run_cell(session, cell) if cell.error is None else None
         result = CellResult(cell=cell, outcome=outcome)
         failure = result.failure
         if session.stop.reason or (failure is not None and self.fail_fast):
@@ -128,6 +137,11 @@ class _SweepRunner:
         if failure is not None:
             print(f"error: {format_one_line(failure)}", flush=True)
         return result
+
+    def _run_cell(self, session: RunSession, cell: Combination) -> Outcome:
+        if self.complete is None:
+            return complete_or_fail(partial(session.complete, cell.settings, cell.name))
+        return complete_or_fail(partial(self.complete, session, cell))
 
     def _compose_any_valid_cell(self) -> Combination:
         """Return the cell with the first value of every axis or, if it is invalid, with the last.
@@ -170,13 +184,13 @@ def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combinat
     return [cell for key in keys_by_directory for cell in groups[key]]
 
 
-def _run_cell(session: RunSession, cell: Combination) -> Outcome:
-    """Run one cell and return its outcome, which holds any `UsageError` or `RunError`.
+def complete_or_fail(complete: Callable[[], Outcome]) -> Outcome:
+    """Return the outcome of a run, which holds any `UsageError` or `RunError`.
 
     `ClusterLostError` and unexpected exceptions are raised.
     """
     try:
-        return session.complete(cell.settings, cell.name)
+        return complete()
     except ClusterLostError:
         raise
     except (UsageError, RunError) as error:
@@ -188,7 +202,6 @@ def _save_records(results: Sequence[CellResult]) -> None:
     records_by_out: dict[str, list[CellRecord]] = {}
     for result in results:
         if result.outcome is not None and result.outcome.fingerprints:
-            record = CellRecord(dict(result.cell.options), dict(result.outcome.fingerprints))
-            records_by_out.setdefault(result.cell.settings["out"], []).append(record)
+            records_by_out.setdefault(result.cell.settings["out"], []).append(result.record)
     for out, records in records_by_out.items():
         save_cell_records(Storage(out), records)

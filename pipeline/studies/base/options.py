@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from ...core.cell_record import CellRecord
 from ...errors import UsageError
 
 
@@ -30,6 +31,7 @@ class AggregationOptions:
         seed: The seed of the bootstrap.
         plugins: The packages whose classes may be imported if the stored settings name them.
         display_names: The names under which methods are shown, by their names in the settings.
+        cells: The cells of the sweep that the rows belong to. This is no setting of the command.
 
     Raises:
         UsageError: If `subset` has no valid form, or if only one of `cheap` and `exact` is set.
@@ -49,6 +51,7 @@ class AggregationOptions:
     seed: int = 0
     plugins: Sequence[str] = ()
     display_names: Mapping[str, str | None] = field(default_factory=dict)
+    cells: Sequence[CellRecord] = ()
 
     def __post_init__(self):
         if self.subset not in ("all", "correct", "wrong") and ":" not in self.subset:

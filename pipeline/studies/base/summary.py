@@ -59,6 +59,7 @@ class CellScore:
         value: The mean.
         n: The number of images in the mean.
         more_is_better: Whether a higher value is better.
+        setup: The labels in which two scores must agree to be comparable.
     """
 
     fingerprint: str
@@ -66,6 +67,7 @@ class CellScore:
     value: float
     n: int
     more_is_better: bool
+    setup: tuple[Any, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)

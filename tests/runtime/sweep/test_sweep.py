@@ -349,7 +349,7 @@ def test_invalid_cells_end_the_sweep_before_it_starts(tmp_path, overrides, statu
 
 
 def write_sweep_run(tmp_path):
-    """Write a sweep of two maskings and two grids, in which blur with grid 4 is best."""
+    """Write a sweep of two maskings and two grids."""
     values = {("zero", "2"): 0.2, ("zero", "4"): 0.6, ("blur", "2"): 0.4, ("blur", "4"): 0.8}
     row_parts, records = [], []
     for (masking, size), auc in values.items():
@@ -373,7 +373,7 @@ def test_aggregation_writes_the_sweep_table_and_chart(tmp_path, capsys):
     overrides = [f"out={run.out}", "tracking=disabled", "resamples=10", "gallery=0"]
     aggregate.main.job(aggregate.main.settings(overrides))
     output = capsys.readouterr().out
-    assert "blur     4             0.8000 *" in output
+    assert "blur     4             0.8000  " in output  # Each cell has its own game, so no star.
     lines = (tmp_path / "sweep.csv").read_text().splitlines()
     assert lines[0] == '"masking","players.grid","insertion AUC","images"'
     assert lines[4].startswith('"blur","4",0.8') and lines[4].endswith(",1") and len(lines) == 5
@@ -392,7 +392,7 @@ def test_best_cell_is_marked_in_the_table_and_chart():
     }
     records = [CellRecord({"x": x, "y": y}, {"m": p}) for x, y, p in ("12a", "34b", "14c")]
     cells = comparison.match_scores_to_cells(records, list(scores.values()))
-    assert comparison._find_best_cell(cells, "deletion AUC") == 1
+    assert comparison._find_best_cells(cells, "deletion AUC") == [1]
     table = comparison.build_sweep_table(cells)
     assert table.rows[1] == ["3", "4", "0.1000 *", "1"] and table.rows[2][2] == "-"
     assert comparison._draw_charts(cells).count("#d23105") == 1  # The colour of the frame.

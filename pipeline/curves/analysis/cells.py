@@ -1,0 +1,216 @@
+"""Arrange the rows of a sweep as methods by cells, and test whether the methods' ranking holds.
+
+Cells may differ in their model, masking or metric, so methods are compared only within a cell.
+"""
+
+import itertools
+import math
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any
+
+import numpy as np
+
+from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
+from ...core.cell_record import CellRecord
+from ...inference.game import OBJECTIVES
+from ...runtime.sweep.cell_names import name_cells
+from ...studies.base.titles import LABEL_HEADINGS
+from .comparison_groups import ComparisonGroup, ScoredRows, build_comparison_groups
+
+
+@dataclass(frozen=True, kw_only=True)
+class Cell:
+    """One column of the comparison. Cells of the sweep that differ only in `methods` share it.
+
+    Attributes:
+        name: A short name, which no other cell has.
+        options: The swept settings, except for `methods`.
+        scored_rows: The rows of the run, in which those of other cells belong to no group.
+        is_shared: Whether several cells have these same rows, as those of `dataset.limit` do.
+    """
+
+    name: str
+    options: Mapping[str, str]
+    scored_rows: ScoredRows
+    is_shared: bool
+
+    @cached_property
+    def groups(self) -> dict[str, ComparisonGroup]:
+        """The results of the methods, for each objective in which any image has all of them."""
+        groups = self.arrange(self.scored_rows.value_N)
+        return {objective: group for objective, group in groups.items() if group.complete_n.any()}
+
+    def arrange(self, value_N: np.ndarray) -> dict[str, ComparisonGroup]:
+        """Arrange one value for each row of the run as images by methods, for each objective."""
+        groups = build_comparison_groups(replace(self.scored_rows, value_N=value_N))
+        return {group.labels["objective"]: group for group in groups}
+
+    def get_results(self, objective: str) -> dict[str, np.ndarray]:
+        """Return each method's values on the images that all methods of this cell have."""
+        group = self.groups.get(objective)
+        if group is None:
+            return {}
+        labels = [member.label for member in group.members]
+        return dict(zip(labels, group.value_nM[group.complete_n].T, strict=True))
+
+
+@dataclass(frozen=True, kw_only=True)
+class MethodPair:
+    """Two methods, and by the name of each cell that has both, how `first` fares against `second`.
+
+    Attributes:
+        leads: The mean lead, which is negative where `second` is better.
+        significant: The cells in which the lead differs from 0 significantly.
+    """
+
+    first: str
+    second: str
+    leads: Mapping[str, float]
+    significant: Sequence[str]
+
+    def list_cells(self, sign: int) -> list[str]:
+        """Return the cells in which `first` is ahead for a `sign` of 1, or behind for -1."""
+        return [cell for cell, lead in self.leads.items() if sign * lead > 0]
+
+    @property
+    def is_reversed(self) -> bool:
+        """Whether each method is ahead in some cell."""
+        return bool(self.list_cells(1) and self.list_cells(-1))
+
+    @property
+    def is_significantly_reversed(self) -> bool:
+        """Whether each method is significantly ahead in some cell."""
+        return len({self.leads[cell] > 0 for cell in self.significant}) == 2
+
+
+@dataclass(frozen=True, kw_only=True)
+class Ranking:
+    """The methods of one objective, the best first, and their pairs that occur in several cells."""
+
+    objective: str
+    methods: Sequence[str]
+    pairs: Sequence[MethodPair]
+
+
+@dataclass
+class _JoinedRecords:
+    """The fingerprints of the records that have the same options and labels."""
+
+    options: Mapping[str, str]
+    labels: Mapping[str, Any]
+    fingerprints: dict[str, str] = field(default_factory=dict)
+
+
+def collect_cells(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> list[Cell]:
+    """Return the cells that have results, or none if the sweep has only one."""
+    joined = _join_records(scored_rows, records)
+    indices_by_rows: dict[tuple[frozenset[str], frozenset[str]], list[int]] = {}
+    for index, entry in enumerate(joined):
+        # A sweep over other options keeps its own column, even for the same rows.
+        key = frozenset(entry.fingerprints.values()), frozenset(entry.options)
+        indices_by_rows.setdefault(key, []).append(index)
+    names = _name_distinctly(joined)
+    cells = [
+        Cell(
+            name=" + ".join(names[index] for index in indices),
+            options=joined[indices[0]].options,
+            scored_rows=_restrict(scored_rows, fingerprints),
+            is_shared=len(indices) > 1,
+        )
+        for (fingerprints, _), indices in indices_by_rows.items()
+    ]
+    cells = [cell for cell in cells if cell.groups]
+    return cells if len(cells) > 1 or any(cell.is_shared for cell in cells) else []
+
+
+def rank_in_cells(cells: Sequence[Cell], confidence: float) -> list[Ranking]:
+    """Compare all pairs of methods in each cell. The tests of an objective hold together."""
+    rankings = [_rank_objective(cells, objective, confidence) for objective in OBJECTIVES]
+    return [ranking for ranking in rankings if ranking.methods]
+
+
+def _rank_objective(cells: Sequence[Cell], objective: str, confidence: float) -> Ranking:
+    results = [cell.get_results(objective) for cell in cells]
+    methods = list(dict.fromkeys(itertools.chain(*results)))
+    n_tests = sum(math.comb(len(values), 2) for values in results)
+    pairs, wins = [], Counter[str]()
+    for first, second in itertools.combinations(methods, 2):
+        leads, significant = {}, []
+        for cell, values in zip(cells, results, strict=True):
+            if first not in values or second not in values:
+                continue
+            group = cell.groups[objective]
+            lead_n = group.sign * (values[first] - values[second])
+            lead = estimate_mean(lead_n, group.cluster_n[group.complete_n])
+            leads[cell.name] = lead.mean
+            is_unlikely = n_tests * lead.compute_p_value() < 1 - confidence
+            if is_unlikely and not has_too_few_samples(lead, confidence):
+                significant.append(cell.name)
+        if balance := sum(map(np.sign, leads.values())):
+            wins[first if balance > 0 else second] += 1
+        if len(leads) > 1:
+            pairs.append(
+                MethodPair(first=first, second=second, leads=leads, significant=significant)
+            )
+    methods.sort(key=lambda method: -wins[method])
+    return Ranking(objective=objective, methods=methods, pairs=pairs)
+
+
+def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> list[_JoinedRecords]:
+    """Join the records that differ only in their methods.
+
+    Equal options are not enough, because the directory may hold sweeps with other fixed settings.
+    """
+    keys = {key["fingerprint"]: key for key in scored_rows.keys}
+    joined: list[_JoinedRecords] = []
+    for record in records:
+        stored = {name: value for name, value in record.fingerprints.items() if value in keys}
+        if not stored:
+            continue
+        key = keys[next(iter(stored.values()))]
+        labels = {label: key.get(label) for label in LABEL_HEADINGS}
+        labels["model"] = scored_rows.names[key["fingerprint"]].model
+        options = {name: value for name, value in record.options.items() if name != "methods"}
+        for entry in joined:
+            has_conflict = (entry.fingerprints | stored) != (stored | entry.fingerprints)
+            if (entry.options, entry.labels) == (options, labels) and not has_conflict:
+                entry.fingerprints |= stored
+                break
+        else:
+            joined.append(_JoinedRecords(options, labels, stored))
+    return joined
+
+
+def _name_distinctly(joined: Sequence[_JoinedRecords]) -> list[str]:
+    """Name cells by their options, then by their labels, and as a last resort by a number."""
+    described = []
+    for entry in joined:
+        twins = [other for other in joined if other.options == entry.options]
+        labels = {
+            f"label.{label}": str(value)
+            for label, value in entry.labels.items()
+            if any(other.labels[label] != value for other in twins)
+        }
+        described.append({**entry.options, **labels})
+    names = [name or "methods" for name in name_cells(described)]
+    return [
+        name if names.count(name) == 1 else f"{name} #{names[: index + 1].count(name)}"
+        for index, name in enumerate(names)
+    ]
+
+
+def _restrict(scored_rows: ScoredRows, fingerprints: frozenset[str]) -> ScoredRows:
+    """Keep the groups of some fingerprints. All other rows get the group -1."""
+    kept = [i for i, key in enumerate(scored_rows.keys) if key["fingerprint"] in fingerprints]
+    new_groups = np.full(len(scored_rows.keys), -1, np.int16)
+    new_groups[kept] = range(len(kept))
+    return replace(
+        scored_rows,
+        keys=[scored_rows.keys[index] for index in kept],
+        measures=[scored_rows.measures[index] for index in kept],
+        group_N=new_groups[scored_rows.group_N],
+        pools=[pool for pool in scored_rows.pools if fingerprints.issuperset(pool.fingerprints)],
+    )

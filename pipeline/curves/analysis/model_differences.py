@@ -1,0 +1,238 @@
+"""Compare the models or checkpoints of a sweep on the images that all of them predict alike.
+
+A more confident model has higher curves for every order, so the AUCs themselves are not compared.
+The quantities here are a method's lead over a random order, the players that it needs to restore
+the prediction, and the share of interactions in its gain.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, Literal, NamedTuple
+
+import numpy as np
+
+from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
+from ...attribution.methods.random import Random
+from ...core.storage.parts import to_float_array
+from ...inference.game import OBJECTIVES
+from ...runtime.sweep.definition import get_group_name
+from .cells import Cell
+from .comparison_groups import ComparisonGroup, build_stored_method
+from .interactions import InteractionSummary
+from .sufficiency import has_player_steps, read_flips
+
+MIN_COVERAGE = 0.95
+"""A cell with a smaller share of the fullest cell's images would cost the others their images."""
+SETUP_LABELS = ("dataset", "players", "masking", "curve_masking", "judge")
+
+Quantity = Literal["lead", "needed", "insertion_share", "deletion_share"]
+SHARE_QUANTITIES: dict[str, Quantity] = {
+    "insertion": "insertion_share",
+    "deletion": "deletion_share",
+}
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModelDifference:
+    """One quantity of one method on `n` images.
+
+    Attributes:
+        reference: Its value for the first model.
+        differences: Each other model's value minus `reference`, by the name of its cell.
+    """
+
+    quantity: Quantity
+    method: str
+    reference: float
+    differences: Mapping[str, Estimate]
+    n: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModelComparison:
+    """The cells of a sweep that differ only in their model.
+
+    Attributes:
+        cells: The names of the compared cells. The first is the reference.
+        left_out: The names of the cells that lack too many images.
+        n_images: The number of images that all compared cells have.
+        n_alike: The number of those with the same prediction and target in all cells.
+    """
+
+    cells: Sequence[str]
+    left_out: Sequence[str]
+    n_images: int
+    n_alike: int
+    differences: Sequence[ModelDifference]
+
+
+class _Ratio(NamedTuple):
+    """A quantity that is a ratio of two totals over the I images of a run, with NaN for gaps."""
+
+    numerator_I: np.ndarray
+    denominator_I: np.ndarray
+
+    @classmethod
+    def from_mean(cls, value_I: np.ndarray) -> "_Ratio":
+        return cls(value_I, np.ones_like(value_I))
+
+    def compute_pseudo_values(self, is_used_I: np.ndarray) -> np.ndarray | None:
+        """Return values whose mean and error are the ratio's, by the delta method, if it exists."""
+        numerator_n, denominator_n = self.numerator_I[is_used_I], self.denominator_I[is_used_I]
+        if denominator_n.sum() <= 0:
+            return None
+        ratio = numerator_n.sum() / denominator_n.sum()
+        return ratio + (numerator_n - ratio * denominator_n) / denominator_n.mean()
+
+
+_Measurements = dict[tuple[Quantity, str], _Ratio]
+"""The quantities of one cell, by quantity and method."""
+
+
+def compare_models(
+    cells: Sequence[Cell], interactions: Sequence[InteractionSummary], confidence: float
+) -> list[ModelComparison]:
+    """Compare each set of cells whose classifiers differ, and whose other settings do not."""
+    cells_by_setup: dict[Any, list[Cell]] = {}
+    for cell in cells:
+        others = [item for item in cell.options.items() if get_group_name(item[0]) != "model"]
+        if len(others) < len(cell.options) and np.isfinite(_read_column(cell, "prediction")).any():
+            labels = map(cell.scored_rows.keys[0].get, SETUP_LABELS)
+            cells_by_setup.setdefault((frozenset(others), *labels), []).append(cell)
+    setups = [setup for setup in cells_by_setup.values() if len(setup) > 1]
+    if not setups:
+        return []
+    needed_N = read_flips(cells[0].scored_rows.stored_rows).needed_N
+    needed_N[needed_N == 0] = np.nan  # No player explains what the blank image already gives.
+    gain_N, interaction_N = np.full((2, len(needed_N)), np.nan)
+    for summary in interactions:
+        gain_N[summary.row_n], interaction_N[summary.row_n] = summary.gain_n, summary.interaction_n
+    measured = {
+        cell.name: _measure_leads(cell)
+        | _measure_needed(cell, needed_N)
+        | _measure_shares(cell, interaction_N, gain_N)
+        for setup in setups
+        for cell in setup
+    }
+    return [_compare_setup(setup, measured, confidence) for setup in setups]
+
+
+def _compare_setup(
+    all_cells: Sequence[Cell], measured: Mapping[str, _Measurements], confidence: float
+) -> ModelComparison:
+    """Subtract the first cell's quantities from those of the other cells."""
+    sizes = {cell.name: np.isfinite(_read_column(cell, "prediction")).sum() for cell in all_cells}
+    left_out = [name for name, size in sizes.items() if size < MIN_COVERAGE * max(sizes.values())]
+    cells = [cell for cell in all_cells if cell.name not in left_out]
+    prediction_CI, target_CI = (
+        np.stack([_read_column(cell, column) for cell in cells])
+        for column in ("prediction", "target")
+    )
+    is_alike_I = ((prediction_CI == prediction_CI[0]) & (target_CI == target_CI[0])).all(0)
+    cluster_I = _spread_rows(cells[0], cells[0].scored_rows.cluster_N)
+    names = [cell.name for cell in cells]
+    differences = []
+    for key in measured[names[0]]:
+        ratios = {name: measured[name][key] for name in names if key in measured[name]}
+        is_used_I = is_alike_I & np.isfinite([x.numerator_I for x in ratios.values()]).all(0)
+        values = {name: ratio.compute_pseudo_values(is_used_I) for name, ratio in ratios.items()}
+        reference_n = values.pop(names[0])
+        if reference_n is None or not values:
+            continue
+        estimates = {
+            name: _estimate_difference(value_n - reference_n, cluster_I[is_used_I], confidence)
+            for name, value_n in values.items()
+            if value_n is not None
+        }
+        quantity, method = key
+        differences.append(
+            ModelDifference(
+                quantity=quantity,
+                method=method,
+                reference=float(reference_n.mean()),
+                differences=estimates,
+                n=len(reference_n),
+            )
+        )
+    return ModelComparison(
+        cells=names,
+        left_out=left_out,
+        n_images=int(np.isfinite(prediction_CI).all(0).sum()),
+        n_alike=int(is_alike_I.sum()),
+        differences=differences,
+    )
+
+
+def _estimate_difference(
+    difference_n: np.ndarray, cluster_n: np.ndarray, confidence: float
+) -> Estimate:
+    """Estimate a mean difference. Too few images give it no interval."""
+    estimate = estimate_mean(difference_n, cluster_n, confidence=confidence)
+    if has_too_few_samples(estimate, confidence):
+        return replace(estimate, low=math.nan, high=math.nan)
+    return estimate
+
+
+def _measure_leads(cell: Cell) -> _Measurements:
+    """Return each method's lead over a random order, as the mean over its objectives."""
+    provenance, plugins = cell.scored_rows.provenance, cell.scored_rows.plugins
+    leads: dict[str, list[np.ndarray]] = {}
+    for group in cell.groups.values():
+        values = _spread_methods(cell, group)
+        controls = [
+            values.pop(member.label)
+            for member in group.members
+            if isinstance(build_stored_method(provenance, member.fingerprints[0], plugins), Random)
+        ]
+        for method, value_I in values.items() if controls else ():
+            leads.setdefault(method, []).append(group.sign * (value_I - np.mean(controls, 0)))
+    return {("lead", method): _Ratio.from_mean(np.mean(leads[method], 0)) for method in leads}
+
+
+def _measure_needed(cell: Cell, needed_N: np.ndarray) -> _Measurements:
+    """Return the players that each method needs, if the curves insert one player per step."""
+    group = cell.arrange(needed_N).get("insertion")
+    if group is None or not has_player_steps(cell.scored_rows, group):
+        return {}
+    values = _spread_methods(cell, group)
+    return {("needed", method): _Ratio.from_mean(values[method]) for method in values}
+
+
+def _measure_shares(cell: Cell, interaction_N: np.ndarray, gain_N: np.ndarray) -> _Measurements:
+    """Return the share of interactions for each objective and each method that has them."""
+    interactions, gains = cell.arrange(interaction_N), cell.arrange(gain_N)
+    shares: _Measurements = {}
+    for objective in (objective for objective in OBJECTIVES if objective in gains):
+        gain_by_method = _spread_methods(cell, gains[objective])
+        for method, interaction_I in _spread_methods(cell, interactions[objective]).items():
+            shares[SHARE_QUANTITIES[objective], method] = _Ratio(
+                interaction_I, gain_by_method[method]
+            )
+    return shares
+
+
+def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]:
+    """Return the value on each image of the run, for each method that has any."""
+    return {
+        member.label: _spread(cell, group.image_n, value_n)
+        for member, value_n in zip(group.members, group.value_nM.T, strict=True)
+        if np.isfinite(value_n).any()
+    }
+
+
+def _read_column(cell: Cell, column: str) -> np.ndarray:
+    """Return a column in which a cell's rows of one image agree, for each image of the run."""
+    return _spread_rows(cell, to_float_array(cell.scored_rows.stored_rows.rows[column]))
+
+
+def _spread_rows(cell: Cell, value_N: np.ndarray) -> np.ndarray:
+    stored_rows = cell.scored_rows.stored_rows
+    is_own_N = (cell.scored_rows.group_N >= 0) & stored_rows.ok_N
+    return _spread(cell, stored_rows.image_N[is_own_N], value_N[is_own_N])
+
+
+def _spread(cell: Cell, image_n: np.ndarray, value_n: np.ndarray) -> np.ndarray:
+    value_I = np.full(cell.scored_rows.stored_rows.image_N.max() + 1, np.nan)
+    value_I[image_n] = value_n
+    return value_I

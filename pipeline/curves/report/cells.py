@@ -1,0 +1,232 @@
+"""Present a sweep as methods by cells, and as differences between its models."""
+
+import math
+import textwrap
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from ...analysis.report.tables import Table, choose_number_format, format_text_table
+from ...analysis.statistics.intervals import Estimate
+from ...core.system.counts import format_count
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.cells import Cell, MethodPair, Ranking
+from ..analysis.curve_sums import DEFAULT_MEASURE
+from ..analysis.model_differences import ModelComparison
+
+TEXT_WIDTH = 100
+N_LABEL_COLUMNS = 2
+"""The columns that name a row. They are repeated if a table is too wide for the terminal."""
+MAX_LISTED = 3
+QUANTITY_STYLES = {
+    "lead": ("lead over random", "z.3f"),
+    "needed": ("patches needed", "z.1f"),
+    "insertion_share": ("interactions, ins.", "z.0%"),
+    "deletion_share": ("interactions, del.", "z.0%"),
+}
+
+
+class SweepView(NamedTuple):
+    """A table, which may have no rows, and the paragraphs that say what it shows."""
+
+    heading: str
+    table: Table
+    paragraphs: Sequence[str]
+
+
+def build_sweep_views(aggregate: CurvesAggregate) -> dict[str, SweepView]:
+    """Build the views of a sweep by their file stems. Without a sweep, there are none."""
+    if not aggregate.cells:
+        return {}
+    views = {
+        "cells": SweepView(
+            "Methods by cells", _build_cell_table(aggregate), _describe_cells(aggregate)
+        )
+    }
+    for number, comparison in enumerate(aggregate.model_comparisons, start=1):
+        views["models" if number == 1 else f"models_{number}"] = SweepView(
+            f"Differences from {comparison.cells[0]}",
+            _build_model_table(aggregate, comparison),
+            _describe_gaps(comparison),
+        )
+    return views
+
+
+def format_sweep(aggregate: CurvesAggregate) -> list[str]:
+    """Format the views of a sweep as paragraphs that fit into `TEXT_WIDTH` columns."""
+    paragraphs = []
+    for view in build_sweep_views(aggregate).values():
+        if view.table.rows:
+            paragraphs.append(f"{_wrap(view.table.title)}\n{_format_in_blocks(view.table)}")
+        if view.paragraphs:
+            paragraphs.append("\n".join(map(_wrap, view.paragraphs)))
+    return paragraphs
+
+
+def _build_cell_table(aggregate: CurvesAggregate) -> Table:
+    """Build a row for each objective and method. Only the best method within a cell is bold."""
+    cells = aggregate.cells
+    rows, records, bold_cells = [], [], set()
+    for ranking in aggregate.cell_rankings:
+        objective = ranking.objective
+        signs = frozenset(cell.groups[objective].sign for cell in cells if objective in cell.groups)
+        arrow = "" if len(signs) > 1 else " ↑" if 1 in signs else " ↓"
+        results = [cell.get_results(objective) for cell in cells]
+        for method in ranking.methods:
+            row = [aggregate.styles.format_title(method), objective + arrow]
+            record: dict[str, Any] = {"method": method, "objective": objective}
+            for cell, values in zip(cells, results, strict=True):
+                if method not in values:
+                    row.append("-")
+                    continue
+                mean, sign = float(values[method].mean()), cell.groups[objective].sign
+                rank = 1 + sum(bool(sign * (other.mean() - mean) > 0) for other in values.values())
+                if rank == 1 and len(values) > 1:
+                    bold_cells.add((len(rows), len(row)))
+                row.append(f"{mean:{choose_number_format([mean], '.3f')}} ({rank})")
+                numbers = {"value": mean, "rank": rank, "n": len(values[method])}
+                record |= {f"{name}/{cell.name}": number for name, number in numbers.items()}
+            rows.append(row)
+            records.append(record)
+    rows.append(["images", "", *map(_format_image_counts, cells)])
+    caption = (
+        f"Mean {_name_measure(cells)} of each method in each cell, with its rank in that cell."
+    )
+    headings = ["method", "curve", *(cell.name for cell in cells)]
+    return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
+
+
+def _format_image_counts(cell: Cell) -> str:
+    counts = sorted({int(group.complete_n.sum()) for group in cell.groups.values()})
+    return " to ".join(map(str, counts))
+
+
+def _name_measure(cells: Sequence[Cell]) -> str:
+    quantity = cells[0].scored_rows.quantity
+    measures = {group.labels["measure"] for cell in cells for group in cell.groups.values()}
+    names = sorted(measures) if quantity == "value" else [quantity]
+    return " or ".join("AUC" if name == DEFAULT_MEASURE else name for name in names)
+
+
+def _describe_cells(aggregate: CurvesAggregate) -> list[str]:
+    """Say for each objective whether the ranking holds, and which cells cannot be told apart."""
+    paragraphs = [
+        _describe_ranking(ranking, len(aggregate.cells), aggregate.styles.format_title)
+        for ranking in aggregate.cell_rankings
+        if ranking.pairs
+    ]
+    if any(cell.is_shared for cell in aggregate.cells):
+        paragraphs.append(
+            "Cells that are joined by + share their rows, so their column covers all their images. "
+            "To separate them, give each cell its own dataset.name or out."
+        )
+    return paragraphs
+
+
+def _describe_ranking(ranking: Ranking, n_cells: int, format_title: Callable[[str], str]) -> str:
+    """Say whether the methods have the same order in all cells, and how certain that is."""
+    subject = f"For {ranking.objective}, the ranking"
+    if reversed_pairs := [pair for pair in ranking.pairs if pair.is_reversed]:
+        reversed_pairs.sort(key=lambda pair: not pair.is_significantly_reversed)
+        sentences = [_describe_reversal(pair, format_title) for pair in reversed_pairs[:MAX_LISTED]]
+        if n_more := len(reversed_pairs[MAX_LISTED:]):
+            sentences.append(f"The order also changes for {format_count(n_more, 'other pairs')}.")
+        return " ".join([f"{subject} differs between the cells.", *sentences])
+    n_gaps = sum(len(pair.leads) for pair in ranking.pairs)
+    n_significant = sum(len(pair.significant) for pair in ranking.pairs)
+    is_complete = n_gaps == n_cells * math.comb(len(ranking.methods), 2)
+    extent = "in all cells" if is_complete else "as far as the cells have the same methods"
+    count = "All" if n_significant == n_gaps else f"{n_significant} of the"
+    verb = "is" if n_significant == 1 else "are"
+    return (
+        f"{subject} holds {extent}. {count} {n_gaps} gaps between two methods {verb} significant."
+    )
+
+
+def _describe_reversal(pair: MethodPair, format_title: Callable[[str], str]) -> str:
+    ahead, behind = (_list_cells(pair.list_cells(sign)) for sign in (1, -1))
+    certainty = "is significant" if pair.is_significantly_reversed else "may be chance"
+    return (
+        f"{format_title(pair.first)} is ahead of {format_title(pair.second)} in {ahead}, but "
+        f"behind in {behind}. This reversal {certainty}."
+    )
+
+
+def _list_cells(names: Sequence[str]) -> str:
+    if len(names) > MAX_LISTED:
+        return f"{len(names)} cells"
+    return " and ".join(f"({name})" if ", " in name else name for name in names)
+
+
+def _build_model_table(aggregate: CurvesAggregate, comparison: ModelComparison) -> Table:
+    """Build a row for each quantity and method, and a record for each difference."""
+    reference, *others = comparison.cells
+    rows, records = [], []
+    for entry in comparison.differences:
+        title, spec = QUANTITY_STYLES[entry.quantity]
+        method = aggregate.styles.format_title(entry.method)
+        differences = [_format_difference(entry.differences.get(name), spec) for name in others]
+        rows.append([method, title, str(entry.n), format(entry.reference, spec), *differences])
+        records += [
+            {
+                "method": entry.method,
+                "quantity": entry.quantity,
+                "cell": name,
+                "reference": reference,
+                "reference_value": entry.reference,
+                "difference": estimate.mean,
+                "difference_low": estimate.low,
+                "difference_high": estimate.high,
+                "n": entry.n,
+            }
+            for name, estimate in entry.differences.items()
+        ]
+    caption = (
+        f"Values of {reference}, and paired differences from them with "
+        f"{100 * aggregate.confidence:g}% confidence intervals, on the {comparison.n_alike} of "
+        f"{format_count(comparison.n_images, 'images')} that all models predict alike."
+    )
+    return Table(["method", "quantity", "n", *comparison.cells], rows, caption, records=records)
+
+
+def _format_difference(estimate: Estimate | None, spec: str) -> str:
+    if estimate is None:
+        return "-"
+    interval = f" [{estimate.low:+{spec}}, {estimate.high:+{spec}}]"
+    return f"{estimate.mean:+{spec}}{'' if math.isnan(estimate.low) else interval}"
+
+
+def _describe_gaps(comparison: ModelComparison) -> list[str]:
+    """Say why any paired differences are missing."""
+    sentences = [
+        f"The paired differences leave out {name}, which lacks too many images."
+        for name in comparison.left_out
+    ]
+    has_lead = any(entry.quantity == "lead" for entry in comparison.differences)
+    if not comparison.n_alike:
+        sentences.append(
+            f"No image is predicted alike in {_list_cells(comparison.cells)}, so there are no "
+            "paired differences."
+        )
+    elif len(comparison.cells) > 1 and not has_lead:
+        sentences.append("The lead over a random order needs random_0 and another method.")
+    return sentences
+
+
+def _format_in_blocks(table: Table) -> str:
+    """Lay out a table, and continue below with the columns that do not fit."""
+
+    def format_columns(columns: Sequence[int]) -> str:
+        shown = [*range(N_LABEL_COLUMNS), *columns]
+        heads, *rows = ([row[column] for column in shown] for row in (table.heads, *table.rows))
+        return format_text_table(heads, rows)
+
+    blocks = [[N_LABEL_COLUMNS]]
+    for column in range(N_LABEL_COLUMNS + 1, len(table.heads)):
+        if max(map(len, format_columns([*blocks[-1], column]).splitlines())) > TEXT_WIDTH:
+            blocks.append([])
+        blocks[-1].append(column)
+    return "\n\n".join(map(format_columns, blocks))
+
+
+def _wrap(text: str) -> str:
+    return textwrap.fill(text, TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)

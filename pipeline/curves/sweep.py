@@ -1,0 +1,86 @@
+"""The sweep of the main job, which computes all cells in one session and writes one report."""
+
+import operator
+import sys
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial, reduce
+from typing import Any
+
+from ..core.components import build_component
+from ..core.storage import RowScope, Storage
+from ..core.system.error_messages import format_one_line
+from ..errors import UnusableMethodError
+from ..runtime.completion import compute_sweep, print_failed_rows
+from ..runtime.run.outcome import Outcome
+from ..runtime.run.session import RunSession
+from ..runtime.sweep import Combination, Sweep, load_cell_records
+from ..runtime.sweep.definition import format_value
+from ..runtime.sweep.grid import run_in_turn
+from ..runtime.sweep.results import CellResult
+from ..runtime.sweep.running import complete_or_fail
+from ..runtime.verification.default_directory import check_run_directory
+from .rows import CURVES
+from .run import drop_optional_method, list_evaluations, run_main_job, write_report
+
+
+def sweep_main_job(sweep: Sweep) -> int:
+    """Do the work of `pixel-quorum run -m`, and return its exit status."""
+    if not sweep.axes:
+        run_in_turn(sweep, run_main_job)
+        return 0
+    results = compute_sweep(
+        "evaluate", CURVES, sweep, _prepare_cell, partial(_complete_cell, sweep)
+    )
+    print_failed_rows(results.total)
+    failures = [
+        f"The cell {format_value(result.cell.name)} has failed. {format_one_line(result.failure)}"
+        for result in results.cells
+        if result.failure is not None
+    ]
+    results_by_out: dict[str, list[CellResult]] = {}
+    for result in results.cells:
+        if result.has_successful_rows:
+            results_by_out.setdefault(result.cell.settings["out"], []).append(result)
+    try:
+        for results_of_out in results_by_out.values():
+            _report_cells(sweep, results_of_out, failures)
+    finally:
+        for failure in failures:
+            print(f"error: {failure}", file=sys.stderr)
+    return results.exit_status
+
+
+def _prepare_cell(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Check a cell before any cell runs, and return the settings that its rows will store."""
+    return list_evaluations(settings)[0]
+
+
+def _complete_cell(sweep: Sweep, session: RunSession, cell: Combination) -> Outcome:
+    """Compute the rows of one cell, and score its orders under any `curve_maskings`."""
+    settings = sweep.compose(cell.options).settings  # These include the settings of `run` alone.
+    check_run_directory(settings)
+    try:
+        outcome = session.complete(cell.settings, cell.name)
+    except UnusableMethodError as error:
+        settings = drop_optional_method(settings, error)
+        outcome = session.complete(_prepare_cell(settings), cell.name)
+    for number, evaluation in enumerate(list_evaluations(settings)[1:], start=2):
+        if outcome.error is None:
+            further = complete_or_fail(
+                partial(session.complete, evaluation, f"{cell.name} (masking {number})")
+            )
+            outcome = replace(outcome, scope=outcome.scope | further.scope, error=further.failure)
+    return outcome
+
+
+def _report_cells(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:
+    """Write the report of the cells that share a run directory."""
+    settings = sweep.compose(results[0].cell.options).settings
+    scope: RowScope | None
+    if build_component(sweep.strategy, "sweep").adaptive:  # A resumed search has earlier trials.
+        scope, cells = None, load_cell_records(Storage(settings["out"]))
+    else:
+        scope = reduce(operator.or_, (result.outcome.scope for result in results if result.outcome))
+        cells = [result.record for result in results]
+    write_report(settings, scope=scope, cells=cells, notes=failures)

@@ -1,0 +1,152 @@
+"""A sweep is reported as methods by cells, and its models by paired differences."""
+
+import math
+
+import numpy as np
+import pytest
+
+from pipeline.curves.analysis.aggregate import aggregate_curves
+from pipeline.curves.report.cells import build_sweep_views, format_sweep
+from pipeline.runtime.sweep import CellRecord
+from pipeline.runtime.sweep.cell_names import name_cells
+from pipeline.studies.base import AggregationOptions
+from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+
+RANDOM = {"_target_": "pipeline.methods.random.Random", "seed": 0}
+
+
+def make_cell(model, aucs, *, n=12, options=None, change=lambda image: {}, **columns):
+    """Return the parts and the record of a cell, whose AUCs are the same on every image."""
+    parts, fingerprints = [], {method: f"{model}-{method}" for method in aucs}
+    for method, fingerprint in fingerprints.items():
+        values = {"model": model, "auc_probability": aucs[method], **columns}
+        rows = [
+            make_curve_row(f"{i:02}", fingerprint, method, **values | change(i)) for i in range(n)
+        ]
+        config = {"methods": {method: RANDOM}} if method == "random_0" else {}
+        parts.append((rows, make_provenance(fingerprint, method, **config)))
+    return parts, CellRecord(options or {"model": model}, fingerprints)
+
+
+def aggregate_cells(out, *cells):
+    run = write_parts(out, *(part for parts, _ in cells for part in parts))
+    options = AggregationOptions(resamples=2, grid=2, cells=[record for _, record in cells])
+    return aggregate_curves(run, options)
+
+
+@pytest.mark.parametrize(
+    ("second", "n", "sentence"),
+    [
+        ({"x": 0.3, "y": 0.2}, 12, "holds in all cells. All 2 gaps"),
+        ({"x": 0.3, "y": 0.2}, 3, "holds in all cells. 1 of the 2 gaps"),
+        ({"x": 0.3, "y": 0.2, "z": 0.1}, 12, "holds as far as the cells have the same methods"),
+        (
+            {"x": 0.2, "y": 0.3},
+            12,
+            "ahead of y in a, but behind in b. This reversal is significant",
+        ),
+        ({"x": 0.2, "y": 0.3}, 3, "This reversal may be chance"),
+    ],
+)
+def test_the_ranking_is_compared_between_cells(tmp_path, second, n, sentence):
+    cells = make_cell("a", {"x": 0.8, "y": 0.6}), make_cell("b", second, n=n)
+    (paragraph,) = build_sweep_views(aggregate_cells(tmp_path, *cells))["cells"].paragraphs
+    assert sentence in paragraph
+
+
+def test_methods_are_ranked_within_a_cell_in_the_direction_of_the_objective(tmp_path):
+    aucs = {"a": {"x": 0.8, "y": 0.6}, "b": {"x": 0.3, "y": 0.2}}
+    cells = [make_cell(model, aucs[model], objective="deletion") for model in aucs]
+    table = build_sweep_views(aggregate_cells(tmp_path, *cells))["cells"].table
+    assert table.rows == [
+        ["y", "deletion ↓", "0.600 (1)", "0.200 (1)"],
+        ["x", "deletion ↓", "0.800 (2)", "0.300 (2)"],
+        ["images", "", "12", "12"],
+    ]
+    assert table.bold_cells == {(0, 2), (0, 3)}
+
+
+def test_models_are_compared_on_the_images_that_they_predict_alike(tmp_path):
+    def disagree(image):
+        if image == 2:
+            return {"flip": 0}  # The blank image gives the prediction.
+        return {"prediction": 0, "target": 0, "auc_probability": 1.0} if image < 2 else {}
+
+    aggregate = aggregate_cells(
+        tmp_path,
+        make_cell("stopped", {"x": 0.5, "random_0": 0.5}, n=4),
+        make_cell("a", {"x": 0.9, "random_0": 0.7}),
+        make_cell("b", {"x": 0.6, "random_0": 0.1}, flip=3, change=disagree),
+    )
+    (comparison,) = aggregate.model_comparisons
+    assert (comparison.left_out, comparison.n_images, comparison.n_alike) == (["stopped"], 12, 10)
+    assert build_sweep_views(aggregate)["models"].table.rows == [
+        ["x", "lead over random", "10", "0.200", "+0.300 [+0.300, +0.300]"],
+        ["Random", "patches needed", "9", "2.0", "+1.0 [+1.0, +1.0]"],
+        ["x", "patches needed", "9", "2.0", "+1.0 [+1.0, +1.0]"],
+    ]
+
+
+def test_shares_of_interactions_are_ratios_of_totals(tmp_path):
+    def interact(strength):
+        interaction = [0, strength, 0, 0]
+        log_odds = np.cumsum([0, *np.add(interaction, 1)]).tolist()
+        return {"own_value": [1] * 4, "interaction": interaction, "log_odds": log_odds}
+
+    first = make_cell("a", {"x": 0.5}, n=2, change=lambda image: interact(4 * image))
+    second = make_cell("b", {"x": 0.5}, n=2, change=lambda image: interact(6))
+    share = aggregate_cells(tmp_path, first, second).model_comparisons[0].differences[-1]
+    assert share.quantity == "insertion_share" and share.reference == pytest.approx(4 / 8)
+    assert share.differences["b"].mean == pytest.approx(12 / 16 - 4 / 8)
+    assert math.isnan(share.differences["b"].low)  # Two images are too few.
+
+
+def test_models_that_never_agree_get_a_sentence_instead_of_differences(tmp_path):
+    cells = make_cell("a", {"x": 0.5}), make_cell("b", {"x": 0.5}, prediction=0, target=0)
+    view = build_sweep_views(aggregate_cells(tmp_path, *cells))["models"]
+    assert not view.table.rows and view.paragraphs[0].startswith("No image is predicted alike")
+
+
+def test_swept_methods_share_a_column_but_sweeps_of_other_models_do_not(tmp_path):
+    cells = [
+        make_cell(model, {method: 0.5}, n=1, options={"masking": "zero", "methods": f"[{method}]"})
+        for model, method in ("ax", "ay", "bz")
+    ]
+    columns = aggregate_cells(tmp_path, *cells).cells
+    methods = {cell.name: list(cell.get_results("insertion")) for cell in columns}
+    assert methods == {"zero, a": ["x", "y"], "zero, b": ["z"]}
+
+
+def test_cells_with_the_same_rows_are_not_shown_as_agreeing(tmp_path):
+    parts, record = make_cell("a", {"x": 0.5, "y": 0.4}, options={"dataset.split": "val"})
+    twin = CellRecord({"dataset.split": "test"}, record.fingerprints)
+    view = build_sweep_views(aggregate_cells(tmp_path, (parts, record), ([], twin)))["cells"]
+    (paragraph,) = view.paragraphs
+    assert view.table.heads[2:] == ["val + test"] and "share their rows" in paragraph
+
+
+def test_a_wide_table_continues_below(tmp_path):
+    names = [f"long_model_no_{number}" for number in range(6)]
+    aggregate = aggregate_cells(tmp_path, *(make_cell(name, {"x": 0.5}, n=1) for name in names))
+    table, *others = format_sweep(aggregate)
+    assert all(table.count(name) == 1 for name in names)
+    assert max(map(len, "\n".join([table, *others]).splitlines())) <= 100
+
+
+@pytest.mark.parametrize(
+    ("option", "values", "names"),
+    [
+        (
+            "model",
+            "resnet18 mobilenetv3_large_100 google/vit-base-patch16-224",
+            "resnet18 mobilenetv3 vit-base",
+        ),
+        ("model", "vit_tiny_patch16_224 vit_tiny_patch16_384", "tiny_patch16_224 tiny_patch16_384"),
+        ("model.weights", "/runs/a/ckpt/best.pth /runs/b/ckpt/best.pth", "a b"),
+        ("model.weights", r"s3\://bucket/a.pth s3\://bucket/b.pth", "a.pth b.pth"),
+        ("players.grid", "7 14", "grid=7 grid=14"),
+        ("methods.rise.keep", "0.123456789 0.5", "keep=0.123 keep=0.5"),
+    ],
+)
+def test_cells_get_short_distinct_names(option, values, names):
+    assert name_cells([{option: value} for value in values.split()]) == names.split()
