@@ -21,9 +21,11 @@ from pixel_quorum.errors import RunError, UsageError
 if TYPE_CHECKING:
     from pipeline.api import (
         audit,
+        compare_methods,
         evaluate_heatmaps,
         explain,
         judge,
+        load_comparison,
         load_findings,
         load_repair,
         reevaluate,
@@ -37,9 +39,11 @@ __all__ = [
     "RunError",
     "UsageError",
     "audit",
+    "compare_methods",
     "evaluate_heatmaps",
     "explain",
     "judge",
+    "load_comparison",
     "load_findings",
     "load_repair",
     "reevaluate",
@@ -58,6 +62,10 @@ def __getattr__(name: str) -> Any:
     if name in __all__:
         return getattr(import_module(f"{__name__}.api"), name)
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def __dir__() -> list[str]:
+    return [*__all__, "__version__"]
 
 
 install_finder()

@@ -1,8 +1,9 @@
-"""Audit models, explain images and evaluate heatmaps from Python.
+"""Compare attribution methods, audit models and explain images from Python.
 
+- `compare_methods` runs the main job on a data set, and `load_comparison` reads its results.
 - `audit` says how good a model is, where it fails and why.
 - `repair` refits the last layer of an audited model.
-- `reevaluate` checks a new checkpoint against an audit. Only these three use Ray.
+- `reevaluate` checks a new checkpoint against an audit. Only these four jobs use Ray.
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
@@ -17,28 +18,62 @@ Example:
     >>> judge(result.heatmaps_BHW, "resnet18", "cat.jpg").auc
 """
 
-from .audits import AuditResult, audit
-from .curve import Curve
-from .explanation import evaluate_heatmaps, explain, judge
-from .findings import load_findings
-from .image_game import ValueFunction, value_function
-from .reevaluations import reevaluate
-from .repairs import Repaired, load_repair, repair
-from .results import Explained
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from .audits import AuditResult, audit
+    from .comparisons import MethodComparison, compare_methods, load_comparison
+    from .curve import Curve
+    from .explanation import evaluate_heatmaps, explain, judge
+    from .findings import load_findings
+    from .image_game import ValueFunction, value_function
+    from .reevaluations import reevaluate
+    from .repairs import Repaired, load_repair, repair
+    from .results import Explained
 
 __all__ = [
     "AuditResult",
     "Curve",
     "Explained",
+    "MethodComparison",
     "Repaired",
     "ValueFunction",
     "audit",
+    "compare_methods",
     "evaluate_heatmaps",
     "explain",
     "judge",
+    "load_comparison",
     "load_findings",
     "load_repair",
     "reevaluate",
     "repair",
     "value_function",
 ]
+_NAMES_BY_MODULE = {
+    "audits": ["AuditResult", "audit"],
+    "comparisons": ["MethodComparison", "compare_methods", "load_comparison"],
+    "curve": ["Curve"],
+    "explanation": ["evaluate_heatmaps", "explain", "judge"],
+    "findings": ["load_findings"],
+    "image_game": ["ValueFunction", "value_function"],
+    "reevaluations": ["reevaluate"],
+    "repairs": ["Repaired", "load_repair", "repair"],
+    "results": ["Explained"],
+}
+
+
+def __getattr__(name: str) -> Any:
+    """Import a module on first use, so that neither job loads the other."""
+    for module_name, names in _NAMES_BY_MODULE.items():
+        if name in names:
+            return getattr(import_module(f".{module_name}", __name__), name)
+    if name.isidentifier() and find_spec(f".{name}", __name__):
+        return import_module(f".{name}", __name__)
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+
+
+def __dir__() -> list[str]:
+    return list(__all__)

@@ -19,8 +19,9 @@ from ..models.loading import set_training_mode
 from ..models.pickled_network import CLASS_NAMES_ATTRIBUTE
 from ..runtime.verification import read_last_accepted_settings
 from ..studies.base.work.loading import build_model_loader
-from .audits import AuditResult, get_inputs_directory, list_paths, load_audit_result
+from .audits import AuditResult, load_audit_result
 from .borrowing import use_pytorch_defaults
+from .command_inputs import get_inputs_directory, list_paths
 from .commands import as_list, check_settings, format_list, run_command
 from .dataset_objects import store_dataset
 from .dataset_paths import write_paths

@@ -18,7 +18,7 @@ from torch.utils.data import (
 from torchvision import transforms
 from torchvision.datasets import ImageFolder
 
-from pipeline.api import audits
+from pipeline.api import audits, command_inputs
 from pipeline.api.dataset_objects import StoredDataset, store_dataset, store_training_set
 from pipeline.api.dataset_paths import prepare_paths
 from pipeline.core.storage import Storage
@@ -150,7 +150,7 @@ def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path)
     module = Reordered(pets.network())
     for module.order in ([0, 1], [1, 0], [0] * 9 + [1], [0] * 8 + [1, 0]):
         run = Storage(str(tmp_path))
-        audits._prepare_arguments(module, StoredDataset([]), run, None, pets.SETTINGS[2:])
+        command_inputs._prepare_arguments(module, StoredDataset([]), run, None, pets.SETTINGS[2:])
     file, *others = tmp_path.glob("inputs/*.pickle")
     assert len(others) == 3 and len(list(tmp_path.glob(f"inputs/*{VERSION_SUFFIX}"))) == 4
     file.with_name(file.name + VERSION_SUFFIX).write_text("3.9")

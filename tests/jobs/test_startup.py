@@ -86,16 +86,30 @@ def test_submission_status_needs_no_pytorch(tmp_path):
 
 
 @pytest.mark.thorough
-def test_workers_do_not_import_what_only_reports_need():
-    code = """
-import sys
+def test_workers_load_no_report_and_the_main_job_loads_no_audit(tmp_path):
+    code = f"""
+import os, sys
 import pipeline.runtime.run.image_pipeline, pipeline.curves.build
+print(*sys.modules)
+
+import pathlib, pytest, torch
+from pixel_quorum import compare_methods, explain
+from tests.support import inline_workers, pets
+explain(pets.network(), torch.rand(1, 3, 32, 32), grid=2)
+sys.path.insert(0, os.getcwd())
+os.chdir({str(tmp_path)!r})
+pets.save_pets(pathlib.Path("pets"), [dict(name="cat")], with_boxes=False)
+torch.save(pets.network().state_dict(), "pets.pth")
+inline_workers.use_inline_workers(pytest.MonkeyPatch())
+inline_workers.run_job_inline("run", "pets", *pets.SETTINGS, "model.weights=pets.pth")
 print(*sys.modules)
 """
     result = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True
     )
-    assert set(result.stdout.split()) & {"scipy", "matplotlib", "sklearn"} == set()
+    of_workers, *_, of_job = (set(line.split()) for line in result.stdout.splitlines())
+    assert of_workers & {"scipy", "matplotlib", "sklearn"} == set()
+    assert "pixel_quorum.curves.study" in of_job and "pixel_quorum.audits" not in of_job
 
 
 @pytest.mark.thorough

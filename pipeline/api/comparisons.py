@@ -1,0 +1,148 @@
+"""Run `pixel-quorum run` from Python, as a process of its own, and read its results."""
+
+import os
+from collections.abc import Sequence
+from functools import cached_property
+from typing import Any
+
+import pyarrow as pa
+from torch import nn
+
+from ..analysis.statistics import build_typed_table
+from ..core.storage import RunDir, open_rows
+from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
+from ..curves.report.notebook import render_notebook_html
+from ..curves.report.terminal import format_main_result
+from ..curves.rows import CURVES
+from ..curves.study import build_curves_table
+from ..errors import UsageError
+from ..runtime.sweep import load_cell_records
+from ..runtime.sweep.comparison import add_sweep_columns
+from ..runtime.verification import read_last_accepted_settings
+from ..studies.base import AggregationOptions
+from .borrowing import use_pytorch_defaults
+from .command_inputs import prepare_command
+from .commands import as_list, run_command
+from .transforms import Transform
+
+
+class MethodComparison:
+    """The results of the main job as Arrow tables. It prints as text or notebook HTML.
+
+    If pandas is installed, `to_pandas()` converts a table.
+
+    Attributes:
+        out: The run directory.
+        report: The path at which `run` and `aggregate` write the HTML report.
+        aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
+            `auc_probability`, between `auc_probability_low` and `auc_probability_high`.
+        curves: The points of the mean curves with their intervals, as in `curves.parquet`.
+    """
+
+    def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
+        self._aggregate = aggregate
+        self._run = aggregate.stored_rows.run
+        summaries = [group.summary for group in aggregate.groups]
+        self.out: str = self._run.out
+        self.report: str = self._run.location("report", "index.html")
+        self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
+        self.curves: pa.Table = build_curves_table(aggregate)
+
+    @cached_property
+    def rows(self) -> pa.Table:
+        """One row for each image, method and objective. They are read into memory on first use."""
+        columns = ("shard", "key", "model", "method", "objective", "fingerprint")
+        return self._run.read().sort_by([(column, "ascending") for column in columns])
+
+    def __repr__(self) -> str:
+        return format_main_result(self._aggregate)
+
+    def _repr_html_(self) -> str:
+        return render_notebook_html(self._aggregate)
+
+
+def compare_methods(
+    model: str | os.PathLike[str] | nn.Module,
+    data: Any,
+    *,
+    methods: Sequence[str] | str | None = None,
+    out: str | os.PathLike[str],
+    transform: Transform | None = None,
+    class_names: Sequence[str] | str | None = None,
+    settings: Sequence[str] = (),
+    verbose: bool = True,
+) -> MethodComparison:
+    """Compare attribution methods on a data set with Ray workers, as `pixel-quorum run` does.
+
+    A repeated call computes only what is missing, such as a new method or new images.
+
+    Args:
+        model: Whatever the command takes as `model=`, or a module, which is not changed.
+        data: Whatever `audit` takes as its data set: a folder, a pattern of tars, a PyTorch or
+            Hugging Face data set, or a loader. Labels are optional.
+        methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`. The
+            default is MoXI, Grad-CAM and a random order.
+        out: The run directory. It must be local if a module or a data set object is passed.
+        transform: Any deterministic function from an image to the model's input. A module needs it
+            unless it comes from timm or transformers, or the data set returns tensors.
+        class_names: The names of the model's outputs in their order, or `imagenet`.
+        settings: Further arguments of the command, such as `["masking=blur", "players.grid=14"]`.
+        verbose: Whether to print the command's output while it runs.
+
+    Returns:
+        The `aucs`, `curves` and `rows` of this call, whatever else the run directory holds.
+
+    Raises:
+        UsageError: If the arguments cannot work.
+        RunError: If the run ends early, or if too many images fail.
+
+    Example:
+        >>> result = compare_methods("resnet18", "photos/", methods=["moxi_fast"], out="runs/mine")
+        >>> print(result.aucs.select(["method", "objective", "auc_probability"]))
+    """
+    choice = [] if methods is None else [_format_methods(methods)]
+    arguments = prepare_command(model, data, out, transform, class_names, settings)
+    run_command("run", [*arguments, *choice], verbose=verbose)
+    *_, accepted = read_last_accepted_settings(RunDir(os.fspath(out), CURVES))
+    return load_comparison(out, rows="last", plugins=accepted["plugins"])
+
+
+@use_pytorch_defaults()
+def load_comparison(
+    out: str | os.PathLike[str], *, rows: str = "current", plugins: Sequence[str] = ()
+) -> MethodComparison:
+    """Summarise the stored rows of `compare_methods`, `run`, `evaluate` or a sweep.
+
+    No model is loaded, and nothing is written.
+
+    Args:
+        out: The run directory, as a path or a URL.
+        rows: `current` covers all models and settings, without images that were removed or have
+            changed. `last` covers only the last command, and `all` every stored row.
+        plugins: Your packages whose classes the stored settings may name.
+
+    Returns:
+        The `aucs`, `curves` and `rows`.
+
+    Raises:
+        UsageError: If the directory has no such rows.
+    """
+    run = open_rows(os.fspath(out), CURVES, rows)
+    if not run.count_rows():
+        raise UsageError(
+            f"out={run.out}: This directory has no curves among rows={rows!r}. Call "
+            "compare_methods first."
+        )
+    options = AggregationOptions(plugins=as_list(plugins), cells=load_cell_records(run))
+    return MethodComparison(aggregate_curves(run, options), options)
+
+
+def _format_methods(methods: Sequence[str] | str) -> str:
+    """Return the argument that chooses the methods."""
+    names = as_list(methods)
+    if isinstance(methods, dict) or not names or not all(isinstance(name, str) for name in names):
+        raise UsageError(
+            "methods: Pass a list of names, such as ['moxi_fast', 'gradcam'], because the workers "
+            "build the methods. Change a method with settings=['methods.rise.forwards=500']."
+        )
+    return f"methods=[{','.join(dict.fromkeys(names))}]"

@@ -1,0 +1,32 @@
+"""Show the main result in a notebook, which has neither the report's scripts nor its styles."""
+
+from pathlib import Path
+
+from ...analysis.report import figures, paper
+from ...analysis.report.templates import render_template
+from ..analysis.aggregate import CurvesAggregate
+from .cells import build_sweep_views
+from .maskings import build_masking_tables
+from .section import collect_mean_curves
+from .tables import build_result_table, group_by_measure
+
+
+def render_notebook_html(aggregate: CurvesAggregate) -> str:
+    """Render the tables, the best methods and the mean curves of the probability."""
+    curves = [
+        curve
+        for curve in collect_mean_curves(aggregate)
+        if (curve.subset, curve.quantity) == ("all", "probability")
+    ]
+    width = figures.FIGURE_WIDTH_INCHES
+    drawn = dict(paper.draw_paper_figures(curves, width / 2, width, aggregate.styles))
+    shown = [name for name in drawn if name.endswith("_double")] or list(drawn)
+    tables = [build_result_table(aggregate, rows) for rows in group_by_measure(aggregate).values()]
+    html = render_template(
+        Path(__file__).with_suffix(".html"),
+        sweep_views=build_sweep_views(aggregate),
+        tables=[*tables, *build_masking_tables(aggregate).values()],
+        verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
+        charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
+    )
+    return str(html)
