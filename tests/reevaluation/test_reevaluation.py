@@ -304,7 +304,7 @@ def test_wandb_receives_verdict_and_alert_and_its_failure_is_not_fatal(tmp_path,
         baselines.build_baseline(run, {}, name) for run, name in ((base, "main"), (other, "new"))
     ]
     result = build_result(*pair, decide_runs(other, base))
-    wandb_run = SimpleNamespace(summary={}, alerts=[], entity=None)
+    wandb_run = SimpleNamespace(summary={}, alerts=[], entity=None, dir=str(tmp_path / "files"))
     wandb_run.finish = wandb_run.define_metric = lambda *arguments, **options: None
     wandb_run.config = SimpleNamespace(update=lambda *arguments, **options: None)
     wandb_run.alert = lambda **arguments: wandb_run.alerts.append(arguments)
