@@ -1,10 +1,10 @@
 """Take many JPEG images in tars through the default `run`, with an almost free network.
 
-    python -m benchmarks.large_run /data/imagenet-val --images 5000 50000 --kill
+    python -m benchmarks.large_run /data/imagenet-val --images 5000 50000 --pixels 28 --kill
     python -m benchmarks.large_run /data/imagenet-val --images 200 2000 --baseline ../a-checkout
 
 The images are random crops of the photographs, with 160 x 160 pixels. The network has two
-convolutions with random weights, and reads 56 x 56 pixels. The time is therefore the host's:
+convolutions with random weights, and a small input. The time is therefore mostly the host's:
 decoding, searches, Ray, Parquet, the report and W&B. With `--kill`, all processes of the largest
 run are killed halfway, and the command is repeated. The rows are counted with DuckDB, and the
 report is opened in Chromium, which needs the extras `query` and `browser`.
@@ -30,13 +30,13 @@ from benchmarks.commands import Results, measure_command
 ROOT = Path(__file__).resolve().parents[1]
 IMAGES_PER_TAR = 1000
 ROWS_PER_IMAGE = 6
-CROP_SIDE, INPUT_SIDE = 160, 56
+CROP_SIDE = 160
 
 
-def build_network() -> nn.Module:
-    """Build a tiny classifier of ten classes, whose confidence varies like a trained one's."""
+def build_network(pixels: int) -> nn.Module:
+    """Build a tiny classifier of ten classes with seeded random weights."""
     network = nn.Sequential(
-        *(nn.Conv2d(3, 16, 4, stride=8), nn.ReLU(), nn.Conv2d(16, 16, 2), nn.ReLU()),
+        *(nn.Conv2d(3, 16, 4, stride=pixels // 7), nn.ReLU(), nn.Conv2d(16, 16, 2), nn.ReLU()),
         *(nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(16, 10)),
     )
     generator = torch.Generator().manual_seed(0)
@@ -64,7 +64,9 @@ def write_crops(photographs: Path, folder: Path, n_images: int) -> None:
         path.with_suffix(".tmp").rename(path)
 
 
-def measure_run(checkout: Path, data: Path, n_images: int, run: Path, kill: bool) -> dict[str, Any]:
+def measure_run(
+    checkout: Path, data: Path, n_images: int, pixels: int, run: Path, kill: bool
+) -> dict[str, Any]:
     """Run the command in a new directory, and return its costs and the checks of its results."""
     import duckdb
 
@@ -72,7 +74,8 @@ def measure_run(checkout: Path, data: Path, n_images: int, run: Path, kill: bool
     command = [
         *("jobs.run", str(data), f"dataset.limit={n_images}", f"out={run}", "plugins=[benchmarks]"),
         *("model=module", "model.name=benchmarks.large_run.build_network"),
-        f"model.preprocessing.input_size=[3,{INPUT_SIDE},{INPUT_SIDE}]",
+        f"model.kwargs.pixels={pixels}",
+        f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
     ]
 
     def is_halfway() -> bool:
@@ -118,6 +121,7 @@ def main() -> None:
     )
     parser.add_argument("data", type=Path, help="A directory of tars with photographs.")
     parser.add_argument("--images", type=int, nargs=2, default=[5000, 50_000], help="Two sizes.")
+    parser.add_argument("--pixels", type=int, default=56, help="The side of the network's input.")
     parser.add_argument("--kill", action="store_true", help="Kill the larger run halfway.")
     parser.add_argument("--baseline", type=Path, help="Another checkout to measure too.")
     parser.add_argument("--out", type=Path, default=Path("runs/large-run"))
@@ -129,8 +133,15 @@ def main() -> None:
     for side, checkout in checkouts.items():
         cpu_s = []
         for n_images, kill in ((n_few, False), (n_many, options.kill)):
-            name = f"{side}-{n_images}"
-            arguments = (checkout.resolve(), out / "crops", n_images, out / name, kill)
+            name = f"{side}-{n_images}-{options.pixels}px"
+            arguments = (
+                checkout.resolve(),
+                out / "crops",
+                n_images,
+                options.pixels,
+                out / name,
+                kill,
+            )
             print(name, result := results.compute_once(name, measure_run, *arguments), flush=True)
             cpu_s.append(result["cpu_s"])
         image_ms = 1e3 * (cpu_s[1] - cpu_s[0]) / (n_many - n_few)
