@@ -33,7 +33,7 @@ auc_top1: The area under `top1`, computed in the same way.
 flip: The number of players after which the target becomes the prediction (insertion) or stops being the prediction (deletion).
 evaluations: The forward passes of the method. They include the passes for dividing the image by a heatmap, but not those of the curve or of `own_value`.
 tokens: The number of tokens in these forward passes. If the masking replaces pixels, 256 pixels count as one token.
-seconds: The method's share of the device's time, in seconds.
+seconds: The method's share of the device's time, in seconds. On a shared GPU, it includes the turns of other workers.
 status: Either `ok` or `failed`.
 error: The reason why the row failed.
 heat: The heatmap of a method that scores pixels, in at most 56 x 56 cells and divided by its largest magnitude. It is the content of an `.npy` file in float16.

@@ -26,6 +26,7 @@ from torch import Tensor
 from ..attribution.methods import Method
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics.direction import get_declared_directions
+from ..core.components.plugin_errors import is_plugin
 from ..core.storage import RowKind
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import has_interpreted_boxes
@@ -377,11 +378,9 @@ class CurvesWork(Explainer, Work):
     @property
     def can_share_gpu(self) -> bool:
         """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
-        own_prefix = f"{__name__.partition('.')[0]}."
         components = [self.players, self.prior, self.masking, self.judge, *self.methods.values()]
-        return self.answer is None and all(
-            type(component).__module__.startswith(own_prefix)
-            and not isinstance(component, Captum | SegmentAnything)
+        return self.answer is None and not any(
+            is_plugin(component) or isinstance(component, Captum | SegmentAnything)
             for component in components
             if component is not None
         )
