@@ -38,6 +38,7 @@ def estimate_speed(
         "host: total (ms)": 1e3 * host_s,
         "images with the recorded orders (%)": 100 * costs["equal"],
         "largest difference of log-odds": costs["difference"],
+        "the same for the estimates of probes": costs["probe_difference"],
         "estimate: arithmetic on the card (ms)": 1e3 * arithmetic_s,
     }
     for n_workers in sorted({1, cores}):

@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from benchmarks.gpu.operations import OperationCounter
+from benchmarks.gpu.operations import OperationCounter, WithoutArithmetic
 from benchmarks.gpu.recording import (
     Recording,
     compute_checksum,
@@ -21,6 +21,7 @@ from benchmarks.gpu.recording import (
     start_task,
 )
 from pipeline.inference.engine import Engine, Request, Task, batching
+from pipeline.inference.game.program import CoalitionProgram
 from pipeline.inference.masking.token_drop import EmbedProgram
 
 try:
@@ -58,16 +59,23 @@ class SampledProgram:
         answers = [None] * len(pieces)
         # A random sample cannot fall into step with the search.
         if not self.rows or not np.random.default_rng(len(self.rows)).integers(self.stride):
-            launched_at = time.thread_time()
-            with OperationCounter(self.sampled):
-                outputs = self.program.launch(model, pieces, lambda _: None)
-            answers = self.program.answer(outputs, pieces)
-            self.sampled["seconds"] += time.thread_time() - launched_at
+            answers = self._measure_call(model, pieces)
             self.sampled.update(calls=1, tokens=tokens)
         self.rows.append(sum(map(len, pieces)))
         self.tokens += tokens
         count_forwards(self.rows[-1])
         self.excluded_s += time.thread_time() - started_at
+        return answers
+
+    def _measure_call(self, model: Any, pieces: list[Any]) -> list[Any]:
+        """Compute the answers to a batch, and launch it a second time to measure the host."""
+        with OperationCounter(self.sampled) as counter:
+            outputs = self.program.launch(model, pieces, lambda _: None)
+        started_at = time.thread_time()
+        with WithoutArithmetic(counter.layouts) as repetition:
+            self.program.launch(model, pieces, lambda _: None)
+        answers = self.program.answer(outputs, pieces)
+        self.sampled["seconds"] += time.thread_time() - started_at - repetition.computing_s
         return answers
 
     def answer(self, outputs: list[Any], pieces: list[Any]) -> list[Any]:
@@ -87,7 +95,7 @@ class SampledProgram:
             calls=n_calls,
             waits=n_calls + scale * sampled["waits"],
             operations=scale * sampled["operations"],
-            launches_s=scale * (sampled["seconds"] - sampled["operations_s"]),
+            launches_s=scale * sampled["seconds"],
             flops=sampled["flops"] * self.tokens / sampled["tokens"],
         )
 
@@ -98,7 +106,7 @@ class Replay:
 
     stride: int
     programs: dict[Any, SampledProgram] = field(default_factory=dict)
-    compared_values: list[tuple[Any, Any]] = field(default_factory=list)
+    compared_values: list[tuple[bool, Any, Any]] = field(default_factory=list)
     n_equal_orders: int = 0
 
     def run_task(self, task: Task, recording: Recording) -> Task:
@@ -116,11 +124,21 @@ class Replay:
                 continue
             recorded_checksum, answer = next(recorded, (None, None))
             if checksum == recorded_checksum and reply.answer is not None:
-                self.compared_values.append((reply.answer, answer))
+                is_exact = type(request.program) is CoalitionProgram
+                self.compared_values.append((is_exact, reply.answer, answer))
             if self.stride > 1:
                 if checksum != recorded_checksum:
                     raise RuntimeError("A search has left its recording. Record the images again.")
                 reply = type(reply)(answer, *reply[1:])
+
+    def find_largest_difference(self, *, exact: bool) -> float:
+        """Compare the computed with the recorded log-odds: exact values, or a probe's estimates."""
+        differences = [
+            float((computed.value_C - recorded.value_C).abs().max())
+            for is_exact, computed, recorded in self.compared_values
+            if is_exact == exact
+        ]
+        return max(differences, default=np.nan)
 
     def _get_sampled_program(self, program: Any) -> Any:
         if (sampled := self.programs.get(program)) is None:
@@ -183,10 +201,8 @@ def replay_images(
     return {name: total / n_images for name, total in totals.items()} | {
         "in_flight": max_in_flight,
         "median_rows": float(np.median([rows for program in programs for rows in program.rows])),
-        "difference": max(
-            float((computed.value_C - recorded.value_C).abs().max())
-            for computed, recorded in replay.compared_values
-        ),
+        "difference": replay.find_largest_difference(exact=True),
+        "probe_difference": replay.find_largest_difference(exact=False),
     }
 
 
