@@ -16,7 +16,7 @@ Step 3 is defined in the base class, in `explainer.py`.
 """
 
 from collections.abc import Container, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, is_dataclass
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
 
@@ -49,7 +49,6 @@ from ..inference.players.png import decode_regions, encode_regions
 from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
-from ..studies.base.work.base import ModelFiles
 from .dry_run import run_dry_run
 from .explainer import Explainer, OrderResult, has_interactions, restore_order, segment_by_heatmap
 from .heatmap_inputs import HeatmapInputs
@@ -378,16 +377,9 @@ class CurvesWork(Explainer, Work):
     @property
     def can_share_gpu(self) -> bool:
         """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
-        components = [self.players, self.prior, self.masking, self.judge, *self.methods.values()]
-        return self.answer is None and not any(
-            is_plugin(component) or isinstance(component, Captum | SegmentAnything)
-            for component in components
-            if component is not None
-        )
-
-    def check_model_files(self) -> list[ModelFiles]:
-        """Match the stored heatmaps with the images."""
-        return list(self._heatmaps.check())
+        components = [self.players, self.masking, self.curve_masking, self.judge]
+        components += self.methods.values()
+        return self.answer is None and not any(map(_needs_unknown_memory, components))
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.
@@ -479,3 +471,11 @@ def _get_members(component: Any) -> tuple[str, ...]:
     The result is empty if the component reads no such file.
     """
     return tuple(getattr(component, "members", ()))
+
+
+def _needs_unknown_memory(component: Any) -> bool:
+    """Check whether a component, or one of its settings, runs code that is not ours."""
+    if is_plugin(component) or isinstance(component, Captum | SegmentAnything):
+        return True
+    settings = getattr(component, "__dict__", {}).values()
+    return any(map(_needs_unknown_memory, filter(is_dataclass, settings)))

@@ -2,6 +2,7 @@
 
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Any, Protocol, cast, runtime_checkable
 
 import numpy as np
@@ -23,7 +24,7 @@ class _TensorView:
         return torch.from_numpy(np.asarray(getattr(instance, self._array_name)))
 
 
-@dataclass(init=False)
+@dataclass(frozen=True, init=False, eq=False)
 class SetValues:
     """The values of a set function for C sets of picked players. It is indexed like a tensor.
 
@@ -35,7 +36,6 @@ class SetValues:
             does not evaluate them.
         left: The model's outputs with the picked players hidden, or None if the set function does
             not evaluate them.
-        score_C: `value_C` as a NumPy array, which a search reads many times faster.
     """
 
     value_C: _TensorView = _TensorView("score_C")
@@ -50,10 +50,21 @@ class SetValues:
         shown: Outputs | None = None,
         left: Outputs | None = None,
     ):
-        self.score_C = _to_array(value_C)
-        self._is_reached_C = _to_array(reached_C)
-        self.shown = shown
-        self.left = left
+        attributes = vars(self)
+        attributes["score_C"] = _to_array(value_C)
+        attributes["_is_reached_C"] = _to_array(reached_C)
+        attributes["shown"] = shown
+        attributes["left"] = left
+
+    # These two are computed only for a subclass whose generated constructor stores tensors.
+    @cached_property
+    def score_C(self) -> np.ndarray:
+        """`value_C` as a NumPy array, which a search reads many times faster."""
+        return _to_array(self.value_C)
+
+    @cached_property
+    def _is_reached_C(self) -> np.ndarray:
+        return _to_array(self.reached_C)
 
     def __len__(self) -> int:
         return len(self.score_C)

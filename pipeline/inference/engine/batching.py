@@ -120,6 +120,11 @@ class Engine:
             ):
                 del self._programs[program]
 
+    def restore_budgets(self) -> None:
+        """Undo the halving of batches, after something else has freed memory."""
+        for state in list(self._programs.values()):
+            state.budget.tokens = max(state.budget.tokens, self.tokens_per_batch)
+
     def run(self, tasks: Iterable[Task], *, in_flight: int) -> Iterator[Any]:
         """Run tasks to completion.
 

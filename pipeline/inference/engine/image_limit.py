@@ -7,6 +7,7 @@ from collections.abc import Callable
 import torch
 
 from ...core.system.allocation import measure_free_memory
+from ...core.system.devices import release_cached_memory
 from ...models import Model
 from .batching import GPU_QUEUED_BATCHES, MAX_IMAGES_IN_FLIGHT, Engine
 
@@ -99,6 +100,7 @@ def measure_usable_memory(model: Model, host_share: float = 1.0, gpu_share: floa
     free_bytes = host_share * measure_free_memory()
     if model.device.type != "cuda":
         return free_bytes
+    release_cached_memory(model.device)
     return min(free_bytes, gpu_share * torch.cuda.mem_get_info(model.device)[0])
 
 

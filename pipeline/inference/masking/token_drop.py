@@ -56,6 +56,11 @@ class EmbeddedImage(NamedTuple):
     host_player_L: np.ndarray
     token_counts_N: np.ndarray
 
+    @property
+    def player_L(self) -> Tensor:
+        """The player of each patch token on the device, for the maskings of plugins."""
+        return copy_array_to_device(self.host_player_L, self.tokens_LD.device)
+
 
 @dataclass(frozen=True, kw_only=True)
 class TokenDrop:

@@ -54,6 +54,7 @@ class RowPacking:
         self._device = like.device
         self._order_B = np.argsort(-lengths_B, kind="stable")
         sorted_B = lengths_B[self._order_B]
+        self.has_one_length = bool(sorted_B[0] == sorted_B[-1])
         self._start_B = sorted_B.cumsum() - sorted_B
         shift_B = (lengths_B.cumsum() - lengths_B)[self._order_B] - self._start_B
         self._unsorted_position_T = shift_B.repeat(sorted_B) + np.arange(sorted_B.sum())
@@ -61,7 +62,7 @@ class RowPacking:
         self.groups: list[RowGroup] = []
         slots, is_token = [], []
         for rows in _split_by_length(sorted_B, pads):
-            position_L = np.arange(sorted_B[rows.start])
+            position_L = np.arange(sorted_B[rows].max())
             is_token_bL = position_L < sorted_B[rows, None]
             bias_b11L = None
             if not is_token_bL.all():
@@ -92,9 +93,9 @@ class RowPacking:
         return x_SD if self._slot_of_token is None else x_SD.index_select(0, self._slot_of_token)
 
     def select_first_tokens(self, x_TD: Tensor, count: int) -> Tensor:
-        """Return the first tokens of each row (B * count, D), in the packed order."""
+        """Return the first tokens of each row (B, count, D), in the packed order."""
         index_BQ = self._start_B[:, None] + np.arange(count)
-        return x_TD.index_select(0, self._upload(index_BQ.ravel()))
+        return x_TD.index_select(0, self._upload(index_BQ.ravel())).unflatten(0, (-1, count))
 
     def restore_row_order(self, x_B: Tensor) -> Tensor:
         """Sort one result per row from the packed order into the caller's order."""
@@ -118,14 +119,16 @@ def compute_packed_features(
     `attend` is called for each block and, within a block, for each group.
     """
     *blocks, last_block = list(vit.blocks)[first_block:]
+    if packing.has_one_length:  # A hook on a layer then sees the usual shape.
+        x_TD = x_TD.unflatten(0, (-1, packing.groups[0].length))
     for block in blocks:
-        attended_SD = _attend_in_groups(block, x_TD, packing, attend)
-        x_TD = finish_block(block, x_TD, packing.remove_padding(attended_SD))
+        attended_TD = packing.remove_padding(_attend_in_groups(block, x_TD, packing, attend))
+        x_TD = finish_block(block, x_TD, attended_TD.unflatten(0, x_TD.shape[:-1]))
     n_prefix = vit.num_prefix_tokens
     attended_SD = _attend_in_groups(last_block, x_TD, packing, attend, n_queries=n_prefix)
-    prefix_SD = finish_block(last_block, packing.select_first_tokens(x_TD, n_prefix), attended_SD)
-    prefix_BPD = packing.restore_row_order(prefix_SD.unflatten(0, (-1, n_prefix)))
-    return vit.forward_head(vit.norm(prefix_BPD))
+    prefix_BPD = packing.select_first_tokens(x_TD.flatten(0, -2), n_prefix)
+    prefix_BPD = finish_block(last_block, prefix_BPD, attended_SD.unflatten(0, (-1, n_prefix)))
+    return vit.forward_head(vit.norm(packing.restore_row_order(prefix_BPD)))
 
 
 def finish_block(block: Any, tokens: Tensor, attended: Tensor) -> Tensor:
@@ -140,7 +143,7 @@ def _attend_in_groups(
     """Return the concatenated heads for all tokens with padding, or for each row's first tokens."""
     attention = block.attn
     q_norm, k_norm = attention.q_norm, attention.k_norm
-    qkv_by_group = packing.split_into_groups(attention.qkv(block.norm1(x_TD)))
+    qkv_by_group = packing.split_into_groups(attention.qkv(block.norm1(x_TD)).flatten(0, -2))
     outputs = []
     for group, qkv in zip(packing.groups, qkv_by_group, strict=True):
         qkv_bL3hd = qkv.view(len(group.rows), group.length, 3, attention.num_heads, -1)

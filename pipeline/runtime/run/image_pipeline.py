@@ -67,6 +67,7 @@ class ImagePipeline:
         max_images: If it is given, the number of images in the engine follows their requests, up
             to this limit.
         gpu: The name of the worker's GPU in its reports.
+        on_out_of_memory: Called before an image starts again with fewer images in flight.
 
     Attributes:
         window: The largest number of images in flight. It grows only with a report, so that the
@@ -86,6 +87,7 @@ class ImagePipeline:
         cores: int = 1,
         max_images: int | None = None,
         gpu: str = "",
+        on_out_of_memory: Callable[[], None] = lambda: None,
     ):
         host_threads = max(MIN_HOST_THREADS, min(MAX_HOST_THREADS, cores))
         if work.has_heavy_host_steps and images_in_engine > 1:
@@ -99,6 +101,7 @@ class ImagePipeline:
         self.threads = threads
         self.deadline_s = deadline_s
         self.on_fatal_error = on_fatal_error
+        self.on_out_of_memory = on_out_of_memory
         self._gpu = gpu
         self._host_threads = host_threads
         self.window = self._count_wanted_window()
@@ -297,6 +300,7 @@ class ImagePipeline:
         with self._changed:
             if n_allowed > 1 and any(map(reports_out_of_memory, errors)):
                 self.limit.record_out_of_memory(n_allowed)
+                self.on_out_of_memory()
                 self._in_flight_since[lease.image] = time.monotonic()
                 if not self._is_closed:
                     self._host_pool.submit(self._decode, lease)

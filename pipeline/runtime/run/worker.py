@@ -106,14 +106,14 @@ class Worker:
         on_cpu = self.model.device.type == "cpu"
         node_share, node_cores = _measure_node_share("CPU" if on_cpu else "GPU")
         gpu_share = min(1, ray.get_runtime_context().get_assigned_resources().get("GPU", 1))
-        if layout.divides_gpus and self.model.device.type == "cuda":
-            _limit_gpu_memory(gpu_share)
         work = registry.build_work(study, settings, model=self.model)
         self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
         if self.model.fast_copy is not None:
             self.model.fast_copy.load()
         if not on_cpu:  # The driver has run the same check on a CPU.
             work.check_settings()
+        if layout.divides_gpus:
+            self._limit_gpu_memory(TENSOR_MEMORY_FRACTION * gpu_share)
         writer = Writer(
             RunDir(options.out, work.kind), writer_name, build_provenance(settings, work)
         )
@@ -135,6 +135,7 @@ class Worker:
             on_fatal_error=_exit_process,
             cores=layout.threads if on_cpu else int(node_share * node_cores),
             max_images=max_images,
+            on_out_of_memory=self._lift_memory_limits,
             gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
         )
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
@@ -174,11 +175,27 @@ class Worker:
         Returns:
             The last report.
         """
+        from ...core.system.devices import release_cached_memory
+
         report = await asyncio.to_thread(self.pipeline.close)
         if self.model.device.type != "cpu":  # The next run's batches need the memory.
             self.pipeline.work.release_device_memory()
             self.engine.forget_programs_with_networks()
+            self._lift_memory_limits()
+            release_cached_memory(self.model.device)
         return report
+
+    def _limit_gpu_memory(self, fraction: float) -> None:
+        """Keep this worker's batches from taking the memory of the other workers of its GPU."""
+        import torch
+
+        if self.model.device.type == "cuda":
+            torch.cuda.set_per_process_memory_fraction(fraction)
+
+    def _lift_memory_limits(self) -> None:
+        """Allow whole batches and the whole GPU again, so that no row fails for our own limits."""
+        self.engine.restore_budgets()
+        self._limit_gpu_memory(1.0)
 
 
 def _measure_node_share(resource: str) -> tuple[float, float]:
@@ -187,13 +204,6 @@ def _measure_node_share(resource: str) -> tuple[float, float]:
     node = next(node for node in ray.nodes() if node["NodeID"] == context.get_node_id())
     share = context.get_assigned_resources().get(resource, 1) / node["Resources"].get(resource, 1)
     return share, node["Resources"].get("CPU", 0)
-
-
-def _limit_gpu_memory(gpu_share: float) -> None:
-    """Keep this worker's batches from taking the memory of the other workers of its GPU."""
-    import torch
-
-    torch.cuda.set_per_process_memory_fraction(TENSOR_MEMORY_FRACTION * gpu_share)
 
 
 def _enter_working_directory(directory: str, out: str) -> None:

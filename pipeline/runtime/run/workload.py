@@ -34,7 +34,7 @@ class Workload:
     """What a run asks of its workers.
 
     Attributes:
-        images: The number of images to compute. It is infinite while the shards are being scanned.
+        images: The number of images to compute. It may be infinite until the shards are scanned.
         forwards: Their estimated forward passes.
         worker_bytes: The estimated memory of a worker.
         can_share_gpu: Whether a part of a GPU's memory is known to be enough for a worker.
@@ -79,7 +79,9 @@ def describe_workload(worklist: "Worklist", min_images: int = 0) -> Workload | N
     work, counts = worklist.work, worklist.counts
     if not work.adapts_to_load:
         return None
-    n_images = max(counts.missing_images, min_images) if worklist.is_scanned else math.inf
+    n_images = max(counts.missing_images, min_images)
+    if not worklist.is_scanned:
+        n_images = work.data.limit or math.inf
     weight_bytes = sum(weight.nbytes for weight in work.model.module.parameters())
     input_bytes = 4 * math.prod(work.model.preprocessing["input_size"])
     model_bytes = COPIES_OF_WEIGHTS * weight_bytes + ACTIVATIONS_PER_INPUT_BYTE * input_bytes

@@ -245,6 +245,14 @@ def test_out_of_memory_halves_the_budget_of_its_own_program_only(tiny_model):
     assert engine.counters.forwards == 2 + 2 * 6 * 2 * 7
 
 
+def test_restored_budgets_try_whole_batches_again(tiny_model):
+    program, engine = Squares(max_rows=2), Engine(tiny_model, tokens_per_batch=400)
+    for _ in range(2):
+        list(engine.run([request_squares(program, range(4))], in_flight=1))
+        engine.restore_budgets()
+    assert list(map(len, program.batches)) == [4, 2, 2] * 2
+
+
 def test_single_row_that_exceeds_memory_raises(tiny_model):
     with pytest.raises(torch.OutOfMemoryError):
         list(Engine(tiny_model).run([request_squares(Squares(max_rows=0), [1, 2])], in_flight=1))

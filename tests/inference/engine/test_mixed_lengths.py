@@ -123,3 +123,11 @@ def test_gpu_batching_finds_the_same_orders_in_fewer_calls(device, n_images, sav
     assert results == expected
     assert (together.forwards, together.requests) == (alone.forwards, alone.requests)
     assert saving * together.batches < alone.batches
+
+
+@pytest.mark.thorough
+def test_a_hook_on_a_layer_sees_a_batch_of_rows_in_the_probes_too():
+    model, ranks = replace(load_vit(20), imitates_gpu=True), set()
+    model.module.blocks[1].mlp.register_forward_hook(lambda _, __, output: ranks.add(output.ndim))
+    search_images(model, 2, in_flight=2)
+    assert ranks == {3}

@@ -5,6 +5,9 @@ from dataclasses import replace
 import pytest
 
 from pipeline.attribution.methods.random import Random
+from pipeline.attribution.methods.subset import Subset
+from pipeline.attribution.scores.target import Target
+from pipeline.attribution.searches.greedy import Greedy
 from pipeline.core.counters import Counters
 from pipeline.runtime.run import actors, placement
 from pipeline.runtime.run.gpu_usage import describe_gpu_usage
@@ -66,6 +69,11 @@ def test_a_plugin_keeps_a_whole_gpu(small_model):
     class OwnMethod(Random):
         pass
 
+    class OwnSearch(Greedy):
+        pass
+
+    nested = Subset(score=Target(), search=OwnSearch())
+    assert not build_curves_work(small_model, methods={"own": nested}).can_share_gpu
     assert build_curves_work(small_model).can_share_gpu
     assert not build_curves_work(small_model, methods={"own": OwnMethod()}).can_share_gpu
 

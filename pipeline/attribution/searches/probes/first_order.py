@@ -29,7 +29,7 @@ from ....inference.engine import ForwardCounter, ObjectRows, Request
 from ....inference.engine.device import to_host
 from ....inference.game import Coalitions, GameContext, Outputs, Query
 from ....inference.game.program import CoalitionRows, compute_readout
-from ....inference.masking.token_drop import TokenDrop, locate_visible_tokens
+from ....inference.masking.token_drop import TokenDrop, can_pack_rows, locate_visible_tokens
 from ....models import Model
 from ....models.tokens.packing import RowGroup, RowPacking, compute_packed_features
 from .frozen_tokens import FrozenTokenQuery, Toggles, find_toggles, require_timm_vit
@@ -143,8 +143,8 @@ class RemovalProgram:
         return 2 * (n_prefix + int(np.count_nonzero(rows[0].toggles.visible_L)))
 
     def mixes_lengths(self, model: Model) -> bool:
-        """Return True, because sets of any sizes can share a pass."""
-        return True
+        """Return whether sets of any sizes can share a pass."""
+        return can_pack_rows(model)
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter

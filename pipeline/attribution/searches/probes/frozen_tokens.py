@@ -31,9 +31,15 @@ from ....inference.engine import ForwardCounter, ObjectRows, Request
 from ....inference.game import Coalitions, GameContext, Outputs
 from ....inference.game.program import BatchReadout, CoalitionProgram, CoalitionRows
 from ....inference.masking import ImageCoalitions
-from ....inference.masking.token_drop import EmbeddedImage, TokenDrop, supports_frozen_tokens
+from ....inference.masking.token_drop import (
+    EmbeddedImage,
+    TokenDrop,
+    can_pack_rows,
+    supports_frozen_tokens,
+)
 from ....models import Model
 from ....models.tokens.packing import RowPacking, compute_packed_features, finish_block
+from ....models.tokens.timm import run_block_on_first_tokens
 
 
 @dataclass(frozen=True)
@@ -73,8 +79,8 @@ class FrozenTokenProgram(CoalitionProgram):
         return masking.count_tokens(model, row.prepared, row.coalitions_CN)
 
     def mixes_lengths(self, model: Model) -> bool:
-        """Return True, because images at any step of their searches can share a pass."""
-        return True
+        """Return whether images at any step of their searches can share a pass."""
+        return can_pack_rows(model)
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
@@ -136,9 +142,10 @@ class FrozenTokenMasking(TokenDrop):
     def encode(self, model: Model, parts: list[ImageCoalitions]) -> Tensor:
         """Estimate the features of all coalitions. Images with similar shapes share a pass."""
         toggles = [find_toggles(*part) for part in parts]
+        pads = model.uses_gpu_batching and can_pack_rows(model)
         indices_by_shape = defaultdict(list)
         for index, entry in enumerate(toggles):
-            indices_by_shape[_classify_shape(entry, model.uses_gpu_batching)].append(index)
+            indices_by_shape[_classify_shape(entry, pads)].append(index)
         n_frozen = self._count_frozen_blocks(require_timm_vit(model))
         features: list[Any] = [None] * len(parts)
         for indices in indices_by_shape.values():
@@ -287,7 +294,11 @@ def _run_frozen_pass(
     index_T, lengths_R = _locate_private_tokens(layout)
     packing = RowPacking(lengths_R, source_SD, pads=model.uses_gpu_batching)
     x_TD = packing.gather(source_SD, index_T)
-    return compute_packed_features(vit, x_TD, packing, first_block=n_frozen)
+    if not packing.has_one_length:
+        return compute_packed_features(vit, x_TD, packing, first_block=n_frozen)
+    # Calling the blocks themselves also runs their hooks.
+    x_RLD = vit.blocks[n_frozen:-1](x_TD.unflatten(0, (len(lengths_R), -1)))
+    return vit.forward_head(vit.norm(run_block_on_first_tokens(vit.blocks[-1], x_RLD, n_prefix)))
 
 
 def _locate_private_tokens(layout: _TokenLayout) -> tuple[np.ndarray, np.ndarray]:
