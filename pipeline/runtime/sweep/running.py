@@ -1,5 +1,7 @@
 """Run the cells of a sweep one after another in one session."""
 
+import sys
+import traceback
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -7,6 +9,7 @@ from typing import Any
 
 from ...core.components import build_component
 from ...core.storage import RowKind, RunDir, Storage
+from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
 from ...errors import RunError, UsageError
 from ...studies.base import load_study
@@ -165,14 +168,14 @@ class _SweepRunner:
         return options
 
     def _compose(self, options: Mapping[str, str]) -> Combination:
-        """Build one run of the sweep. A usage error is stored in the result, not raised."""
+        """Build one run of the sweep. An error is stored in the result, not raised."""
         cell = self.sweep.compose(options)
         if cell.error is not None:
             return cell
         try:
             return replace(cell, settings=self.prepare(cell.settings))
-        except UsageError as error:
-            return replace(cell, error=error)
+        except Exception as error:
+            return replace(cell, error=_convert_to_failure(error))
 
 
 def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combination]:
@@ -185,16 +188,21 @@ def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combinat
 
 
 def complete_or_fail(complete: Callable[[], Outcome]) -> Outcome:
-    """Return the outcome of a run, which holds any `UsageError` or `RunError`.
-
-    `ClusterLostError` and unexpected exceptions are raised.
-    """
+    """Return the outcome of a run, which holds any error. Only `ClusterLostError` is raised."""
     try:
         return complete()
     except ClusterLostError:
         raise
-    except (UsageError, RunError) as error:
-        return Outcome(error=error)
+    except Exception as error:
+        return Outcome(error=_convert_to_failure(error))
+
+
+def _convert_to_failure(error: Exception) -> UsageError | RunError:
+    """Return an error as the failure of a cell, and print its traceback if it is unexpected."""
+    if isinstance(error, UsageError | RunError):
+        return error
+    print(redact_secrets("".join(traceback.format_exception(error))), end="", file=sys.stderr)
+    return RunError(redact_secrets(f"{type(error).__name__}: {format_one_line(error)}"))
 
 
 def _save_records(results: Sequence[CellResult]) -> None:

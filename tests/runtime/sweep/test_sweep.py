@@ -6,7 +6,7 @@ import os
 from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import DEFAULT, Mock
 
 import numpy as np
 import pytest
@@ -346,6 +346,17 @@ def test_invalid_cells_end_the_sweep_before_it_starts(tmp_path, overrides, statu
     lines = result.format_table().splitlines()[2:]
     assert "masking/nothing does not exist" in lines[0]
     assert lines[1].endswith("was not started, because another cell failed.") == bool(overrides)
+
+
+@pytest.mark.parametrize("step", ["prepare", "complete"])
+def test_unexpected_exception_fails_only_its_cell(tmp_path, capsys, step):
+    sweep = build_sweep("masking=zero,blur", f"out={tmp_path}")
+    steps = {"prepare": dict, "complete": lambda session, cell: Outcome()}
+    steps[step] = Mock(wraps=steps[step], side_effect=[KeyError("head"), DEFAULT])
+    result = running.run_sweep("evaluate", CURVES, sweep, record=pytest.fail, **steps)
+    failed, other = result.cells
+    assert str(failed.failure) == "KeyError: 'head'" and other.failure is None
+    assert result.exit_status == 1 and "Traceback" in capsys.readouterr().err
 
 
 def write_sweep_run(tmp_path):
