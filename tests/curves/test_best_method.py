@@ -5,8 +5,9 @@ import pytest
 
 from pipeline.curves.analysis import best_method
 from pipeline.curves.analysis.aggregate import aggregate_curves
+from pipeline.curves.report.tables import _find_best_groups
 from pipeline.studies.base import registry
-from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
 RANDOM = "pipeline.methods.random.Random"
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 500, "confidence": 0.95, "seed": 0}
@@ -104,6 +105,32 @@ def test_report_and_table_agree_for_any_reference(tmp_path):
     assert f"{rival.difference:.3f} [{rival.low:.3f}, {rival.high:.3f}]" in html
     bounds = sorted((-rival.low, -rival.high))
     assert f"{-rival.difference:+.3f} [{bounds[0]:+.3f}, {bounds[1]:+.3f}]" in study.terminal_text
+
+
+@pytest.mark.parametrize(
+    ("config", "preprocessing", "label"),
+    [
+        ({"target": "label"}, {}, "with target=label"),
+        ({}, {"crop_pct": 0.5}, "with model.preprocessing.crop_pct=0.5"),
+    ],
+)
+def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, preprocessing, label):
+    parts = []
+    for fingerprint, auc in {"a1": 0.9, "b1": 0.8, "a2": 0.2, "b2": 0.3}.items():
+        method, cell = fingerprint
+        metadata = make_provenance(fingerprint, method)
+        if cell == "2":
+            metadata["config"] |= config
+            metadata["preprocessing"] = PREPROCESSING | preprocessing
+        rows = [make_curve_row(key, fingerprint, method, auc_probability=auc) for key in "xyz"]
+        parts.append((rows, metadata))
+    run = write_parts(tmp_path, *parts)
+    aggregate = aggregate_curves(run, registry.AggregationOptions(**SETTINGS))
+    first, second = aggregate.verdicts
+    assert (first.marks, second.marks) == ({"a1": "best", "b1": "tie"}, {"b2": "best", "a2": "tie"})
+    assert second.group_label == label
+    bold = _find_best_groups(aggregate, [group.summary for group in aggregate.groups])
+    assert bold == {("a1", "insertion"), ("b2", "insertion")}
 
 
 def test_single_method_has_no_verdict(tmp_path):

@@ -5,6 +5,7 @@ Modules:
     curve_readout: Reads values off many stored curves at once.
     curve_sums: Accumulates bootstrap sums of all curves in constant memory.
     seed_pools: Finds methods that differ only in their seed.
+    questions: Tells apart the rows of one model that differ in their target or preprocessing.
     comparison_groups: Arranges comparable methods as a matrix of images and methods.
     comparisons: Compares the methods of each group image by image.
     agreement: Measures whether images and metrics agree on the ranking of methods.

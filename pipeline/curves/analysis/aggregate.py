@@ -52,6 +52,7 @@ from .paper_tables import (
     build_published_columns,
     collect_published_entries,
 )
+from .questions import add_question_labels
 from .seed_pools import PooledSeeds, find_seed_pools
 from .sufficiency import Sufficiency, measure_sufficiency
 
@@ -159,6 +160,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     cluster_N, unit_N = _assign_clusters(stored_rows, options)
     keys, group_N = _group_and_sort(stored_rows)
     provenance = run.read_all_metadata()
+    keys = add_question_labels(keys, provenance)
     names = build_group_names(keys, provenance)
 
     objective_by_group = {index: key["objective"] for index, key in enumerate(keys)}

@@ -10,8 +10,8 @@ from typing import Any
 from ...analysis.report.tables import choose_number_format, format_interval, format_number
 from ...analysis.statistics.intervals import get_min_sample_size
 from ...core.system.counts import format_count, format_subject
-from ...studies.base.titles import LABEL_HEADINGS, shorten_title
-from .comparison_groups import GROUP_LABELS
+from ...studies.base.titles import shorten_title
+from .comparison_groups import GROUP_HEADINGS, GROUP_LABELS
 from .comparisons import TOO_FEW_IMAGES, Comparisons
 
 Row = Mapping[str, Any]
@@ -172,7 +172,7 @@ def find_best_methods(comparisons: Comparisons, confidence: float = 0.95) -> lis
     varying_labels = [
         label
         for label in GROUP_LABELS
-        if label in LABEL_HEADINGS and len({rows[0][label] for rows in rows_by_group.values()}) > 1
+        if label in GROUP_HEADINGS and len({rows[0][label] for rows in rows_by_group.values()}) > 1
     ]
     standings = {(_get_group_labels(row), row["fingerprint"]): row for row in comparisons.standings}
     best_methods = []
@@ -206,7 +206,7 @@ def _build_best_method(
             marks[row["fingerprint"]] = "tie"
     return BestMethod(
         group_label=", ".join(
-            f"{LABEL_HEADINGS[label]} {standing[label]}" for label in varying_labels
+            f"{GROUP_HEADINGS[label]} {standing[label]}" for label in varying_labels
         ),
         objective=standing["objective"],
         measure=standing["measure"] if standing["quantity"] == "value" else standing["quantity"],

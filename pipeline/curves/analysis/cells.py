@@ -17,8 +17,7 @@ from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
 from ...core.cell_record import CellRecord
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.cell_names import name_cells
-from ...studies.base.titles import LABEL_HEADINGS
-from .comparison_groups import ComparisonGroup, ScoredRows, build_comparison_groups
+from .comparison_groups import GROUP_HEADINGS, ComparisonGroup, ScoredRows, build_comparison_groups
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -171,7 +170,7 @@ def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> lis
         if not stored:
             continue
         key = keys[next(iter(stored.values()))]
-        labels = {label: key.get(label) for label in LABEL_HEADINGS}
+        labels = {label: key.get(label) for label in GROUP_HEADINGS}
         labels["model"] = scored_rows.names[key["fingerprint"]].model
         options = {name: value for name, value in record.options.items() if name != "methods"}
         for entry in joined:
@@ -209,7 +208,8 @@ def _restrict(scored_rows: ScoredRows, fingerprints: frozenset[str]) -> ScoredRo
     new_groups[kept] = range(len(kept))
     return replace(
         scored_rows,
-        keys=[scored_rows.keys[index] for index in kept],
+        # A cell has one question, even if earlier commands have spelled its target differently.
+        keys=[{**scored_rows.keys[index], "question": None} for index in kept],
         measures=[scored_rows.measures[index] for index in kept],
         group_N=new_groups[scored_rows.group_N],
         pools=[pool for pool in scored_rows.pools if fingerprints.issuperset(pool.fingerprints)],

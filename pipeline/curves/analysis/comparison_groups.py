@@ -18,7 +18,7 @@ from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.direction import Directions, get_direction_sign
 from ...core.components import build_component
 from ...errors import UsageError
-from ...studies.base.titles import GroupKey
+from ...studies.base.titles import LABEL_HEADINGS, GroupKey
 from .seed_pools import PooledSeeds
 
 GROUP_LABELS = (
@@ -28,10 +28,13 @@ GROUP_LABELS = (
     "players",
     "curve_masking",
     "judge",
+    "question",
     "objective",
     "measure",
 )
 """The labels in which all methods of a comparison group agree."""
+GROUP_HEADINGS = {**LABEL_HEADINGS, "question": "with"}
+"""The labels that can name a comparison group, with the words that precede their values."""
 
 _KeysByMethod = dict[tuple[str, ...], list[int]]
 """Indices into `ScoredRows.keys`, by the fingerprints of a method. There is one for each seed."""

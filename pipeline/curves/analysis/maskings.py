@@ -17,8 +17,9 @@ from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_fe
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
-from ...studies.base.titles import LABEL_HEADINGS, shorten_title
+from ...studies.base.titles import shorten_title
 from .comparison_groups import (
+    GROUP_HEADINGS,
     GROUP_LABELS,
     ComparisonGroup,
     ScoredRows,
@@ -99,9 +100,9 @@ def compare_under_maskings(scored_rows: ScoredRows, confidence: float) -> list[M
     comparisons = []
     for setup, groups in groups_by_setup.items():
         group_label = ", ".join(
-            f"{LABEL_HEADINGS[label]} {setup[index]}"
+            f"{GROUP_HEADINGS[label]} {setup[index]}"
             for index, label in enumerate(SETUP_LABELS)
-            if label in LABEL_HEADINGS and len({other[index] for other in groups_by_setup}) > 1
+            if label in GROUP_HEADINGS and len({other[index] for other in groups_by_setup}) > 1
         )
         comparisons.append(_compare_setup(scored_rows, groups, group_label, confidence))
     return [comparison for comparison in comparisons if comparison is not None]
@@ -180,7 +181,7 @@ def _collect_columns(
         curve_masking, objective = str(group.labels["curve_masking"]), group.labels["objective"]
         for index, member in enumerate(group.members):
             title = member.name.title.replace(
-                f", {LABEL_HEADINGS['curve_masking']} {curve_masking}", "", 1
+                f", {GROUP_HEADINGS['curve_masking']} {curve_masking}", "", 1
             )
             title = shorten_title(title, [str(group.labels[label]) for label in SETUP_LABELS])
             columns_by_title.setdefault(title, {})[curve_masking, objective] = _MethodScores(

@@ -17,8 +17,9 @@ import pyarrow.compute as pc
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.direction import is_most_important_first
 from ...core.storage.parts import to_float_array
-from ...studies.base.titles import LABEL_HEADINGS, shorten_title
+from ...studies.base.titles import shorten_title
 from .comparison_groups import (
+    GROUP_HEADINGS,
     GROUP_LABELS,
     ComparisonGroup,
     ScoredRows,
@@ -144,7 +145,7 @@ def measure_sufficiency(
     varying_labels = [
         label
         for label in GROUP_LABELS
-        if label in LABEL_HEADINGS and len({group.labels[label] for group in groups}) > 1
+        if label in GROUP_HEADINGS and len({group.labels[label] for group in groups}) > 1
     ]
     results = [
         _measure_group(scored_rows, group, flips, mean_forwards, varying_labels) for group in groups
@@ -225,7 +226,7 @@ def _measure_group(
     explains_answers = any(metadata["config"].get("answer") for metadata in scored_rows.provenance)
     is_grid = str(group.labels["players"]).startswith(("grid", "patch"))
     return Sufficiency(
-        group_label=", ".join(f"{LABEL_HEADINGS[name]} {value}" for name, value in labels.items()),
+        group_label=", ".join(f"{GROUP_HEADINGS[name]} {value}" for name, value in labels.items()),
         answer_noun="answer" if explains_answers else "decision",
         players_noun="patches" if is_grid else "regions",
         players_needed=int(needed_n[len(needed_n) // 2]) if len(needed_n) else 0,
