@@ -26,7 +26,7 @@ tolerance:  # How much worse each quantity may become, on average over the image
 boxes:
   field: boxes  # The field of a sample's JSON that holds its boxes. null ignores boxes.
   form: xyxy  # xyxy (left, top, right, bottom) or xywh (left, top, width, height).
-strict: false  # With true, an inconclusive verdict gives exit status 4. A table of predictions that lacks images is always judged in this way.
+strict: false  # With true, an inconclusive verdict gives exit status 4. This always holds if missing rows could hide a regression, or if a table of predictions lacks images.
 confidence: 0.95  # The confidence level of the intervals.
 power: 0.8  # The probability that the suggested number of images gives a verdict.
 resamples: 2000  # Has no effect, because the intervals are computed without resampling.

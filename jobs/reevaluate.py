@@ -6,7 +6,9 @@
 
 The last command is meant to run every night. It computes the missing rows in `out` with the
 baseline's settings, and compares them with the baseline image by image. The verdict is pass (exit
-status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true).
+status 0), regression (exit status 3) or inconclusive (exit status 0, or 4 with strict=true or if
+missing rows could hide a regression).
+
 The accuracy is tested overall, for each class or label and for each failure group, and so are the
 verdict's other metrics. The findings of a baseline are tested again, and a shortcut that returns or
 grows is a regression. The baseline may also be the directory of an audit. If that audit has judged
@@ -28,7 +30,7 @@ STRICT_INCONCLUSIVE_EXIT_STATUS = 4
 def main(settings: dict[str, Any]) -> None:
     """Promote a run to a baseline, or evaluate a checkpoint and compare it with a baseline.
 
-    The exit status is 3 for a regression, and 4 for an inconclusive result with `strict`.
+    The exit status is 3 for a regression, and 4 for an inconclusive result that counts as failed.
     """
     from pixel_quorum.reevaluation.run import check_checkpoint, promote_baseline
 
@@ -37,7 +39,7 @@ def main(settings: dict[str, Any]) -> None:
         promote_baseline(settings)
         return
     result = check_checkpoint(settings)
-    if result.strict and result.verdict == "inconclusive":
+    if result.fails_if_inconclusive and result.verdict == "inconclusive":
         sys.exit(STRICT_INCONCLUSIVE_EXIT_STATUS)
     sys.exit(EXIT_STATUS_BY_VERDICT[result.verdict])
 

@@ -63,6 +63,11 @@ class NightlyResult:
         return combine_verdicts(self.verdicts)
 
     @property
+    def fails_if_inconclusive(self) -> bool:
+        """Whether `strict` is set, or rows that were left out could hide a regression."""
+        return self.strict or any(verdict.lacks_rows for verdict in self.verdicts)
+
+    @property
     def images_needed(self) -> int | None:
         """The total number of images that should settle all inconclusive quantities.
 
@@ -165,7 +170,7 @@ class NightlyResult:
             "images": self.images,
             "needed": self.images_needed,
             "possible_loss": self.possible_loss,
-            "strict": self.strict,
+            "strict": self.fails_if_inconclusive,
             "baseline": vars(self.baseline),
             "checkpoint": vars(self.checkpoint),
             "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
@@ -188,13 +193,16 @@ class NightlyResult:
     def to_junit(self) -> bytes:
         """Format the result as a JUnit report with one test case for each quantity.
 
-        A regression is a failure. An inconclusive quantity is skipped, or fails if `strict` is set.
+        A regression is a failure. An inconclusive quantity is skipped, unless
+        `fails_if_inconclusive` holds.
         """
         outcomes = [verdict.word for verdict in self.verdicts]
-        failing_outcomes = (REGRESSION, INCONCLUSIVE) if self.strict else (REGRESSION,)
+        failing_outcomes = (
+            (REGRESSION, INCONCLUSIVE) if self.fails_if_inconclusive else (REGRESSION,)
+        )
         attributes = {
             "failures": str(sum(outcome in failing_outcomes for outcome in outcomes)),
-            "skipped": str(0 if self.strict else outcomes.count(INCONCLUSIVE)),
+            "skipped": str(0 if self.fails_if_inconclusive else outcomes.count(INCONCLUSIVE)),
             "name": f"re-evaluation against {self.baseline.name}",
             "tests": str(len(outcomes)),
             "errors": "0",

@@ -153,6 +153,7 @@ class QuantityVerdict:
         why: The reason for the verdict, as a phrase for people.
         before: The baseline's accuracy or metric, if the quantity is a loss of that.
         now: The checkpoint's value on the same images.
+        lacks_rows: Whether the verdict is inconclusive because rows are missing or have failed.
     """
 
     kind: str
@@ -169,6 +170,7 @@ class QuantityVerdict:
     why: str
     before: float | None = None
     now: float | None = None
+    lacks_rows: bool = False
 
     @property
     def title(self) -> str:
@@ -273,7 +275,8 @@ def decide_quantity(
                 reason += "; too many images would be needed, because the mean equals the tolerance"
             else:
                 reason += f"; about {n_needed:,} images are needed for a verdict"
-    if verdict != REGRESSION and _depends_on_missing_images(quantity, rule):
+    lacks_rows = verdict != REGRESSION and _depends_on_missing_images(quantity, rule)
+    if lacks_rows:
         verdict, n_needed = INCONCLUSIVE, None
         reason = f"{format_count(quantity.n_missing, 'images')} could not be compared"
     before, now = quantity.metric_values or (None, None)
@@ -295,6 +298,7 @@ def decide_quantity(
         why=reason,
         before=before,
         now=now,
+        lacks_rows=lacks_rows or (quantity.has_fixed_size and not n),
     )
 
 

@@ -10,6 +10,7 @@ import pytest
 import wandb
 from PIL import Image
 
+from jobs import reevaluate
 from pipeline.curves.comparison.drift import compute_drift
 from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.rows import CURVES
@@ -18,7 +19,7 @@ from pipeline.reevaluation import baselines, history
 from pipeline.reevaluation.box_overlap import add_box_overlap
 from pipeline.reevaluation.quantities import collect_quantities
 from pipeline.reevaluation.result import NightlyResult
-from pipeline.reevaluation.verdicts import DecisionRule, decide_quantity
+from pipeline.reevaluation.verdicts import DecisionRule, Quantity, decide_quantity
 from pipeline.runtime import tracking
 from pipeline.studies.base.work import SCHEMA_VERSION
 from tests.support.files import encode, write_tar
@@ -242,6 +243,21 @@ def build_result(base, checkpoint, verdicts, **overrides):
         images=N_IMAGES,
         **{"strict": False} | overrides,
     )
+
+
+@pytest.mark.parametrize(
+    ("n_images", "options", "status"),
+    [(3, {}, 0), (9, {"n_missing": 3}, 4), (0, {"has_fixed_size": True}, 4)],
+)
+def test_inconclusive_night_fails_only_if_it_lacks_rows(monkeypatch, n_images, options, status):
+    values_n = np.zeros(n_images)
+    quantity = Quantity(kind="auc", subject="ours", tolerance=0.02, values_n=values_n, **options)
+    result = build_result(SimpleNamespace(name="main"), None, [decide_quantity(quantity, RULE)])
+    monkeypatch.setattr("pipeline.reevaluation.run.check_checkpoint", lambda settings: result)
+    with pytest.raises(SystemExit) as caught:
+        reevaluate.main.job(reevaluate.main.settings(["baseline=main", "out=nightly"]))
+    assert (result.verdict, caught.value.code) == ("inconclusive", status)
+    assert (b"<failure" in result.to_junit()) == bool(status)
 
 
 def test_summary_json_junit_and_markdown_agree(tmp_path):
