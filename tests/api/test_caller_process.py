@@ -134,6 +134,11 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         check = pixel_quorum.reevaluate(out, weights, out=tmp_path / "night", plugins=["torch"])
         assert check["verdict"] == "pass"
 
+    def compare_methods():
+        arguments = {"methods": ["random_0"], "transform": TRANSFORM, "out": tmp_path / "curves"}
+        settings = ["dataset.limit=2", "players.grid=2", "model.output=sigmoid"]
+        pixel_quorum.compare_methods(biased, shards, settings=settings, **arguments)
+
     def explain_on_gpu():
         with use_computing_gpus(), torch.random.fork_rng(devices=[]):
             explain(build_network().to("cuda"), image, grid=2)
@@ -152,6 +157,10 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         "judge": lambda: pixel_quorum.judge(heatmap, network, image, grid=2),
         "evaluate_heatmaps": lambda: pixel_quorum.evaluate_heatmaps(heatmap, network, image),
         "value_function": lambda: pixel_quorum.value_function(network, image, grid=2)(np.eye(4)),
+        "compare_methods": compare_methods,
+        "load_comparison": lambda: pixel_quorum.load_comparison(
+            tmp_path / "curves", plugins=["torch"]
+        ),
         "audit": audit,
         "repair": repair,
         "reevaluate": reevaluate,
