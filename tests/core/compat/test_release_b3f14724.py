@@ -69,7 +69,12 @@ def test_the_same_run_adds_interactions_and_changes_nothing_else(monkeypatch):
     after = read_curves()
     assert drop_new_columns(after) == drop_new_columns(before)
     for row, fresh_row in zip(after, read_curves("fresh"), strict=True):
-        assert (row["order"], row["fingerprint"]) == (fresh_row["order"], fresh_row["fingerprint"])
+        assert row["fingerprint"] == fresh_row["fingerprint"]
+        if row["method"] == "moxi_fast":  # The processor's rounding orders patches of equal effect.
+            own_N = np.array(row["own_value"])
+            np.testing.assert_allclose(own_N[row["order"]], own_N[fresh_row["order"]], atol=1e-5)
+        else:
+            assert row["order"] == fresh_row["order"]
         for name in NEW_COLUMNS if row["method"] == "moxi_fast" else ():
             np.testing.assert_allclose(row[name], fresh_row[name], atol=1e-4)
 
