@@ -6,7 +6,7 @@
 Both sides compute Grad-CAM, saliency and input x gradient for the predicted class of ResNet-18, and
 the insertion and the deletion curve of each over 49 patches. Each side is a new process that may
 use all cores, so run nothing else meanwhile. Ours is `pixel-quorum run`, including Ray and the
-report, with one worker for each core. The peer is one process, whose network has its batch norms
+report, at its default settings. The peer is one process, whose network has its batch norms
 folded and its channels last, which is its fastest plain form. The ratio of the CPU seconds shows
 how much of the lead remains if the peer is split into processes too.
 """
@@ -124,9 +124,7 @@ def main() -> None:
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("--images", type=int, default=100, help="The number of images.")
     parser.add_argument("--out", type=Path, default=Path("runs/whole-job"))
-    parser.add_argument(
-        "--set", nargs="*", default=["cluster.threads=1"], help="Further settings of our run."
-    )
+    parser.add_argument("--set", nargs="*", default=[], help="Further settings of our run.")
     parser.add_argument("--peer", action="store_true", help="Run only the peer, in this process.")
     options = parser.parse_args()
     data, out = options.data.resolve(), options.out.resolve()
