@@ -36,6 +36,7 @@ subtrees:
   - caption: Evidence
     entries:
       - file: docs/validation.md
+      - file: docs/audit-validation.md
       - file: docs/benchmarks.md
       - file: docs/papers.md
   - caption: Development

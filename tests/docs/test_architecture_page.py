@@ -13,6 +13,7 @@ PAGES = (
     "CONTRIBUTING.md",
     "docs/benchmarks.md",
     "docs/validation.md",
+    "docs/audit-validation.md",
 )
 
 

@@ -1,6 +1,6 @@
 """Train small networks on generated images, and run the label check on right and wrong set-ups.
 
-`python -m tests.preflight.trained_models <first seed>` prints the figures of docs/validation.md.
+`python -m tests.preflight.trained_models <first seed>` prints a table of docs/audit-validation.md.
 """
 
 import copy
