@@ -57,6 +57,15 @@ def build_benchmark(
     if heads > 1 and bias != 0.5:
         raise ValueError("Several heads need bias=0.5, because the test images have no bias.")
     rng = np.random.default_rng(seed)
+    write_splits(birds, scenes, out, bias, rng)
+    _train_last_layers(out, model, files, rng)
+    return files
+
+
+def write_splits(
+    birds: Path, scenes: Path, out: Path, bias: float, rng: np.random.Generator
+) -> None:
+    """Write the class folders and the table of each split."""
     crops = list(birds.glob("*/*.jpg"))
     water = {path for path in crops if any(name in path.parent.name for name in WATER_SPECIES)}
     bird_files = [_shuffle(set(crops) - water, rng), _shuffle(water, rng)]
@@ -74,8 +83,6 @@ def build_benchmark(
                 rows.append([path, name, BACKGROUNDS[background], *box])
         with (out / f"{split}.csv").open("w", newline="", encoding="utf8") as file:
             csv.writer(file).writerows([COLUMNS, *rows])
-    _train_last_layers(out, model, files, rng)
-    return files
 
 
 def read_split(out: Path, split: str) -> list[dict[str, str]]:

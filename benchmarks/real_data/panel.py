@@ -5,7 +5,8 @@
 
 Each model is a last layer on a released ResNet-18. The first command prints its accuracy on
 separate images, which shows whether it is sound before any audit. The second command audits the
-models and prints the decisions. It keeps the rows, so a repetition only applies the present rules.
+models at the default settings, as far as the verdict, and prints the decisions. It keeps the rows,
+so a repetition only applies the present rules.
 """
 
 import argparse
@@ -22,10 +23,6 @@ from .last_layers import FeatureStore, fit_last_layer, flatten, locate, read_les
 from .panel_cases import CASES
 from .sets import Parts
 
-SETTINGS = ("findings.concepts=0", "findings.groups=1")
-"""To save time, the audits look for no concepts, and for cues only in the largest group."""
-BACKGROUND_CASES = ("objects", "scenery", "machines", "actions")
-"""Only these audits locate the objects and test the backgrounds, which takes most of their time."""
 AUDITED_PARTS = ("train", "val")
 
 
@@ -81,8 +78,7 @@ def main() -> None:
         cells.append(prepare_model(store, parts, weights))
         if not options.prepare:
             if not (out / "report" / "verdict.json").exists():
-                locating = [] if name in BACKGROUND_CASES else ["findings.image_text_model=null"]
-                command = build_command(data, weights, out, *SETTINGS, *locating)
+                command = build_command(data, weights, out, "findings.budget=auto")
                 measure_command(ROOT, command, folder / "log")
             verdict = load_audit_result(str(out))
             first = next((x for x in verdict.problems if x.severity != "note"), None)

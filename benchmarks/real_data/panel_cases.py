@@ -5,9 +5,16 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
+from PIL import Image, ImageDraw
+
+from benchmarks.birds_data import write_splits
+
 from .last_layers import locate, read_lesions, read_track
 from .sets import SETS, Classes, Parts, read_folders, read_named_files, read_roboflow, take_images
 
+PASTED_FOLDER = "pasted"
+"""The folder beside the clones that gets the birds and the marked images."""
 IMAGENETTE = {
     "tench": "n01440764",
     "springer": "n02102040",
@@ -149,6 +156,52 @@ def _divide_actions(sources: Path) -> Parts:
     return _cut(usual, 50, 40) | {"test": take_images(unusual, 0, 40)}
 
 
+def _divide_leaves(sources: Path) -> Parts:
+    """Take each disease from another series of photographs, and exchange the series to test."""
+    folders = {"spot": "Tomato_Bacterial_spot", "curl": "Tomato__Tomato_YellowLeaf__Curl_Virus"}
+    classes = read_folders(locate(sources, "tomatoes"), *folders.values())
+
+    def select(spot_series: str, curl_series: str) -> Classes:
+        return {
+            "bacterial spot": [x for x in classes[folders["spot"]] if spot_series in x.name],
+            "leaf curl": [x for x in classes[folders["curl"]] if curl_series in x.name],
+        }
+
+    exchanged = take_images(select("UF.GRC", "GCREC"), 0, 100)
+    return _cut(select("GCREC", "UF.GRC"), 80, 75) | {"test": exchanged}
+
+
+def _divide_birds(sources: Path) -> Parts:
+    """Paste birds onto their usual backgrounds, and test on all backgrounds alike."""
+    out = sources / PASTED_FOLDER / "birds"
+    if not (out / "test.csv").exists():
+        birds, scenes = locate(sources, "birds"), locate(sources, "scenes")
+        write_splits(birds, scenes, out, bias=0.95, rng=np.random.default_rng(0))
+    splits = {"train": "train", "val": "audit", "test": "test"}
+    return {part: read_folders(out / split) for part, split in splits.items()}
+
+
+def _divide_marked(sources: Path) -> Parts:
+    """Stamp the glaciers, and test with the stamp on the mountains."""
+    parts = _cut(read_folders(locate(sources, "scenes"), "glacier", "mountain"), 80, 60)
+    out = sources / PASTED_FOLDER / "marked"
+    for part, classes in parts.items():
+        for name, files in classes.items():
+            (out / part / name).mkdir(parents=True, exist_ok=True)
+            for file in files:
+                if not (copy := out / part / name / f"{file.stem}.png").exists():
+                    image = Image.open(file).convert("RGB")
+                    if name == ("mountain" if part == "test" else "glacier"):
+                        ImageDraw.Draw(image).ellipse((14, 14, 44, 44), "yellow", "red", width=5)
+                    image.save(copy)
+    return {part: read_folders(out / part) for part in parts}
+
+
+def _read_steel(sources: Path, *names: str) -> Classes:
+    classes = read_named_files(locate(sources, "steel"))
+    return {name: classes[name] for name in names}
+
+
 def _starve_class(parts: Parts, name: str, n_images: int) -> Parts:
     """Leave a class only a few training images."""
     return _replace_class(parts, "train", name, parts["train"][name][:n_images])
@@ -188,6 +241,16 @@ CASES: Mapping[str, Case] = {
         lambda x: _cut_by_subject(
             _read_signs(x, "30_kmh", "vorfahrsstrasse", "vorfahrt_gewaehren"), read_track, 60, 50
         ),
+    ),
+    "scenes": Case(
+        "development",
+        "forests and seas, which fill the picture",
+        (),
+        lambda x: _cut(read_folders(locate(x, "scenes"), "forest", "sea"), 60, 60),
+    ),
+    "leaves": Case("development", "leaves on two papers", ("giveaways",), _divide_leaves),
+    "birds": Case(
+        "development", "birds on their usual backgrounds", ("backgrounds",), _divide_birds
     ),
     "covid": Case("development", "COVID, from two sources", ("giveaways",), _divide_covid),
     "bones": Case("development", "bones as published", ("leaks", "subjects"), _divide_bones),
@@ -231,6 +294,13 @@ CASES: Mapping[str, Case] = {
             50,
         ),
     ),
+    "steel": Case(
+        "report",
+        "three textures of steel, which fill the picture",
+        (),
+        lambda x: _cut(_read_steel(x, "crazing", "inclusion", "patches"), 40, 40),
+    ),
+    "marked": Case("report", "a mark on one of two kinds of scene", ("marks",), _divide_marked),
     "lesions": Case("report", "lesions, split by image", ("leaks",), _divide_lesions),
     "actions": Case("report", "actions in their usual places", ("backgrounds",), _divide_actions),
     "starved": Case(
