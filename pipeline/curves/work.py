@@ -49,6 +49,7 @@ from ..inference.players.png import decode_regions, encode_regions
 from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
+from ..studies.base.work.base import ModelFiles
 from .dry_run import run_dry_run
 from .explainer import Explainer, OrderResult, has_interactions, restore_order, segment_by_heatmap
 from .heatmap_inputs import HeatmapInputs
@@ -380,6 +381,10 @@ class CurvesWork(Explainer, Work):
         components = [self.players, self.masking, self.curve_masking, self.judge]
         components += self.methods.values()
         return self.answer is None and not any(map(_needs_unknown_memory, components))
+
+    def check_model_files(self) -> list[ModelFiles]:
+        """Match the stored heatmaps with the images."""
+        return list(self._heatmaps.check())
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.

@@ -326,7 +326,7 @@ def _depends_on_missing_images(quantity: Quantity, rule: DecisionRule) -> bool:
         return decide_quantity(quantity.worst_case, rule).word != PASS
     n_missing, values_n = quantity.n_missing, quantity.values_n
     allowed = quantity.tolerance * (len(values_n) + n_missing)
-    return n_missing > 0 and values_n.sum() + n_missing > allowed
+    return n_missing > 0 and float(values_n.sum()) + n_missing > allowed
 
 
 def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdict, str]:
