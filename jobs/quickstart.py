@@ -1,9 +1,9 @@
 """Try both jobs in a few minutes: compare attribution methods, and audit a model with a shortcut.
 
-The command packs eight photographs into WebDataset tars, and runs MoXI, Grad-CAM and a random order
-on them with `pixel-quorum run`. It then trains the last layer of a ResNet-18 on handwritten threes
-and eights, of which the eights carry a stamp, and runs `pixel-quorum audit` on 120 other digits. If
-you run it again, it computes only the results that are missing.
+The command packs six unlabelled photographs into WebDataset tars, and runs MoXI, Grad-CAM and a
+random order on them with `pixel-quorum run`. It then trains the last layer of a ResNet-18 on
+handwritten threes and eights, of which the eights carry a stamp, and runs `pixel-quorum audit` on
+120 other digits. If you run it again, it computes only the results that are missing.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
@@ -11,7 +11,7 @@ you run it again, it computes only the results that are missing.
 
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from omegaconf import MISSING
 from pixel_quorum.core.components.limits import at_least, setting
@@ -21,8 +21,13 @@ from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
 
 from . import audit, demo, run
 
+if TYPE_CHECKING:
+    from pixel_quorum.data.packers.entries import Reader
+
 CURVES_FOLDER = "curves"
 """The run directory of the comparison of methods, inside that of the audit."""
+PHOTOGRAPH_SIDE = 126
+"""The model's input size, which gives 7 x 7 patches of 18 pixels at a third of the usual cost."""
 
 
 @dataclass
@@ -36,13 +41,15 @@ class QuickstartConfig:
 @entry_point("quickstart", QuickstartConfig)
 def main(settings: dict[str, Any]) -> None:
     """Run the jobs `demo`, `run` and `audit` in this process, so that PyTorch is imported once."""
+    from pixel_quorum.audits.run import audit_model
+
     config = read_options(QuickstartConfig, settings)
     demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
     curves_out = f"{config.out}/{CURVES_FOLDER}"
-    limit = [] if config.photographs is None else [f"dataset.limit={config.photographs}"]
-    print("\n1. Comparing MoXI, Grad-CAM and a random order on the photographs", flush=True)
-    arguments = ["experiment=quickstart", f"out={curves_out}", "engine.ranking=fp32", *limit]
-    run.main.job(run.main.settings(arguments))
+    limit = f"dataset.limit={config.photographs or 'null'}"
+    print("\n1. Comparing MoXI, Grad-CAM and a random order on unlabelled photographs", flush=True)
+    arguments = _prepare_comparison(f"{config.out}/photographs")
+    run.main.job(run.main.settings([*arguments, f"out={curves_out}", limit]))
 
     print("\n2. Auditing a model", flush=True)
     if config.photographs is None:
@@ -50,9 +57,22 @@ def main(settings: dict[str, Any]) -> None:
     else:
         overrides = _prepare_photographs(f"{config.out}/images", config.photographs)
     # Converting the model to a faster arithmetic would take longer than it saves.
-    audit.main.job(audit.main.settings([f"out={config.out}", "engine.ranking=fp32", *overrides]))
+    arguments = [f"out={config.out}", "engine.ranking=fp32", *overrides]
+    audit_model(audit.main.settings(arguments), prints_early=False)
     print(f"\ncurves report: {curves_out}/report/index.html")
     print(f"audit report: {config.out}/report/index.html")
+
+
+def _prepare_comparison(folder: str) -> list[str]:
+    """Pack the unlabelled photographs, and return the arguments of the comparison of methods."""
+    from pixel_quorum.data.packers.demo import Photographs
+
+    return [
+        "experiment=quickstart",
+        *_pack_dataset(Photographs(), "photographs", folder, samples_per_shard=3),
+        f"model.preprocessing.input_size=[3,{PHOTOGRAPH_SIDE},{PHOTOGRAPH_SIDE}]",
+        "engine.ranking=fp32",
+    ]
 
 
 def _prepare_digits(folder: Path) -> list[str]:
@@ -78,18 +98,27 @@ def _prepare_digits(folder: Path) -> list[str]:
 
 def _prepare_photographs(folder: str, n_photographs: int) -> list[str]:
     """Pack the photographs of the installed packages, and return the arguments of their audit."""
-    from pixel_quorum.core.storage import Storage
     from pixel_quorum.data.packers.demo import QUICKSTART_IMAGES, Demo
-    from pixel_quorum.data.packing import pack_shards, plan_packing
 
-    plan = plan_packing(Demo(images=QUICKSTART_IMAGES), name="quickstart", samples_per_shard=8)
-    pack_shards(plan, Storage(folder), source={"packages": "scikit-image, matplotlib"})
+    print("The labels are this model's own predictions, so its accuracy here means nothing.")
     return [
-        "dataset.name=quickstart",
-        f"dataset.shards={folder}/quickstart-000000.tar",
-        "dataset.class_names=imagenet",
+        *_pack_dataset(Demo(images=QUICKSTART_IMAGES), "quickstart", folder, samples_per_shard=8),
         f"dataset.limit={n_photographs}",
         "evidence.controls=1",  # A sample of so few images would usually be empty.
+    ]
+
+
+def _pack_dataset(reader: "Reader", name: str, folder: str, samples_per_shard: int) -> list[str]:
+    """Write the missing tars, and return the arguments that select them."""
+    from pixel_quorum.core.storage import Storage
+    from pixel_quorum.data.packing import pack_shards, plan_packing
+
+    plan = plan_packing(reader, name=name, samples_per_shard=samples_per_shard)
+    pack_shards(plan, Storage(folder), source={"packages": "scikit-image, matplotlib"})
+    return [
+        f"dataset.name={name}",
+        f"dataset.shards={folder}/{name}-*.tar",
+        "dataset.class_names=imagenet",
     ]
 
 

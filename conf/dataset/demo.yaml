@@ -1,4 +1,4 @@
-# Eight sample images, packed by `pixel-quorum demo`.
+# Eight sample images, packed by `pixel-quorum demo`. Their classes are model-labelled guesses.
 _target_: pipeline.data.shards.Shards
 name: demo
 shards: data/demo/demo-*.tar

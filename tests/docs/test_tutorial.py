@@ -9,7 +9,9 @@ import pytest
 
 import pixel_quorum
 from jobs.quickstart import main
+from pipeline.core.storage import RunDir
 from pipeline.core.system.csv_text import parse_csv
+from pipeline.curves.rows import CURVES
 from tests.docs.test_docs import DOCS, read_code_blocks, read_commands
 from tests.support.inline_commands import use_inline_commands
 from tests.support.inline_workers import run_job_inline
@@ -37,12 +39,26 @@ def read_json(path):
     return json.loads(Path(path).read_text())
 
 
+def test_the_model_names_the_subject_of_each_photograph(quickstart):
+    out, _ = quickstart
+    rows = RunDir(f"{out}/curves", CURVES).read().to_pylist()
+    assert {row["key"]: row["prediction"] for row in rows} == {
+        "cat": 285,  # Egyptian cat
+        "espresso": 967,
+        "tripod": 872,
+        "motorcycle": 665,  # moped
+        "shuttle": 812,  # space shuttle
+        "suit": 834,
+    }
+
+
 def test_the_quickstart_ends_with_its_stamp_as_the_cause_of_mistakes(quickstart):
     out, output = quickstart
     verdict = read_json(out / "report/verdict.json")
     finding = verdict["findings"][0]
     assert (finding["class"], finding["impact"]) == ("eight", "cause")
     assert "upper left" in finding["what"]
+    assert output.count("Verdict on") == output.count("The model is right on") == 1
     assert finding["id"] in output[output.rindex("Verdict on") :]
     assert "scanner" in [group["attribute"] for group in verdict["failure_groups"]]
     maps = parse_csv((out / "tables/evidence_maps.csv").read_text())
