@@ -1,5 +1,4 @@
-# KernelSHAP on about 49 superpixels that are hidden with the mean colour. It needs the extra
-# `superpixels`.
+# KernelSHAP on about 49 superpixels that are hidden with the mean colour.
 kernel_shap_slico:
   _target_: pipeline.attribution.methods.own_players.OwnPlayers
   method:

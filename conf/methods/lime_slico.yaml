@@ -1,5 +1,4 @@
-# LIME on about 49 superpixels that are hidden with the mean colour. It needs the extra
-# `superpixels`.
+# LIME on about 49 superpixels that are hidden with the mean colour.
 lime_slico:
   _target_: pipeline.attribution.methods.own_players.OwnPlayers
   method:

@@ -1,2 +1,2 @@
-# SLICO superpixels, 49 at 224 x 224 (extra: superpixels).
+# SLICO superpixels, 49 at 224 x 224.
 _target_: pipeline.inference.players.slico.Slico

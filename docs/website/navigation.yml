@@ -6,24 +6,26 @@ subtrees:
       - file: docs/installing.md
       - file: docs/pipeline.md
       - file: docs/tutorial.md
-  - caption: Guides
+  - caption: Guides to the pipeline
+    entries:
+      - file: docs/attribution-methods.md
+      - file: docs/datasets.md
+      - file: docs/models.md
+      - file: docs/running.md
+      - file: docs/clusters.md
+      - file: docs/regression-checks.md
+      - file: docs/extending.md
+  - caption: Guides to auditing
     entries:
       - file: docs/verdict.md
       - file: docs/spurious-correlations.md
       - file: docs/prediction-evidence.md
       - file: docs/repair.md
-      - file: docs/regression-checks.md
-      - file: docs/datasets.md
-      - file: docs/models.md
-      - file: docs/attribution-methods.md
-      - file: docs/running.md
-      - file: docs/clusters.md
-      - file: docs/extending.md
   - caption: Notebooks
     entries:
-      - file: docs/audit-and-repair.ipynb
       - file: docs/explain.ipynb
       - file: docs/fig3.ipynb
+      - file: docs/audit-and-repair.ipynb
   - caption: Reference
     entries:
       - file: docs/glossary.md

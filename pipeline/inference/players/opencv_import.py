@@ -1,4 +1,4 @@
-"""Import OpenCV, which is an optional dependency of the superpixel players."""
+"""Import OpenCV for the superpixel players."""
 
 from typing import Any
 
@@ -18,8 +18,8 @@ def import_opencv() -> Any:
             raise ImportError("The installed cv2 has no superpixel algorithms")
     except ImportError as error:
         raise UsageError(
-            f"players: Superpixels need OpenCV's extra modules ({error}). Run `pip install "
-            "'pixel-quorum[superpixels]'`. If another build of OpenCV hides them, run `pip install "
-            "--force-reinstall --no-deps opencv-contrib-python-headless`."
+            f"players: Superpixels need OpenCV's extra modules ({error}). If another build of "
+            "OpenCV hides them, run `pip install --force-reinstall --no-deps "
+            "opencv-contrib-python-headless`."
         ) from None
     return cv2
