@@ -64,6 +64,7 @@ def write_report(
         notes=notes,
         sections=[section.html for section in ordered_sections],
         n_mistakes=max([n_listed_mistakes, *(section.n_mistakes for section in sections)]),
+        has_labels=any(image["right"] is not None for image in index),
         n_images=n_images,
         has_rows=bool(row_sets),
         failures=[group for rows in row_sets for group in group_failures(rows)],

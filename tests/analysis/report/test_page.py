@@ -78,6 +78,16 @@ def test_page_is_self_contained_and_includes_the_uplot_licence(run):
     assert "Copyright (c) 2022 Leon Sorokin" in html and "uPlot (v1.6.32)" in html
 
 
+@pytest.mark.parametrize(("label", "counts"), [(None, []), (1, ["0"]), (2, ["1"])])
+def test_mistakes_are_counted_only_if_there_are_labels(tmp_path, label, counts):
+    rows = [make_curve_row("a", "moxi", "moxi", label=label, prediction=1)]
+    write_tar(tmp_path / "s.tar", {"a.png": encode(Image.new("RGB", (8, 8)), "PNG")})
+    data = {"_target_": "pipeline.data.shards.Shards", "name": "toy", "shards": f"{tmp_path}/s.tar"}
+    provenance = make_provenance("moxi", "moxi", dataset=data) | {"preprocessing": PREPROCESSING}
+    run = write_parts(tmp_path / "run", (rows, provenance))
+    assert re.findall(r'Mistakes <span class="count">(\d+)', render_page(run)) == counts
+
+
 def test_images_and_equal_regions_are_embedded_once(run):
     html = render_page(run)
     images = read_inline_images(html)
