@@ -55,13 +55,18 @@ def evaluate_unique_coalitions(
     return value_U[torch.from_numpy(unique_index_C.reshape(-1))], len(unknown_rows)
 
 
-def build_explanation(scores_N: Tensor, evaluations: int) -> Explanation:
-    """Rank the players by descending score, and use that order for both objectives."""
-    if not scores_N.isfinite().all():
+def check_finite(values: Tensor, name: str) -> None:
+    """Raise ValueError if the model's outputs have made any value NaN or infinite."""
+    if not values.isfinite().all():
         raise ValueError(
-            "The scores hold NaN or infinite values. Check that the model's output is finite for "
+            f"The {name} hold NaN or infinite values. Check that the model's output is finite for "
             "masked images, or use another masking, such as masking=blur or masking=mean."
         )
+
+
+def build_explanation(scores_N: Tensor, evaluations: int) -> Explanation:
+    """Rank the players by descending score, and use that order for both objectives."""
+    check_finite(scores_N, "scores")
     order = rank_players(scores_N)
     attribution = Attribution(order=order, scores_N=scores_N, evaluations=evaluations)
     return use_for_all_objectives(attribution, OBJECTIVES)
