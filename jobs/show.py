@@ -1,7 +1,8 @@
 """Draw the orders of one image over that image, with their curves, and save the figure.
 
 For a search of MoXI, the command also draws and prints the gain of each of the first steps, split
-into the player's own value and its interaction with the earlier players.
+into the player's own value and its interaction with the earlier players. For `banzhaf_pairs`, it
+prints the strongest pairs, and draws the confirmed pairs as links.
 
     pixel-quorum show out=runs/mine key=n01440764_10026
     pixel-quorum show out=runs/mine key=n01440764_10026 file=tench.pdf
@@ -42,7 +43,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import Storage, open_rows
-    from pixel_quorum.curves.report import image_figure
+    from pixel_quorum.curves.report import image_figure, pair_links
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base.titles import build_group_names
 
@@ -71,6 +72,9 @@ def main(settings: dict[str, Any]) -> None:
     drawn_rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
     for row in image_figure.select_gain_rows(drawn_rows):
         print(image_figure.build_gains_table(row, styles).to_text(), end="\n\n")
+    for panel in image_figure.list_link_panels(entry):
+        title = styles.format_title(panel["title"])
+        print(pair_links.build_pairs_table(panel["pair_details"], title).to_text(), end="\n\n")
     for error in entry.errors:
         print(error)
     print(path)

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
         load_repair,
         reevaluate,
         repair,
+        to_shapiq,
         value_function,
     )
 
@@ -48,6 +49,7 @@ __all__ = [
     "load_repair",
     "reevaluate",
     "repair",
+    "to_shapiq",
     "value_function",
 ]
 

@@ -18,8 +18,8 @@ from lightgbm import LGBMRegressor
 from shapiq.approximator import ProxySHAP, ProxySPEX, RegressionFBII
 
 BUDGETS = (1024, 2048)
-TUNED_TREES = {}
-"""The best of several settings on images other than the reported ones."""
+TUNED_TREES = {"max_depth": 3, "n_estimators": 500, "learning_rate": 0.1}
+"""Tuned for both proxies on other images than the reported ones."""
 
 
 class RecordedSampler:

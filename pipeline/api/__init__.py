@@ -7,6 +7,7 @@
 - `explain` ranks the regions of an image by their importance for the model's decision.
 - `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
+- `to_shapiq` converts the interactions of `banzhaf_pairs` to shapiq's format.
 - `load_findings` reads the shortcuts and concepts that a run has found.
 - `load_repair` reads the outcome of a repair.
 
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from .reevaluations import reevaluate
     from .repairs import Repaired, load_repair, repair
     from .results import Explained
+    from .shapiq_values import to_shapiq
 
 __all__ = [
     "AuditResult",
@@ -50,6 +52,7 @@ __all__ = [
     "load_repair",
     "reevaluate",
     "repair",
+    "to_shapiq",
     "value_function",
 ]
 _NAMES_BY_MODULE = {
@@ -62,6 +65,7 @@ _NAMES_BY_MODULE = {
     "reevaluations": ["reevaluate"],
     "repairs": ["Repaired", "load_repair", "repair"],
     "results": ["Explained"],
+    "shapiq_values": ["to_shapiq"],
 }
 
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from textwrap import shorten
+from textwrap import fill, shorten
 
 import matplotlib
 import numpy as np
@@ -17,6 +17,7 @@ from .curve import Curve
 
 HEATMAP_COLOURS = matplotlib.colormaps["turbo"]
 MAX_TITLE_LENGTH = 34
+CAPTION_LINE_LENGTH = 46
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,6 +33,7 @@ class FigureRow:
         curves: The curves for the third panel, by objective.
         order: The order of the first objective.
         gains: The gains of that order's steps for the fourth panel, or None.
+        links: The picture of the confirmed pairs and its caption for the fourth panel, or None.
     """
 
     pixels_HWC: np.ndarray
@@ -42,17 +44,18 @@ class FigureRow:
     curves: Mapping[Objective, Curve]
     order: Sequence[int] = ()
     gains: StepGains | None = None
+    links: tuple[np.ndarray, str] | None = None
 
 
 def draw_figure(rows: Sequence[FigureRow]) -> Figure:
-    """Draw each image next to its important regions, its curves and the gains of its steps.
+    """Draw each image next to its important regions, its curves, and its gains or its pairs.
 
     The figure is not registered with pyplot.
     """
-    n_columns = 4 if any(row.gains for row in rows) else 3
+    n_columns = 4 if any(row.gains or row.links for row in rows) else 3
     figure = Figure(figsize=(3.0 * n_columns, 2.9 * len(rows)), layout="constrained")
     panels = figure.subplots(len(rows), n_columns, squeeze=False)
-    for row, (image_axes, importance_axes, curve_axes, *gain_axes) in zip(
+    for row, (image_axes, importance_axes, curve_axes, *extra_axes) in zip(
         rows, panels, strict=True
     ):
         _draw_image(image_axes, row.pixels_HWC, shorten(row.title, MAX_TITLE_LENGTH))
@@ -62,8 +65,12 @@ def draw_figure(rows: Sequence[FigureRow]) -> Figure:
         _draw_curves(curve_axes, row.curves)
         if row.gains:
             own_S, interaction_S = (part_S[: figures.SHOWN_STEPS] for part_S in row.gains)
-            figures.plot_step_gains(gain_axes[0], own_S, interaction_S, row.order)
-            gain_axes[0].set_title(f"gains of {next(iter(row.curves))}")
+            figures.plot_step_gains(extra_axes[0], own_S, interaction_S, row.order)
+            extra_axes[0].set_title(f"gains of {next(iter(row.curves))}")
+        elif row.links:
+            links_HWC, caption = row.links
+            _draw_image(extra_axes[0], links_HWC, fill(caption, CAPTION_LINE_LENGTH))
+            extra_axes[0].title.set_fontsize(8)
     return figure
 
 

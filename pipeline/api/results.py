@@ -11,6 +11,8 @@ from matplotlib.figure import Figure
 from ..analysis.report import figures
 from ..attribution.methods import Attribution
 from ..attribution.methods.interaction import StepGains
+from ..attribution.methods.pairs.details import PairDetails
+from ..curves.report.pair_links import describe_pairs, draw_links
 from ..errors import UsageError
 from ..inference.game import OBJECTIVES, Objective
 from ..inference.players import (
@@ -194,6 +196,7 @@ class Explained:
         A row shows the image, its important regions and its curves. The important regions are the
         players that are enough for the model to predict the target. If there is no such set, the
         heatmap is shown instead. If the result has `gains`, a fourth panel shows the first steps.
+        For `banzhaf_pairs`, it shows the confirmed pairs.
 
         Returns:
             A new figure, which is not registered with pyplot. Save it with `savefig`.
@@ -236,6 +239,10 @@ class Explained:
         else:
             heatmap_HW = self._compute_scores(i)[self.regions[i]]
             importance_HWC = overlay_heatmap(self.pixels[i], heatmap_HW)
+        links = None
+        if details := PairDetails.parse(self.attributions[i][self.objective].details):
+            links_HWC = draw_links(self.pixels[i] / 255, self.regions[i], details)
+            links = links_HWC, describe_pairs(details)
         return FigureRow(
             pixels_HWC=self.pixels[i],
             title=self._describe_target(i),
@@ -245,6 +252,7 @@ class Explained:
             curves=self.curves[i],
             order=self.attributions[i][self.objective].order,
             gains=self.gains[i].get(self.objective) if self.gains else None,
+            links=links,
         )
 
     def _describe_first_images(self) -> list[str]:

@@ -39,6 +39,12 @@ from .report.interactions import (
     collect_interaction_numbers,
 )
 from .report.maskings import build_masking_tables, describe_leads
+from .report.pairs import (
+    build_pair_panels,
+    build_pair_tables,
+    collect_pair_numbers,
+    describe_pair_summaries,
+)
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text
 from .report.terminal import format_main_result
@@ -53,7 +59,7 @@ CHART_QUANTITIES = ("probability", "top1")
 def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Compute the statistics of a run, and arrange them for files, the report and trackers."""
     aggregate = aggregate_curves(run, options)
-    tables = build_all_tables(aggregate)
+    tables = build_all_tables(aggregate) | build_pair_tables(aggregate)
     numbers, directions = _collect_tracked_numbers(aggregate)
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
     extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
@@ -64,6 +70,7 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
     if leads := describe_leads(aggregate):
         texts["maskings/leads"] = " ".join(leads)
+    texts |= describe_pair_summaries(aggregate)
     views = build_sweep_views(aggregate)
     texts |= {
         f"{name}/verdict": " ".join(view.paragraphs)
@@ -82,7 +89,7 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
         build_panels=partial(_build_panels, aggregate, options),
         charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
-        numbers=numbers | collect_interaction_numbers(aggregate),
+        numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
         extra_files=extra_files,
         directions=directions,
         cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
@@ -193,6 +200,7 @@ def _build_panels(
         if view.table.records
     }
     panels |= build_interaction_panels(aggregate, options.plugins, n_images)
+    panels |= build_pair_panels(aggregate, options.plugins, n_images)
     for name, table in build_masking_tables(aggregate).items():
         panels[f"{name}/quality"] = Panel("table", table.records)
     return panels

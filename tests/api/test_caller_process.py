@@ -157,6 +157,9 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         "judge": lambda: pixel_quorum.judge(heatmap, network, image, grid=2),
         "evaluate_heatmaps": lambda: pixel_quorum.evaluate_heatmaps(heatmap, network, image),
         "value_function": lambda: pixel_quorum.value_function(network, image, grid=2)(np.eye(4)),
+        "to_shapiq": lambda: pixel_quorum.to_shapiq(
+            explain(network, image, method="banzhaf_pairs", grid=2)
+        ),
         "compare_methods": compare_methods,
         "load_comparison": lambda: pixel_quorum.load_comparison(
             tmp_path / "curves", plugins=["torch"]

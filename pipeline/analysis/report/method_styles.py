@@ -59,6 +59,7 @@ DEFAULT_NAMES = {
     "rise": "RISE",
     "rise_players": "RISE (patches)",
     "lime": "LIME",
+    "banzhaf_pairs": "Banzhaf pairs",
     "kernel_shap": "Kernel SHAP",
     "hsic": "HSIC",
     "mda": "MDA",

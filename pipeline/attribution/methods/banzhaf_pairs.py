@@ -13,14 +13,14 @@ from ...core.components.limits import at_least, setting
 from ...errors import UsageError
 from ...inference.game import Coalitions, Game, Objective, Outputs, Query
 from .base import Attribution, MethodCoroutine, ScoringMethod
-from .pair_details import DISTANCE_BANDS, PairDetails
-from .pair_regression import PairGame, fit_pair_game
-from .pair_tests import (
+from .pairs.details import DISTANCE_BANDS, PairDetails
+from .pairs.measurement import (
     estimate_resolution,
     measure_exact_pairs,
     measure_held_out_pairs,
     measure_shares,
 )
+from .pairs.regression import PairGame, fit_pair_game
 from .sampling import COALITIONS_PER_QUERY, check_finite
 
 MAX_PLAYERS = 400

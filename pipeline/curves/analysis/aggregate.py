@@ -47,6 +47,7 @@ from .curve_sums import (
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
 from .model_differences import ModelComparison, compare_models
+from .pairs import PairSummary, summarize_pairs
 from .paper_tables import (
     build_paper_tables,
     build_published_columns,
@@ -107,6 +108,7 @@ class CurvesAggregate:
         verdicts: The best method of each set of comparable methods.
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
+        pairs: The results of `banzhaf_pairs`, for each model and setting.
         masking_comparisons: The methods whose orders were scored under several maskings.
         cells: The cells of a sweep, if the rows come from one.
         cell_rankings: The ranking of the methods in those cells, for each objective.
@@ -125,6 +127,7 @@ class CurvesAggregate:
     verdicts: list[BestMethod]
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
+    pairs: list[PairSummary]
     masking_comparisons: list[MaskingComparison]
     cells: list[Cell]
     cell_rankings: list[Ranking]
@@ -202,6 +205,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         name.method for name in (*names.values(), *(pool.name for pool in scored_rows.pools))
     ]
     interactions = summarize_interactions(scored_rows, options)
+    pairs = summarize_pairs(scored_rows, options.confidence)
     cells = collect_cells(scored_rows, options.cells)
     return CurvesAggregate(
         groups=list(groups.values()),
@@ -214,10 +218,11 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         verdicts=find_best_methods(comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=interactions,
+        pairs=pairs.summaries,
         masking_comparisons=compare_under_maskings(scored_rows, options.confidence),
         cells=cells,
         cell_rankings=rank_in_cells(cells, options.confidence),
-        model_comparisons=compare_models(cells, interactions, options.confidence),
+        model_comparisons=compare_models(cells, interactions, pairs.row_shares, options.confidence),
         styles=MethodStyles.load(run, methods, options.display_names),
         confidence=options.confidence,
     )

@@ -60,10 +60,15 @@ class InteractionShare(NamedTuple):
     @property
     def text(self) -> str:
         """The share with its interval, such as `35% [28%, 42%]`."""
-        if math.isnan(self.share):
-            return "-"
-        interval = "" if math.isnan(self.low) else f" [{self.low:z.0%}, {self.high:z.0%}]"
-        return f"{self.share:z.0%}{interval}"
+        return format_share(self.share, self.low, self.high)
+
+
+def format_share(share: float, low: float, high: float) -> str:
+    """Format a share as a percentage, with its interval if it has one. NaN gives a dash."""
+    if math.isnan(share):
+        return "-"
+    interval = "" if math.isnan(low) else f" [{low:z.0%}, {high:z.0%}]"
+    return f"{share:z.0%}{interval}"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,13 +2,14 @@
 
 A more confident model has higher curves for every order, so the AUCs themselves are not compared.
 The quantities here are a method's lead over a random order, the players that it needs to restore
-the prediction, and the share of interactions in its gain.
+the prediction, the share of interactions in its gain, and the shares of the variance that single
+players and pairs explain.
 """
 
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
@@ -26,23 +27,18 @@ MIN_COVERAGE = 0.95
 """A cell with a smaller share of the fullest cell's images would cost the others their images."""
 SETUP_LABELS = ("dataset", "players", "masking", "curve_masking", "judge")
 
-Quantity = Literal["lead", "needed", "insertion_share", "deletion_share"]
-SHARE_QUANTITIES: dict[str, Quantity] = {
-    "insertion": "insertion_share",
-    "deletion": "deletion_share",
-}
-
 
 @dataclass(frozen=True, kw_only=True)
 class ModelDifference:
     """One quantity of one method on `n` images.
 
     Attributes:
+        quantity: `lead`, `needed`, `<objective>_share`, or a share of the variance.
         reference: Its value for the first model.
         differences: Each other model's value minus `reference`, by the name of its cell.
     """
 
-    quantity: Quantity
+    quantity: str
     method: str
     reference: float
     differences: Mapping[str, Estimate]
@@ -86,12 +82,15 @@ class _Ratio(NamedTuple):
         return ratio + (numerator_n - ratio * denominator_n) / denominator_n.mean()
 
 
-_Measurements = dict[tuple[Quantity, str], _Ratio]
+_Measurements = dict[tuple[str, str], _Ratio]
 """The quantities of one cell, by quantity and method."""
 
 
 def compare_models(
-    cells: Sequence[Cell], interactions: Sequence[InteractionSummary], confidence: float
+    cells: Sequence[Cell],
+    interactions: Sequence[InteractionSummary],
+    variance_shares: Mapping[str, np.ndarray],
+    confidence: float,
 ) -> list[ModelComparison]:
     """Compare each set of cells whose classifiers differ, and whose other settings do not."""
     cells_by_setup: dict[Any, list[Cell]] = {}
@@ -112,6 +111,7 @@ def compare_models(
         cell.name: _measure_leads(cell)
         | _measure_needed(cell, needed_N)
         | _measure_shares(cell, interaction_N, gain_N)
+        | _measure_means(cell, variance_shares)
         for setup in setups
         for cell in setup
     }
@@ -206,10 +206,18 @@ def _measure_shares(cell: Cell, interaction_N: np.ndarray, gain_N: np.ndarray) -
     for objective in (objective for objective in OBJECTIVES if objective in gains):
         gain_by_method = _spread_methods(cell, gains[objective])
         for method, interaction_I in _spread_methods(cell, interactions[objective]).items():
-            shares[SHARE_QUANTITIES[objective], method] = _Ratio(
-                interaction_I, gain_by_method[method]
-            )
+            shares[f"{objective}_share", method] = _Ratio(interaction_I, gain_by_method[method])
     return shares
+
+
+def _measure_means(cell: Cell, columns: Mapping[str, np.ndarray]) -> _Measurements:
+    """Return quantities that the rows of one objective hold, for each method that has them."""
+    return {
+        (quantity, method): _Ratio.from_mean(value_I)
+        for quantity, value_N in columns.items()
+        for group in cell.arrange(value_N).values()
+        for method, value_I in _spread_methods(cell, group).items()
+    }
 
 
 def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]:

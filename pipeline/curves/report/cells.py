@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from ...analysis.report.tables import Table, choose_number_format, format_text_table
 from ...analysis.statistics.intervals import Estimate
+from ...attribution.methods.pairs.details import SHARES
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.cells import Cell, MethodPair, Ranking
@@ -22,6 +23,7 @@ QUANTITY_STYLES = {
     "needed": ("patches needed", "z.1f"),
     "insertion_share": ("interactions, ins.", "z.0%"),
     "deletion_share": ("interactions, del.", "z.0%"),
+    **{name: (title, "z.0%") for name, title in SHARES.items()},
 }
 
 
@@ -56,7 +58,7 @@ def format_sweep(aggregate: CurvesAggregate) -> list[str]:
     paragraphs = []
     for view in build_sweep_views(aggregate).values():
         if view.table.rows:
-            paragraphs.append(f"{_wrap(view.table.title)}\n{_format_in_blocks(view.table)}")
+            paragraphs.append(format_wide_table(view.table, N_LABEL_COLUMNS))
         if view.paragraphs:
             paragraphs.append("\n".join(map(_wrap, view.paragraphs)))
     return paragraphs
@@ -212,20 +214,20 @@ def _describe_gaps(comparison: ModelComparison) -> list[str]:
     return sentences
 
 
-def _format_in_blocks(table: Table) -> str:
-    """Lay out a table, and continue below with the columns that do not fit."""
+def format_wide_table(table: Table, n_label_columns: int = 1) -> str:
+    """Lay out a table under its title, and continue below with the columns that do not fit."""
 
     def format_columns(columns: Sequence[int]) -> str:
-        shown = [*range(N_LABEL_COLUMNS), *columns]
+        shown = [*range(n_label_columns), *columns]
         heads, *rows = ([row[column] for column in shown] for row in (table.heads, *table.rows))
         return format_text_table(heads, rows)
 
-    blocks = [[N_LABEL_COLUMNS]]
-    for column in range(N_LABEL_COLUMNS + 1, len(table.heads)):
+    blocks = [[n_label_columns]]
+    for column in range(n_label_columns + 1, len(table.heads)):
         if max(map(len, format_columns([*blocks[-1], column]).splitlines())) > TEXT_WIDTH:
             blocks.append([])
         blocks[-1].append(column)
-    return "\n\n".join(map(format_columns, blocks))
+    return f"{_wrap(table.title)}\n" + "\n\n".join(map(format_columns, blocks))
 
 
 def _wrap(text: str) -> str:

@@ -12,9 +12,11 @@ import numpy as np
 
 from ...analysis.report import encoding
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
+from ...attribution.methods.pairs.details import PairDetails
 from ...attribution.metrics.direction import is_most_important_first
 from ...errors import UsageError
 from ...inference.players import compute_assigned_values, compute_two_sided_values
+from .pair_links import describe_pairs, draw_links, iter_pair_rows
 
 CURVE_ENCODERS = {
     "fraction": encoding.encode_unit_uint16,
@@ -33,6 +35,7 @@ def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
     the search's own masking, if the run has that curve.
     """
     seen_orders = set()
+    undrawn_pairs = {row["order_fingerprint"]: details for row, details in iter_pair_rows(rows)}
     for row in sort_rows(rows):
         regions_HW = reader.compute_regions(row)
         search_fields: dict[str, Any] = {"values": None, "region": None}
@@ -41,7 +44,11 @@ def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
         if order_id not in seen_orders and _is_search_result(row, reader):
             seen_orders.add(order_id)
             search_fields |= _build_search_fields(row, rows, reader)
-        yield _encode_row(row) | {"regions": reader.register_regions(regions_HW)} | search_fields
+        tile = _encode_row(row) | {"regions": reader.register_regions(regions_HW)} | search_fields
+        if details := undrawn_pairs.pop(row["order_fingerprint"], None):
+            picture = encoding.encode_rgb_image(draw_links(reader.pixels_HWC, regions_HW, details))
+            tile["links"] = {"picture": picture, "caption": describe_pairs(details)}
+        yield tile
 
 
 def sort_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
@@ -180,6 +187,8 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
     A tile shows one row in the report's gallery. Fields that do not apply to the row are None.
     """
     follows_order = _curve_follows_order(row)
+    # Tested pairs are drawn as links instead.
+    shows_matrix = row["pairs"] and not PairDetails.parse(row["details"])
     tile = {
         "title": row["title"],
         "method": row["method"],
@@ -191,7 +200,7 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
         "flip": row["flip"] if follows_order else None,
         "order": encoding.encode_integers(row["order"]),
         "heat": encoding.encode_unit_uint8(compute_row_heatmap(row)),
-        "pairs": None if row["pairs"] is None else _encode_pairs(row["pairs"]),
+        "pairs": _encode_pairs(row["pairs"]) if shows_matrix else None,
     }
     if follows_order and "phase_a" not in _get_details(row):
         for column, encode in CURVE_ENCODERS.items():

@@ -22,12 +22,14 @@ from ...attribution.methods.interaction import StepGains, split_step_gains
 from ...core.storage import RunDir
 from ...errors import UsageError
 from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
+from .pair_links import LINKS_LEGEND, describe_pairs, draw_links, iter_pair_rows
 
 MIN_PANELS_PER_ROW = 4
 MAX_ORDERS_PER_ROW = 5
 PANEL_SIZE_INCHES = 2.4
 TITLE_HEIGHT_INCHES = 0.7
 CURVES_HEIGHT_INCHES = 2.6
+LINKS_HEIGHT_INCHES = 4.5
 TITLE_LINE_LENGTH = 42
 PANELS_CAPTION = (
     "The bright players are those that an order inserts or deletes up to its flip, the first "
@@ -56,7 +58,8 @@ def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable
 
     Yields:
         First the plain image, then one panel per row. Each has a `title`, a `caption` and the
-        pixels as `picture_HWC`. The panel of a row also has that `row`.
+        pixels as `picture_HWC`. The panel of a row also has that `row`. The last panels show
+        confirmed pairs as links, and have their `pair_details`.
     """
     classes = reader.format_row_classes(rows[0])
     caption = ", ".join(f"{role} {class_name}" for role, class_name in classes.items())
@@ -69,10 +72,22 @@ def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable
             "picture_HWC": figures.highlight_image(reader.pixels_HWC, heatmap_HW),
             "row": row,
         }
+    for row, details in iter_pair_rows(sort_rows(rows)):
+        yield {
+            "title": row["title"],
+            "caption": describe_pairs(details),
+            "picture_HWC": draw_links(reader.pixels_HWC, reader.compute_regions(row), details),
+            "pair_details": details,
+        }
+
+
+def list_link_panels(entry: GalleryEntry) -> list[Panel]:
+    """Return the panels that show an image's confirmed pairs."""
+    return [panel for view in entry.views for panel in view.items if "pair_details" in panel]
 
 
 def draw_image_figure(entry: GalleryEntry, styles: MethodStyles | None = None) -> Figure:
-    """Draw one image with a row of panels for each objective, its curves and its steps' gains.
+    """Draw one image with a row of panels for each objective, its curves, gains and pairs.
 
     `entry` must have been built with `build_panels`.
     """
@@ -81,19 +96,23 @@ def draw_image_figure(entry: GalleryEntry, styles: MethodStyles | None = None) -
     rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
     curve_rows = [row for row in rows if row["probability"]]
     gain_rows = select_gain_rows(rows)
+    link_panels = list_link_panels(entry)
     heights = [
         (PANEL_SIZE_INCHES + TITLE_HEIGHT_INCHES) * len(grid),
         *[CURVES_HEIGHT_INCHES] * bool(curve_rows),
         *[CURVES_HEIGHT_INCHES * math.ceil(len(gain_rows) / 2)] * bool(gain_rows),
+        *[LINKS_HEIGHT_INCHES * math.ceil(len(link_panels) / 2)] * bool(link_panels),
     ]
     width = max(MIN_PANELS_PER_ROW, *map(len, grid)) * PANEL_SIZE_INCHES
     figure = Figure(figsize=(width, sum(heights)), layout="constrained")
-    parts: Any = figure.subfigures(len(heights), 1, height_ratios=heights, squeeze=False)
-    _draw_panels(parts[0, 0], grid, styles)
+    parts = figure.subfigures(len(heights), 1, height_ratios=heights, squeeze=False).flat
+    _draw_panels(next(parts), grid, styles)
     if curve_rows:
-        _draw_curves(parts[1, 0], curve_rows, styles)
+        _draw_curves(next(parts), curve_rows, styles)
     if gain_rows:
-        _draw_gains(parts[-1, 0], gain_rows, styles)
+        _draw_gains(next(parts), gain_rows, styles)
+    if link_panels:
+        _draw_link_panels(next(parts), link_panels, styles)
     return figure
 
 
@@ -143,19 +162,26 @@ def build_tracker_samples(
         }
 
 
-def draw_order_thumbnails(gallery: Gallery, row: GalleryRow) -> dict[str, np.ndarray]:
-    """Return small pictures of a row's image and its order, or nothing if it cannot be read."""
+def read_segmented_image(gallery: Gallery, row: GalleryRow) -> tuple[np.ndarray, np.ndarray] | None:
+    """Return the pixels and the regions of a row's image, or None if they cannot be read."""
     reader = gallery.get_image_reader(row)
     try:
         reader.read(row["shard"], row["key"])
-        overlay_HWC = _overlay_order(reader.pixels_HWC, reader.compute_regions(row), row["order"])
+        return reader.pixels_HWC, reader.compute_regions(row)
     except UsageError:
         raise
     except (ValueError, OSError):
+        return None
+
+
+def draw_order_thumbnails(gallery: Gallery, row: GalleryRow) -> dict[str, np.ndarray]:
+    """Return small pictures of a row's image and its order, or nothing if it cannot be read."""
+    if not (image := read_segmented_image(gallery, row)):
         return {}
+    pixels_HWC, regions_HW = image
     return {
-        "photograph": _make_thumbnail(reader.pixels_HWC),
-        "order drawn": _make_thumbnail(overlay_HWC),
+        "photograph": _make_thumbnail(pixels_HWC),
+        "order drawn": _make_thumbnail(_overlay_order(pixels_HWC, regions_HW, row["order"])),
     }
 
 
@@ -166,7 +192,7 @@ def _arrange_panels(panels: Sequence[Panel]) -> list[list[Panel | None]]:
     """
     if not panels:
         return []
-    image_panel, *order_panels = panels
+    image_panel, order_panels = panels[0], [panel for panel in panels if "row" in panel]
     grid: list[list[Panel | None]] = []
     for _, group in groupby(order_panels, key=lambda panel: panel["row"]["objective"]):
         of_objective = list(group)
@@ -190,6 +216,17 @@ def _draw_panels(figure: Any, grid: Sequence[Sequence[Panel | None]], styles: Me
             lines = wrap(title, TITLE_LINE_LENGTH) + wrap(panel["caption"], TITLE_LINE_LENGTH)
             axes.set_title(figures.escape_math("\n".join(lines)), fontsize=7, loc="left")
     figure.supxlabel(PANELS_CAPTION, fontsize=7)
+
+
+def _draw_link_panels(figure: Any, panels: Sequence[Panel], styles: MethodStyles) -> None:
+    """Draw the pictures of confirmed pairs into a subfigure, two to a line."""
+    for number, panel in enumerate(panels, start=1):
+        axes = figure.add_subplot(math.ceil(len(panels) / 2), min(2, len(panels)), number)
+        axes.axis("off")
+        axes.imshow(panel["picture_HWC"])
+        lines = [styles.format_title(panel["title"]), *wrap(panel["caption"])]
+        axes.set_title(figures.escape_math("\n".join(lines)), fontsize=8)
+    figure.supxlabel(LINKS_LEGEND, fontsize=7)
 
 
 def _draw_curves(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:

@@ -7,6 +7,7 @@ from ...analysis.report.templates import render_template
 from ..analysis.aggregate import CurvesAggregate
 from .cells import build_sweep_views
 from .maskings import build_masking_tables
+from .pairs import build_pair_tables
 from .section import collect_mean_curves
 from .tables import build_result_table, group_by_measure
 
@@ -25,7 +26,11 @@ def render_notebook_html(aggregate: CurvesAggregate) -> str:
     html = render_template(
         Path(__file__).with_suffix(".html"),
         sweep_views=build_sweep_views(aggregate),
-        tables=[*tables, *build_masking_tables(aggregate).values()],
+        tables=[
+            *tables,
+            *build_masking_tables(aggregate).values(),
+            *build_pair_tables(aggregate).values(),
+        ],
         verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
         charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
     )

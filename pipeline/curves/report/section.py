@@ -26,6 +26,8 @@ from .cells import build_sweep_views
 from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .maskings import build_masking_tables, describe_leads
+from .pair_links import LINKS_LEGEND
+from .pairs import build_pair_tables, build_pair_views
 from .tables import (
     Summary,
     build_auc_table,
@@ -63,8 +65,9 @@ def build_section(
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
     gallery_rows = stored_rows.read_full_rows(images).drop_columns(["heat"])
     gallery = Gallery(run, aggregate.names, options.plugins)
+    pair_views = build_pair_views(aggregate, gallery if n_gallery_images else None)
     return Section(
-        html=_render_html(aggregate, summaries, options, n_images, gallery),
+        html=_render_html(aggregate, summaries, options, n_images, gallery, pair_views),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
         run=run,
@@ -126,6 +129,7 @@ def _render_html(
     options: AggregationOptions,
     n_images: int,
     gallery: Gallery,
+    pair_views: Sequence[dict[str, Any]],
 ) -> Any:
     """Fill the template section.html. `summaries` are in the order of the AUC table."""
     auc_table = build_auc_table(summaries)
@@ -151,6 +155,9 @@ def _render_html(
         masking_tables=list(build_masking_tables(aggregate).values()),
         masking_leads=describe_leads(aggregate),
         interactions=build_interaction_views(aggregate, gallery),
+        pair_views=pair_views,
+        pair_table=build_pair_tables(aggregate).get("pairs"),
+        links_legend=LINKS_LEGEND,
         confidence_percent=100 * options.confidence,
         least_first_titles=_list_least_first_titles(aggregate, summaries),
         auc_table=auc_table,

@@ -9,8 +9,9 @@ from ...analysis.report.tables import format_text_table
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import CurvesAggregate
-from .cells import format_sweep
+from .cells import format_sweep, format_wide_table
 from .maskings import build_masking_tables, describe_leads
+from .pairs import build_pair_tables
 from .tables import build_result_table, group_by_measure, rank_methods
 
 BAR_CHARACTERS = "▁▂▃▄▅▆▇█"
@@ -30,6 +31,7 @@ def format_main_result(aggregate: CurvesAggregate) -> str:
     swept = {get_group_name(option) for cell in aggregate.cells for option in cell.options}
     format_rest = _format_methods if swept <= {"methods"} else _format_maskings
     paragraphs = [*format_sweep(aggregate), *format_rest(aggregate)]
+    paragraphs += map(format_wide_table, build_pair_tables(aggregate).values())
     text = "\n\n".join(filter(None, paragraphs))
     if not _can_print(BAR_CHARACTERS):
         text = text.translate(str.maketrans(f"{BAR_CHARACTERS}↑↓", f"{ASCII_BAR_CHARACTERS}^v"))

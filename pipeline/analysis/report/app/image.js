@@ -95,6 +95,10 @@ function createItemTiles(view, item) {
   const method = getDisplayName(item.title);
   const title = item.heading ?? (item.objective === "mask" ? method : `${method}, ${item.objective}`);
   const tiles = [createTile(title, item.caption, (canvas) => paintThumbnail(canvas, view, item))];
+  if (item.links) {
+    const picture = createElement("img", { class: "links", src: item.links.picture, alt: "Links between the confirmed pairs" });
+    tiles.push(createElement("li", {}, picture, createElement("b", {}, `${method}, links`), createElement("br"), item.links.caption));
+  }
   if (item.pairs) {
     const largest = item.pairs.largest.toPrecision(2);
     const caption = `pairwise interactions, from -${largest} (blue) to ${largest} (red)`;

@@ -19,17 +19,14 @@ from scipy.sparse import diags_array
 from scipy.sparse.linalg import LinearOperator, cg
 from scipy.spatial.distance import squareform
 
-from .lime import fit_ridge_regression
+from ..lime import fit_ridge_regression
+from .prior import TINY_VARIANCE, Prior, estimate_prior
 
 PRIOR_ROUNDS = 2
 """The prior is estimated from the residuals of the players alone, and again from the first fit."""
-SOLVER_STEPS = 12
+SOLVER_STEPS = 10
 MIN_NOISE_SHARE = 0.1
 """This share of the last fit's error always counts as noise, which keeps the regression stable."""
-BASE_IMPORTANCE = 0.5
-"""Added to each player's relative importance, because a player without a value may interact."""
-TINY_VARIANCE = 1e-24
-"""A variance below this is rounding, in a game whose values have the variance 1."""
 
 
 @dataclass(frozen=True)
@@ -79,8 +76,9 @@ def fit_pair_game(sign_CN: np.ndarray, value_C: np.ndarray, band_P: np.ndarray) 
     `band_P` numbers the band of distances of each pair. There must be more coalitions than players.
     """
     n_coalitions, n_players = sign_CN.shape
-    mean, scale = value_C.mean(), value_C.std() or 1.0
-    value_C = (value_C - mean) / scale
+    # Unlike the mean, the median of a constant game has no rounding error.
+    centre, scale = np.median(value_C), value_C.std() or 1.0
+    value_C = (value_C - centre) / scale
     fit = _fit_players_alone(sign_CN, value_C)
     n_free = n_coalitions - n_players - 1.0
     for _ in range(PRIOR_ROUNDS):
@@ -89,15 +87,15 @@ def fit_pair_game(sign_CN: np.ndarray, value_C: np.ndarray, band_P: np.ndarray) 
         error_variance = float(np.mean(error_C**2))
         if error_variance < TINY_VARIANCE:
             break
-        unshrunk_K = fit.coefficient_K + PairGame.project(sign_CN, error_C).coefficient_K
+        unbiased_K = fit.coefficient_K + PairGame.project(sign_CN, error_C).coefficient_K
         sampling_variance = error_variance / n_coalitions
-        prior_K = _estimate_prior(unshrunk_K, sampling_variance, band_P)
-        posterior_K = 1 / (1 / prior_K + 1 / sampling_variance)
+        prior = estimate_prior(unbiased_K, sampling_variance, band_P)
+        posterior_K = 1 / (1 / prior.variance_K + 1 / sampling_variance)
         noise = max(error_variance - posterior_K.sum(), MIN_NOISE_SHARE * error_variance)
-        fit = _solve_ridge(sign_CN, value_C, noise / prior_K, start=fit)
-        n_free = _count_residual_freedom(n_coalitions, noise / prior_K)
+        fit = _solve_ridge(sign_CN, value_C, prior, noise, start=fit)
+        n_free = _count_residual_freedom(n_coalitions, noise / prior.variance_K)
     coefficient_K = scale * fit.coefficient_K
-    coefficient_K[0] += mean
+    coefficient_K[0] += centre
     return PairGame(n_players, coefficient_K)
 
 
@@ -111,52 +109,27 @@ def _fit_players_alone(sign_CN: np.ndarray, value_C: np.ndarray) -> PairGame:
     return PairGame(n_players, np.concatenate([[constant], slope_N, no_pairs_P]))
 
 
-def _estimate_prior(
-    unshrunk_K: np.ndarray, sampling_variance: float, band_P: np.ndarray
-) -> np.ndarray:
-    """Estimate the prior variance of each coefficient (K,) from noisy but unbiased coefficients.
-
-    A pair's variance is the product of its players' importances and a factor for its band. A pair
-    that is too strong for that variance gets its own, so that the prior hides no distant pair.
-    """
-    player_N, pair_P = np.split(unshrunk_K[1:], [-len(band_P)])
-    size_N = np.sqrt(player_N**2 + TINY_VARIANCE)
-    importance_N = size_N / size_N.mean() + BASE_IMPORTANCE
-    importance_P = squareform(np.outer(importance_N, importance_N), checks=False)
-    excess_P = pair_P**2 - sampling_variance
-    norm_P = np.bincount(band_P, importance_P**2)[band_P]
-
-    def fit_bands(square_P: np.ndarray) -> np.ndarray:
-        """Fit each band's factor by least squares, but keep it above what cannot be resolved."""
-        factor_P = np.bincount(band_P, square_P * importance_P)[band_P] / norm_P
-        return importance_P * np.maximum(factor_P, sampling_variance / np.sqrt(4 * norm_P))
-
-    # The largest square of P standard normal values is about 2 log P.
-    is_outlier_P = pair_P**2 > 2 * np.log(len(pair_P)) * (fit_bands(excess_P) + sampling_variance)
-    prior_P = np.where(is_outlier_P, excess_P, fit_bands(excess_P * ~is_outlier_P))
-    return np.concatenate([[1.0], (size_N**2 + np.mean(size_N**2)) / 2, prior_P])
-
-
 def _solve_ridge(
-    sign_CN: np.ndarray, value_C: np.ndarray, penalty_K: np.ndarray, start: PairGame
+    sign_CN: np.ndarray, value_C: np.ndarray, prior: Prior, noise: float, start: PairGame
 ) -> PairGame:
     """Solve the normal equations by conjugate gradients, preconditioned by their diagonal."""
     n_coalitions, n_players = sign_CN.shape
-    ridge_K = penalty_K / n_coalitions
+    ridge_K = noise / prior.variance_K / n_coalitions
+    # The solver only finds a correction to `start`, for which single precision is enough.
+    single_CN = sign_CN.astype(np.float32)
 
     def multiply(coefficient_K: np.ndarray) -> np.ndarray:
-        predicted_C = PairGame(n_players, coefficient_K).predict(sign_CN)
-        return PairGame.project(sign_CN, predicted_C).coefficient_K + ridge_K * coefficient_K
+        predicted_C = PairGame(n_players, coefficient_K.astype(np.float32)).predict(single_CN)
+        return PairGame.project(single_CN, predicted_C).coefficient_K + ridge_K * coefficient_K
 
-    coefficient_K, _ = cg(
+    residual_K = PairGame.project(sign_CN, value_C - start.predict(sign_CN)).coefficient_K
+    correction_K, _ = cg(
         LinearOperator((len(ridge_K),) * 2, multiply, dtype=float),  # type: ignore[call-arg]
-        PairGame.project(sign_CN, value_C).coefficient_K,
-        start.coefficient_K,
-        rtol=1e-12,
+        residual_K - ridge_K * (start.coefficient_K - prior.mean_K),
         maxiter=SOLVER_STEPS,
         M=diags_array(1 / (1 + ridge_K)),
     )
-    return PairGame(n_players, coefficient_K)
+    return PairGame(n_players, start.coefficient_K + correction_K)
 
 
 def _count_residual_freedom(n_coalitions: int, penalty_K: np.ndarray) -> float:

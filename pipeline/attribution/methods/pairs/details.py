@@ -6,9 +6,15 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-DISTANCE_BANDS = {"1": 1.2, "1.4": 1.7, "2": 2.5, "3-4": 4.5, "5+": math.inf}
+DISTANCE_BANDS = {"side": 1.2, "corner": 1.7, "near": 2.6, "middle": 4.6, "far": math.inf}
 """The name and the upper limit of each band of distances, in widths of an average player. In a
 grid, the patches of the first band share a side, and those of the second band a corner."""
+SHARES = {
+    "singles_share": "single players explain",
+    "pairs_share": "pairs add",
+    "unexplained_share": "left unexplained",
+}
+"""The name and the title of each part of a game's variance."""
 PAIR_CONFIDENCE = 0.99
 """The probability that all intervals of an image hold together."""
 
@@ -39,7 +45,7 @@ class PairDetails:
         mean_value: The mean value of a coalition, which is the constant of the fitted game.
         singles_share: The share of the variance of held-out coalitions that the players' values
             explain. It is None if the output is constant.
-        pairs_share: The share that the pairs add. By chance, both shares can be negative.
+        pairs_share: The share that the pairs add. By chance, it can be negative.
         mean_squares: An unbiased estimate of the mean squared interaction, for each of the
             `DISTANCE_BANDS` that has pairs.
         strongest_pairs: The tested pairs, the strongest first.
@@ -76,8 +82,5 @@ class PairDetails:
         """The three parts of the variance, which add up to 1. A constant output has none."""
         if self.singles_share is None or self.pairs_share is None:
             return {}
-        return {
-            "singles_share": self.singles_share,
-            "pairs_share": self.pairs_share,
-            "unexplained_share": 1 - self.singles_share - self.pairs_share,
-        }
+        unexplained = 1 - self.singles_share - self.pairs_share
+        return dict(zip(SHARES, (self.singles_share, self.pairs_share, unexplained), strict=True))

@@ -1,4 +1,4 @@
-"""Test a game's strongest pairs, and measure its fit. `pair_regression.py` has the notation."""
+"""Test a game's strongest pairs, and measure its fit."""
 
 import math
 from typing import NamedTuple
@@ -8,8 +8,8 @@ import torch
 from scipy.special import stdtrit
 from torch import Tensor
 
-from .pair_details import DISTANCE_BANDS, PAIR_CONFIDENCE, StrongPair
-from .pair_regression import PairGame
+from .details import DISTANCE_BANDS, PAIR_CONFIDENCE, StrongPair
+from .regression import PairGame
 
 N_TESTED_PAIRS = 10
 MIN_RELATIVE_INTERACTION = 0.01
@@ -28,7 +28,7 @@ class PairMeasurement(NamedTuple):
         return {names[b]: float(self.square_P[band_P == b].mean()) for b in np.unique(band_P)}
 
 
-def estimate_interactions(
+def _estimate_interactions(
     fit: PairGame, sign_CN: np.ndarray, value_C: np.ndarray
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return unbiased interactions (P,) and their standard errors, from coalitions new to `fit`.
@@ -46,7 +46,7 @@ def measure_held_out_pairs(
     fit: PairGame, sign_CN: np.ndarray, value_C: np.ndarray, resolution: float
 ) -> PairMeasurement:
     """Test the strongest pairs of a fit on coalitions that it has not seen."""
-    interaction_P, error_P = estimate_interactions(fit, sign_CN, value_C)
+    interaction_P, error_P = _estimate_interactions(fit, sign_CN, value_C)
     margin_P = error_P * _compute_critical_t(len(value_C) - 1, N_TESTED_PAIRS)
     is_confirmed_P = np.abs(interaction_P) > margin_P + resolution
     pairs = _list_strongest_pairs(fit, interaction_P, margin_P, is_confirmed_P)
@@ -74,11 +74,14 @@ def measure_exact_pairs(
 def measure_shares(
     fit: PairGame, sign_CN: np.ndarray, value_C: np.ndarray
 ) -> tuple[float, float] | tuple[None, None]:
-    """Return the share of the variance that the players explain, and the share that pairs add."""
+    """Return the share of the variance that the players explain, and the share that pairs add.
+
+    A fit that is worse than a constant explains 0, so that no image can dominate a mean share.
+    """
     if np.ptp(value_C) == 0:
         return None, None
     left_by_singles, left_by_pairs = (
-        float(np.mean((value_C - predict(sign_CN)) ** 2) / value_C.var())
+        min(1.0, float(np.mean((value_C - predict(sign_CN)) ** 2) / value_C.var()))
         for predict in (fit.predict_without_pairs, fit.predict)
     )
     return 1 - left_by_singles, left_by_singles - left_by_pairs

@@ -1,0 +1,1 @@
+"""The measurements of `banzhaf_pairs`. `python -m benchmarks.pairs --help` lists them."""

@@ -1,0 +1,123 @@
+"""Average the results of `banzhaf_pairs` over the images of a run."""
+
+import math
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import numpy as np
+
+from ...analysis.report import GroupName
+from ...analysis.statistics.intervals import Interval, estimate_mean, has_too_few_samples
+from ...attribution.methods.banzhaf_pairs import BanzhafPairs
+from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
+from .comparison_groups import ScoredRows, build_stored_method
+
+READ_OBJECTIVE = "insertion"
+"""The rows of both objectives hold the same pairs, so only one of them is read."""
+N_EXAMPLES = 8
+
+
+@dataclass(frozen=True, kw_only=True)
+class PairSummary:
+    """The pairs that one method has found in the `n` images of one model and masking.
+
+    Attributes:
+        n_confirmed: The number of images with a confirmed pair.
+        n_constant: The number of images that have no shares, because their output is constant.
+        shares: The mean of each of `SHARES`.
+        strengths: The root mean square of the interactions in each band of distances.
+        examples: The (dataset, shard, key) of the images with the most confirmed pairs.
+    """
+
+    name: GroupName
+    fingerprint: str
+    n: int
+    n_confirmed: int
+    n_constant: int
+    shares: Mapping[str, Interval]
+    strengths: Mapping[str, Interval]
+    examples: Sequence[tuple[str, ...]]
+
+
+class PairResults(NamedTuple):
+    """The summaries, and each of `SHARES` for every row of the run, with NaN for gaps."""
+
+    summaries: list[PairSummary]
+    row_shares: dict[str, np.ndarray]
+
+
+def summarize_pairs(scored_rows: ScoredRows, confidence: float) -> PairResults:
+    """Summarise each set of pairs once, however many metrics and maskings scored its orders."""
+    stored_rows = scored_rows.stored_rows
+    is_read_N = stored_rows.ok_N & np.isin(scored_rows.group_N, _find_pair_groups(scored_rows))
+    if not is_read_N.any():
+        return PairResults([], {})
+    read_rows = np.flatnonzero(is_read_N)
+    names = ("n_confirmed", *SHARES, *DISTANCE_BANDS)
+    columns = {name: np.full(len(stored_rows), np.nan) for name in names}
+    rows_by_order: dict[str, list[int]] = defaultdict(list)
+    needed_columns = ("details", "order_model", "order_fingerprint")
+    for indices, table in stored_rows.select(is_read_N).read_batches(needed_columns):
+        for index, row in zip(read_rows[indices], table.to_pylist(), strict=True):
+            if details := PairDetails.from_row(row):
+                rows_by_order[row["order_fingerprint"]].append(index)
+                columns["n_confirmed"][index] = len(details.confirmed_pairs)
+                for name, value in {**details.shares, **details.mean_squares}.items():
+                    columns[name][index] = value
+    groups = sorted(_choose_group(scored_rows, rows) for rows in rows_by_order.values())
+    summaries = [_summarize_group(scored_rows, group, columns, confidence) for group in groups]
+    return PairResults(summaries, {name: columns[name] for name in SHARES})
+
+
+def _find_pair_groups(scored_rows: ScoredRows) -> list[int]:
+    provenance, plugins = scored_rows.provenance, scored_rows.plugins
+    return [
+        group
+        for group, key in enumerate(scored_rows.keys)
+        if key["objective"] == READ_OBJECTIVE
+        and isinstance(build_stored_method(provenance, key["fingerprint"], plugins), BanzhafPairs)
+    ]
+
+
+def _choose_group(scored_rows: ScoredRows, rows: list[int]) -> int:
+    """Return the group that has the most of these rows, preferably under its own masking."""
+    counts = np.bincount(scored_rows.group_N[rows])
+    has_own_masking = [key["masking"] == key["curve_masking"] for key in scored_rows.keys]
+    return max(range(len(counts)), key=lambda group: (counts[group], has_own_masking[group]))
+
+
+def _summarize_group(
+    scored_rows: ScoredRows, group: int, columns: Mapping[str, np.ndarray], confidence: float
+) -> PairSummary:
+    stored_rows = scored_rows.stored_rows
+    row_n = np.flatnonzero((scored_rows.group_N == group) & stored_rows.ok_N)
+
+    def estimate_column(name: str) -> Interval:
+        known = row_n[np.isfinite(columns[name][row_n])]
+        estimate = estimate_mean(
+            columns[name][known], scored_rows.cluster_N[known], confidence=confidence
+        )
+        if has_too_few_samples(estimate, confidence):
+            return Interval(estimate.mean, math.nan, math.nan)
+        return Interval(estimate.mean, estimate.low, estimate.high)
+
+    confirmed_n = columns["n_confirmed"][row_n]
+    n_confirmed = int(np.count_nonzero(confirmed_n))
+    example_rows = row_n[np.argsort(-confirmed_n, kind="stable")[:N_EXAMPLES]]
+    fingerprint = scored_rows.keys[group]["fingerprint"]
+    return PairSummary(
+        name=scored_rows.names[fingerprint],
+        fingerprint=fingerprint,
+        n=len(row_n),
+        n_confirmed=n_confirmed,
+        n_constant=int(np.isnan(columns["singles_share"][row_n]).sum()),
+        shares={name: estimate_column(name) for name in SHARES},
+        # The noise has been subtracted from the squares, so their mean can be negative.
+        strengths={
+            band: Interval(*np.sqrt(np.maximum(estimate_column(band), 0)).tolist())
+            for band in DISTANCE_BANDS
+        },
+        examples=stored_rows.get_image_names(stored_rows.image_N[example_rows]),
+    )

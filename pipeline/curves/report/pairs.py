@@ -1,0 +1,150 @@
+"""Arrange the pairs of a data set for the terminal, the report, files and trackers."""
+
+import math
+from collections.abc import Iterator, Sequence
+from itertools import islice, pairwise
+from typing import Any, NamedTuple
+
+import numpy as np
+import pyarrow.compute as pc
+
+from ...analysis.report.encoding import encode_rgb_image
+from ...analysis.report.gallery import Gallery
+from ...analysis.report.tables import Table, format_interval
+from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
+from ...core.system.counts import format_count
+from ...studies.base.summary import Panel
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.interactions import format_share
+from ..analysis.pairs import READ_OBJECTIVE, PairSummary
+from .image_figure import read_segmented_image
+from .pair_links import LINKS_LEGEND, describe_pairs, draw_links
+
+
+class _Example(NamedTuple):
+    key: str
+    picture_HWC: np.ndarray
+    caption: str
+
+
+def build_pair_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
+    """Build the table of the shares and the strengths by its file stem, if the run has pairs."""
+    summaries = aggregate.pairs
+    if not summaries:
+        return {}
+    rows = [
+        [title, *(format_share(*summary.shares[name]) for summary in summaries)]
+        for name, title in SHARES.items()
+    ]
+    for band, (start, end) in zip(
+        DISTANCE_BANDS, pairwise([0, *DISTANCE_BANDS.values()]), strict=True
+    ):
+        strengths = [summary.strengths[band] for summary in summaries]
+        if not all(math.isnan(strength.value) for strength in strengths):
+            cells = [format_interval(strength.to_columns(band), band) for strength in strengths]
+            distance = f"over {start}" if math.isinf(end) else f"up to {end}"
+            rows.append([f"strength at a distance {distance}", *cells])
+    rows.append(["images with a confirmed pair", *map(_format_counts, summaries)])
+    headings = [aggregate.styles.format_title(summary.name.title) for summary in summaries]
+    records = [
+        {"title": summary.name.title, "fingerprint": summary.fingerprint} | _list_numbers(summary)
+        for summary in summaries
+    ]
+    caption = "Pairs: shares of the variance, and the strength of an interaction in log-odds"
+    return {"pairs": Table(["quantity", *headings], rows, caption, records=records)}
+
+
+def describe_pair_summaries(aggregate: CurvesAggregate) -> dict[str, str]:
+    """Return the conclusion of each summary by tracker name."""
+    return {f"pairs/{summary.name.title}/answer": _describe(summary) for summary in aggregate.pairs}
+
+
+def collect_pair_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
+    """Return the numbers of the table by tracker name, as far as they are defined."""
+    return {
+        f"pairs/{summary.name.title}/{name}": value
+        for summary in aggregate.pairs
+        for name, value in _list_numbers(summary).items()
+        if not math.isnan(value)
+    }
+
+
+def build_pair_views(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[dict[str, Any]]:
+    """Return what section.html shows of each summary. Without a gallery, it shows no image."""
+    return [
+        {
+            "name": aggregate.styles.format_title(summary.name.title),
+            "text": _describe(summary),
+            "examples": [
+                (example.key, encode_rgb_image(example.picture_HWC), example.caption)
+                for example in (_draw_examples(aggregate, summary, gallery) if gallery else ())
+            ],
+        }
+        for summary in aggregate.pairs
+    ]
+
+
+def build_pair_panels(
+    aggregate: CurvesAggregate, plugins: Sequence[str], n_images: int
+) -> dict[str, Panel]:
+    """Build a tracker's tables of the summaries, and of at most `n_images` examples of each."""
+    if not aggregate.pairs:
+        return {}
+    gallery = Gallery(aggregate.stored_rows.run, aggregate.names, plugins)
+    example_rows = [
+        {
+            "links": (255 * example.picture_HWC).round().astype(np.uint8),
+            "method": summary.name.title,
+            "key": example.key,
+            "result": example.caption,
+            "legend": LINKS_LEGEND,
+        }
+        for summary in aggregate.pairs
+        for example in islice(_draw_examples(aggregate, summary, gallery), n_images)
+    ]
+    panels = {"pairs/summary": Panel("table", build_pair_tables(aggregate)["pairs"].records)}
+    return panels | ({"pairs/images": Panel("table", example_rows)} if example_rows else {})
+
+
+def _describe(summary: PairSummary) -> str:
+    n_images = format_count(summary.n, "images")
+    if summary.n_constant == summary.n:
+        return f"No pair is confirmed in {n_images}, because the output is constant."
+    found = f"No pair is confirmed in {n_images}."
+    if summary.n_confirmed:
+        found = f"A pair is confirmed in {summary.n_confirmed:,} of {n_images}."
+    singles, pairs, left = (format_share(*summary.shares[name]) for name in SHARES)
+    return (
+        f"Single players explain {singles} of the variance, pairs add {pairs}, and {left} is left. "
+        f"{found}"
+    )
+
+
+def _format_counts(summary: PairSummary) -> str:
+    constant = f" ({summary.n_constant:,} with a constant output)" if summary.n_constant else ""
+    return f"{summary.n_confirmed:,} of {summary.n:,}{constant}"
+
+
+def _list_numbers(summary: PairSummary) -> dict[str, float]:
+    numbers: dict[str, float] = {
+        name: getattr(summary, name) for name in ("n", "n_confirmed", "n_constant")
+    }
+    for name, share in summary.shares.items():
+        numbers |= share.to_columns(name)
+    for band, strength in summary.strengths.items():
+        numbers |= strength.to_columns(f"strength_{band}")
+    return numbers
+
+
+def _draw_examples(
+    aggregate: CurvesAggregate, summary: PairSummary, gallery: Gallery
+) -> Iterator[_Example]:
+    """Yield each example that can still be read."""
+    rows = aggregate.stored_rows.read_full_rows(summary.examples)
+    is_own = (pc.field("fingerprint") == summary.fingerprint) & (
+        pc.field("objective") == READ_OBJECTIVE
+    )
+    for row in rows.filter(is_own).to_pylist():
+        details, image = PairDetails.from_row(row), read_segmented_image(gallery, row)
+        if details and image:
+            yield _Example(row["key"], draw_links(*image, details), describe_pairs(details))
