@@ -1,9 +1,9 @@
 """Try both jobs in a few minutes: compare attribution methods, and audit a model with a shortcut.
 
-The command packs six unlabelled photographs into WebDataset tars, and runs MoXI, Grad-CAM and a
-random order on them with `pixel-quorum run`. It then trains the last layer of a ResNet-18 on
-handwritten threes and eights, of which the eights carry a stamp, and runs `pixel-quorum audit` on
-120 other digits. If you run it again, it computes only the results that are missing.
+The command packs six unlabelled photographs into WebDataset tars, and runs MoXI, Banzhaf pairs,
+Grad-CAM and a random order on them with `pixel-quorum run`. It then trains the last layer of a
+ResNet-18 on handwritten threes and eights, of which the eights carry a stamp, and runs
+`pixel-quorum audit` on 120 other digits. If you run it again, it computes only the missing results.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
@@ -47,7 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
     curves_out = f"{config.out}/{CURVES_FOLDER}"
     limit = f"dataset.limit={config.photographs or 'null'}"
-    print("\n1. Comparing MoXI, Grad-CAM and a random order on unlabelled photographs", flush=True)
+    print("\n1. Comparing attribution methods on unlabelled photographs", flush=True)
     arguments = _prepare_comparison(f"{config.out}/photographs")
     run.main.job(run.main.settings([*arguments, f"out={curves_out}", limit]))
 
@@ -69,6 +69,8 @@ def _prepare_comparison(folder: str) -> list[str]:
 
     return [
         "experiment=quickstart",
+        "methods=[moxi_fast,banzhaf_pairs,gradcam,random_0]",
+        "methods.banzhaf_pairs.forwards=512",  # This confirms only the very strongest pairs.
         *_pack_dataset(Photographs(), "photographs", folder, samples_per_shard=3),
         f"model.preprocessing.input_size=[3,{PHOTOGRAPH_SIDE},{PHOTOGRAPH_SIDE}]",
         "engine.ranking=fp32",

@@ -32,7 +32,8 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     ]
     curves = RunDir(f"{out}/curves", CURVES).read().to_pylist()
     assert [len(row["interaction"]) for row in curves if row["method"] == "moxi_fast"] == [49, 49]
-    assert [row["label"] for row in curves] == [None] * 6
+    assert [row["label"] for row in curves] == [None] * 8
+    assert '<img class="links"' in (out / "curves/report/index.html").read_text()
     assert list(out.glob("curves/wandb/offline-run-*")) and "insertion AUC" in output
     assert (out / "first.png").is_file() and (out / "report" / "index.html").is_file()
     (row,) = RunDir(str(out), AUDIT).read().to_pylist()

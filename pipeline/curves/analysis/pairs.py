@@ -9,13 +9,20 @@ from typing import NamedTuple
 import numpy as np
 
 from ...analysis.report import GroupName
-from ...analysis.statistics.intervals import Interval, estimate_mean, has_too_few_samples
+from ...analysis.statistics.intervals import (
+    UNBOUNDED,
+    Interval,
+    Range,
+    estimate_mean,
+    has_too_few_samples,
+)
 from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
 from .comparison_groups import ScoredRows, build_stored_method
 
 READ_OBJECTIVE = "insertion"
 """The rows of both objectives hold the same pairs, so only one of them is read."""
+SHARE_RANGES = dict.fromkeys(SHARES, (0.0, 1.0)) | {"pairs_share": (-1.0, 1.0)}
 N_EXAMPLES = 8
 
 
@@ -94,10 +101,10 @@ def _summarize_group(
     stored_rows = scored_rows.stored_rows
     row_n = np.flatnonzero((scored_rows.group_N == group) & stored_rows.ok_N)
 
-    def estimate_column(name: str) -> Interval:
+    def estimate_column(name: str, within: Range = UNBOUNDED) -> Interval:
         known = row_n[np.isfinite(columns[name][row_n])]
         estimate = estimate_mean(
-            columns[name][known], scored_rows.cluster_N[known], confidence=confidence
+            columns[name][known], scored_rows.cluster_N[known], confidence=confidence, within=within
         )
         if has_too_few_samples(estimate, confidence):
             return Interval(estimate.mean, math.nan, math.nan)
@@ -113,7 +120,7 @@ def _summarize_group(
         n=len(row_n),
         n_confirmed=n_confirmed,
         n_constant=int(np.isnan(columns["singles_share"][row_n]).sum()),
-        shares={name: estimate_column(name) for name in SHARES},
+        shares={name: estimate_column(name, SHARE_RANGES[name]) for name in SHARES},
         # The noise has been subtracted from the squares, so their mean can be negative.
         strengths={
             band: Interval(*np.sqrt(np.maximum(estimate_column(band), 0)).tolist())

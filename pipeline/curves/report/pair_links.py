@@ -19,6 +19,7 @@ REDUNDANCY_COLOUR = "#56c4ff"
 CANVAS_PIXELS = 672
 """The longer side while drawing. The picture is then halved, which smooths the lines."""
 DASH_PIXELS = 11
+MAX_DOT_RADIUS = 16
 BEND = 0.12
 """A link bulges by this fraction of its length, so that it hides no other link on its line."""
 
@@ -60,7 +61,7 @@ def build_pairs_table(details: PairDetails, method_title: str) -> Table:
 
 
 def draw_links(pixels_HWC: np.ndarray, regions_HW: np.ndarray, details: PairDetails) -> np.ndarray:
-    """Outline and link the players of the confirmed pairs. All pixels range from 0 to 1."""
+    """Outline, number and link the players of the confirmed pairs. Pixels range from 0 to 1."""
     scale = CANVAS_PIXELS / max(regions_HW.shape)
     pairs = details.confirmed_pairs
     players = sorted({player for pair in pairs for player in (pair.first, pair.second)})
@@ -76,8 +77,10 @@ def draw_links(pixels_HWC: np.ndarray, regions_HW: np.ndarray, details: PairDeta
         else:
             for start in range(0, len(points) - 1, 3):
                 pen.line(points[start : start + 3], REDUNDANCY_COLOUR, width)
-    for x, y in anchors.values():
-        pen.ellipse((x - 8, y - 8, x + 8, y + 8), "white", "black", 2)
+    radius = min(MAX_DOT_RADIUS, CANVAS_PIXELS / np.sqrt(regions_HW.max() + 1) / 4)
+    for player, (x, y) in anchors.items():
+        pen.ellipse((x - radius, y - radius, x + radius, y + radius), "white", "black", 2)
+        pen.text((x, y), str(player), "black", anchor="mm", font_size=1.15 * radius)
     return np.asarray(canvas.reduce(2)) / 255
 
 

@@ -36,14 +36,13 @@ def build_pair_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
         [title, *(format_share(*summary.shares[name]) for summary in summaries)]
         for name, title in SHARES.items()
     ]
-    for band, (start, end) in zip(
-        DISTANCE_BANDS, pairwise([0, *DISTANCE_BANDS.values()]), strict=True
-    ):
+    limits = pairwise([0, *DISTANCE_BANDS.values()])
+    for band, (start, end) in zip(DISTANCE_BANDS, limits, strict=True):
         strengths = [summary.strengths[band] for summary in summaries]
         if not all(math.isnan(strength.value) for strength in strengths):
             cells = [format_interval(strength.to_columns(band), band) for strength in strengths]
-            distance = f"over {start}" if math.isinf(end) else f"up to {end}"
-            rows.append([f"strength at a distance {distance}", *cells])
+            distance = f"over {start}" if math.isinf(end) else f"{start} to {end}"
+            rows.append([f"strength at distance {distance}", *cells])
     rows.append(["images with a confirmed pair", *map(_format_counts, summaries)])
     headings = [aggregate.styles.format_title(summary.name.title) for summary in summaries]
     records = [
