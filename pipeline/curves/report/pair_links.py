@@ -93,7 +93,7 @@ def _outline_players(
     regions = Image.fromarray(regions_HW.astype(np.int32))
     regions_HW = np.asarray(regions.resize(photo.size, Image.Resampling.NEAREST))
     is_linked_HW = np.isin(regions_HW, players)
-    canvas_HWC = np.where(is_linked_HW[..., None], photo, photo.point(lambda value: 0.6 * value))
+    canvas_HWC = (np.asarray(photo) * np.where(is_linked_HW, 1, 0.6)[..., None]).astype(np.uint8)
     canvas_HWC[is_linked_HW & (morphological_gradient(regions_HW, 3) > 0)] = 255
     return Image.fromarray(canvas_HWC)
 
