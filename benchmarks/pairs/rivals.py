@@ -68,6 +68,8 @@ def main() -> None:
         fits: dict[str, dict[int, float]] = {}
         for budget in BUDGETS:
             for name, estimator in build_estimators(game["coalitions"].shape[1]).items():
+                if name == "RegressionFBII" and budget < len(estimator.interaction_lookup):
+                    continue  # It has more unknowns than coalitions.
                 fits.setdefault(name, {})[budget] = measure_fit(estimator, game, budget)
         path.with_suffix(".json").write_text(json.dumps(fits), encoding="utf-8")
 

@@ -16,7 +16,6 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 OPTIONAL_MODULES = {
     "captum": ("captum", "captum"),
     "shapiq": ("shapiq", "shapiq"),
-    "cv2": ("opencv-contrib-python-headless", "superpixels"),
     "imagecorruptions": ("imagecorruptions-imaug", "corruptions"),
     "open_clip": ("open-clip-torch", "clip"),
     "optuna": ("optuna", "sweep"),
