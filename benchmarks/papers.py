@@ -11,13 +11,15 @@ import argparse
 import sys
 from pathlib import Path
 
-from benchmarks.reproduction import answers, moxi, smdl, undesirable
+from benchmarks.reproduction import answers, libragrad, moxi, smdl, undesirable
 from benchmarks.reproduction.definitions import Line, PaperTable
 from benchmarks.reproduction.running import plan_measurement
 from benchmarks.reproduction.summary import format_results, summarize_line
 from pipeline.errors import UsageError
 
-TABLES: dict[str, PaperTable] = moxi.TABLES | smdl.TABLES | undesirable.TABLES | answers.TABLES
+TABLES: dict[str, PaperTable] = (
+    moxi.TABLES | smdl.TABLES | undesirable.TABLES | libragrad.TABLES | answers.TABLES
+)
 
 
 def select_lines(table: PaperTable, parts: list[str]) -> list[Line]:

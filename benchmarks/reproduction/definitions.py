@@ -10,6 +10,8 @@ from pipeline.analysis.statistics.intervals import Range
 
 Row = Mapping[str, Any]
 
+PLUGIN_OVERRIDES = ("plugins=[benchmarks]", "hydra.searchpath=[pkg://benchmarks.reproduction.conf]")
+"""They let a job use the classes and the presets of this package."""
 LEVEL_TOLERANCE = 0.25
 """A published level counts as reproduced within this fraction of its value."""
 
@@ -20,6 +22,11 @@ class Prediction(NamedTuple):
     is_correct: bool | None
     probability: float
     top_class: int | None = None
+
+
+def accept_any(prediction: Prediction) -> bool:
+    """Return True, for an experiment on random images."""
+    return True
 
 
 def is_correct(prediction: Prediction) -> bool:
@@ -106,11 +113,15 @@ DELETION_AUC = Measure("deletion AUC", "deletion", lambda row: row["value"])
 
 @dataclass(frozen=True)
 class Claim:
-    """The open range in which a true mean lies if a claim holds, and the paper's printed figure."""
+    """The open range in which a true mean lies if a claim holds, and the paper's printed figure.
+
+    With a published `level`, the table also says whether the interval of the mean holds it.
+    """
 
     published: str
     low: float = -math.inf
     high: float = math.inf
+    level: float | None = None
 
 
 def claim_direction(difference: float) -> Claim:
@@ -124,7 +135,8 @@ def claim_direction(difference: float) -> Claim:
 
 def claim_level(value: float) -> Claim:
     """Build the claim that a mean is within `LEVEL_TOLERANCE` of a positive published mean."""
-    return Claim(f"{value:.4g}", value * (1 - LEVEL_TOLERANCE), value * (1 + LEVEL_TOLERANCE))
+    margin = value * LEVEL_TOLERANCE
+    return Claim(f"{value:.4g}", value - margin, value + margin, level=value)
 
 
 @dataclass(frozen=True)

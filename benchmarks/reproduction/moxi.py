@@ -13,6 +13,7 @@ from benchmarks.reproduction.class_heads import IMAGENETTE_CLASSES, write_checkp
 from benchmarks.reproduction.definitions import (
     DELETION_AUC,
     INSERTION_AUC,
+    PLUGIN_OVERRIDES,
     Claim,
     ImageList,
     Line,
@@ -27,6 +28,8 @@ from benchmarks.reproduction.definitions import (
 from pipeline.inference.game import OBJECTIVES, Objective
 
 PICKS: dict[Objective, int] = {"insertion": 8, "deletion": 20}
+COARSE_PICKS: dict[Objective, int] = {"insertion": 2, "deletion": 5}
+"""The same fractions of 7 x 7 patches."""
 ACCURACY_MARGIN = 0.1
 """Two accuracies count as alike if they differ by less than this."""
 PUBLISHED_ACCURACIES: dict[str, dict[Objective, float]] = {
@@ -37,7 +40,7 @@ PUBLISHED_ACCURACIES: dict[str, dict[Objective, float]] = {
 """The paper's text gives these for ViT-T/16, and none for other models."""
 COMMON_OVERRIDES = (
     *("dataset=imagenet", "players=patch14", "target=label", "engine.ranking=fp32"),
-    *("plugins=[benchmarks]", "hydra.searchpath=[pkg://benchmarks.reproduction.conf]"),
+    *PLUGIN_OVERRIDES,
     "judge=first_steps",
     *(f"judge.{objective}={picks}" for objective, picks in PICKS.items()),
 )
@@ -48,9 +51,10 @@ def _read_accuracy(row: Row) -> float | None:
     return row["value"] if row["prediction"] == row["label"] else None
 
 
-def _read_patch_count(row: Row) -> int:
-    """Return the patches until the prediction changes, but at most the number of picks."""
-    return row["flip"] or PICKS[row["objective"]]
+def _build_patch_count(objective: Objective, picks: int) -> Measure:
+    """Describe the number of patches until the prediction changes, which is at most `picks`."""
+    name = f"patches until {'right' if objective == 'insertion' else 'wrong'}, up to {picks}"
+    return Measure(name, objective, lambda row: row["flip"] or picks, within=(1, picks), digits=1)
 
 
 ACCURACIES: dict[Objective, Measure] = {
@@ -60,14 +64,7 @@ ACCURACIES: dict[Objective, Measure] = {
     )
 }
 PATCH_COUNTS: dict[Objective, Measure] = {
-    objective: Measure(
-        f"patches until {outcome}, up to {PICKS[objective]}",
-        objective,
-        _read_patch_count,
-        within=(1, PICKS[objective]),
-        digits=1,
-    )
-    for objective, outcome in zip(OBJECTIVES, ("right", "wrong"), strict=True)
+    objective: _build_patch_count(objective, picks) for objective, picks in PICKS.items()
 }
 
 
@@ -191,6 +188,33 @@ def build_fig3_table(subject: Subject) -> PaperTable:
     return PaperTable(f"MoXI, Figs. 3 and 4: {subject.title}, with MoXI as the reference", lines)
 
 
+def build_shapley_table(n: int) -> PaperTable:
+    """Describe the Shapley baseline of Figs. 3 and 4, against MoXI's exact searches.
+
+    It departs from the paper with 7 x 7 patches, which need a quarter of the forward passes.
+    """
+    run = VIT_TINY.build_run(
+        ["moxi_insertion", "moxi_deletion", "shapley_moxi"],
+        "players.grid=7",
+        *(f"judge.{objective}={picks}" for objective, picks in COARSE_PICKS.items()),
+        *(f"methods.moxi_{objective}.budget={picks}" for objective, picks in COARSE_PICKS.items()),
+    )
+    run = replace(run, name="moxi_shapley", n=n)
+    lower, higher = Claim("lower", high=0), Claim("higher", low=0)
+    lines = [
+        Line(
+            "Shapley", measure, Source(run, "shapley_moxi"), Source(run, f"moxi_{objective}"), claim
+        )
+        for objective, picks in COARSE_PICKS.items()
+        for measure, claim in (
+            (ACCURACIES[objective], lower if objective == "insertion" else higher),
+            (_build_patch_count(objective, picks), higher),
+        )
+    ]
+    title = "MoXI, Figs. 3 and 4: ViT-T/16 with 49 patches, with MoXI as the reference"
+    return PaperTable(title, lines)
+
+
 def build_deletion_check(n: int) -> PaperTable:
     """Describe the comparison of the screened deletion search with the paper's exact search.
 
@@ -300,6 +324,7 @@ TABLES = {
     "moxi_fig3_vit_tiny": build_fig3_table(VIT_TINY),
     "moxi_fig3_vit_base": build_fig3_table(VIT_BASE),
     "moxi_fig3_resnet18": build_fig3_table(RESNET18),
+    "moxi_shapley": build_shapley_table(n=20),
     "moxi_deletion_check": build_deletion_check(n=20),
     "moxi_curves": build_curves_table(n=20),
     "moxi_fig6": build_fig6_table(n=40),

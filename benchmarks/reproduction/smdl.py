@@ -1,10 +1,11 @@
-"""Tables 1 and 2 of SMDL (ICLR 2024, arXiv:2402.09164), with ResNet-18 on ImageNet.
+"""The tables and divisions of SMDL (ICLR 2024, arXiv:2402.09164), with ResNet-18 on ImageNet.
 
 Each baseline has a run of its own, whose players are the groups of that baseline's heatmap. The
 heatmap is computed once for the baseline's row and the groups, and every SMDL order is scored on
 the groups that it has ranked. The published figures are those for ResNet-101 on CUB-200-2011.
 """
 
+import math
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -35,6 +36,7 @@ CORRECT_IMAGES = ImageList(("model=resnet18",), is_correct)
 MISTAKES = ImageList(("model=resnet18",), is_mistake)
 SEARCH = "smdl_no_confidence"
 N_MISTAKES = 100
+N_DIVISIONS = 20
 N_RANKING_CHECK = 25
 RANKING_TOLERANCE = 0.02
 """A fast copy may change a mean AUC by less than this."""
@@ -179,8 +181,33 @@ def _define_ranking_check() -> PaperTable:
     return PaperTable(title, lines, is_check=True)
 
 
+def _define_divisions() -> PaperTable:
+    """Return the four divisions of the authors' README, whose single example is no claim."""
+
+    def define_source(players: str) -> Source:
+        """Return the rows of SMDL on one kind of players."""
+        choices = ("model.name=resnet18.a1_in1k", "methods=[smdl]", f"players={players}")
+        overrides = ("experiment=smdl_division", *choices)
+        return Source(
+            Run(f"smdl_division_{players}", overrides, CORRECT_IMAGES, N_DIVISIONS), "smdl"
+        )
+
+    labels = {"slico": "SLICO", "seeds": "SEEDS", "segment_anything": "Segment Anything"}
+    region_count = Measure(
+        "regions", "insertion", lambda row: row["n_players"], (1, math.inf), digits=1
+    )
+    lines = [
+        Line(label, measure, define_source(players), define_source("groups_cub"), part=players)
+        for measure in (*TABLE1_MEASURES, region_count)
+        for players, label in labels.items()
+    ]
+    title = "SMDL's divisions: ResNet-18, with the groups of Grad-CAM's prior map as the reference"
+    return PaperTable(title, lines)
+
+
 TABLES = {
     "smdl_table1": _define_table1(),
     "smdl_table2": _define_table2(),
+    "smdl_divisions": _define_divisions(),
     "smdl_fast_ranking": _define_ranking_check(),
 }

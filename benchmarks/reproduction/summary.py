@@ -146,8 +146,18 @@ def _format_cells(result: LineResult) -> dict[str, str]:
         "reference": f"{result.reference.mean:.{digits}f}" if result.reference else "",
         "difference": _format_interval(result.difference, f"+.{digits}f"),
         "paper": line.claim.published if line.claim else "",
+        "in interval": _format_level_check(result.value, line.claim),
         "verdict": result.verdict or "",
     }
+
+
+def _format_level_check(interval: Interval | None, claim: Claim | None) -> str:
+    """Say whether an interval holds the published level, if there are enough images to judge."""
+    if not interval or interval.n < get_min_sample_size(CONFIDENCE):
+        return ""
+    if not claim or claim.level is None:
+        return ""
+    return "yes" if interval.low <= claim.level <= interval.high else "no"
 
 
 def _format_interval(interval: Interval | None, style: str) -> str:

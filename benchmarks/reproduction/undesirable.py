@@ -10,6 +10,7 @@ from benchmarks.reproduction.definitions import (
     Prediction,
     Run,
     Source,
+    accept_any,
     claim_level,
 )
 from pipeline.studies.undesirable.measurements import compute_phi
@@ -30,6 +31,14 @@ RUN = Run(
     200,
     job="undesirable",
 )
+TORCHVISION_MODEL = ("model=timm", "model.name=resnet18.tv_in1k")
+TORCHVISION_RUN = Run(
+    "undesirable_torchvision",
+    (*RUN.overrides, *TORCHVISION_MODEL),
+    ImageList(TORCHVISION_MODEL, accept_any),
+    100,
+    job="undesirable",
+)
 PHI = Measure("phi, %", None, lambda row: row["phi"], (-math.inf, 100), digits=1)
 RANDOM_PHI = Measure(
     "phi of random masks of the same area, %",
@@ -41,21 +50,28 @@ RANDOM_PHI = Measure(
 AREA = Measure(
     "undesirable pixels, %", None, lambda row: 100 * row["undesirable"], (0, 100), digits=2
 )
-F_TC = Source(RUN, "f_tc")
-F_NTC = Source(RUN, "f_ntc")
+
+
+def build_table(run: Run, subject: str) -> PaperTable:
+    """Describe both of the paper's tables. `subject` names the run's weights and images."""
+    f_tc, f_ntc = Source(run, "f_tc"), Source(run, "f_ntc")
+    lines = [
+        Line("F-TC", PHI, f_tc, claim=claim_level(44.898)),
+        Line("F-NTC", PHI, f_ntc, claim=claim_level(44.688)),
+        Line("F-TC", AREA, f_tc, claim=claim_level(3.60)),
+        Line("F-NTC", AREA, f_ntc, claim=claim_level(3.98)),
+        Line("F-TC", RANDOM_PHI, f_tc),
+        Line("F-NTC", RANDOM_PHI, f_ntc),
+        Line("F-NTC against F-TC", PHI, f_ntc, f_tc),
+    ]
+    return PaperTable(f"F-TC and F-NTC, Tables 1 and 2: {subject}", lines)
+
 
 TABLES = {
-    "undesirable_tables": PaperTable(
-        "F-TC and F-NTC, Tables 1 and 2: ResNet-18, images with a top probability of at most "
-        f"{MAX_PROBABILITY}",
-        [
-            Line("F-TC", PHI, F_TC, claim=claim_level(44.898)),
-            Line("F-NTC", PHI, F_NTC, claim=claim_level(44.688)),
-            Line("F-TC", AREA, F_TC, claim=claim_level(3.60)),
-            Line("F-NTC", AREA, F_NTC, claim=claim_level(3.98)),
-            Line("F-TC", RANDOM_PHI, F_TC),
-            Line("F-NTC", RANDOM_PHI, F_NTC),
-            Line("F-NTC against F-TC", PHI, F_NTC, F_TC),
-        ],
+    "undesirable_tables": build_table(
+        RUN, f"ResNet-18, images with a top probability of at most {MAX_PROBABILITY}"
+    ),
+    "undesirable_torchvision": build_table(
+        TORCHVISION_RUN, "torchvision's ResNet-18, random images"
     ),
 }

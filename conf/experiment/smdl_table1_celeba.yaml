@@ -10,7 +10,7 @@ dataset:
   shards: data/celeba/celeba-test-*.tar
 model:
   name: resnet101
-  weights: data/celeba/recogniser.safetensors  # Supply your own face recognition model. The paper's model is not released.
+  weights: data/celeba/recogniser.safetensors  # Supply your own face recognition model. The authors' README links theirs as a Keras file.
   kwargs: {num_classes: 10177}
   preprocessing:
     input_size: [3, 112, 112]

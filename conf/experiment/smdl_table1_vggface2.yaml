@@ -10,7 +10,7 @@ dataset:
   shards: data/vggface2/vggface2-test-*.tar
 model:
   name: resnet101
-  weights: data/vggface2/recogniser.safetensors  # Supply your own face recognition model. The paper's model is not released.
+  weights: data/vggface2/recogniser.safetensors  # Supply your own face recognition model. The authors' README links theirs as a Keras file.
   kwargs: {num_classes: 8631}
   preprocessing:
     input_size: [3, 112, 112]

@@ -1,3 +1,2 @@
-# Segment Anything's masks, made disjoint (extra: segment-anything).
+# Segment Anything's masks, made disjoint.
 _target_: pipeline.inference.players.segment_anything.SegmentAnything
-checkpoint: ???

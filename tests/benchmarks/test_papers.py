@@ -23,6 +23,7 @@ from benchmarks.reproduction.definitions import (
 from benchmarks.reproduction.images import choose_images, shuffle_samples
 from benchmarks.reproduction.running import Measurement
 from benchmarks.reproduction.summary import Interval, decide_verdict, format_results, summarize_line
+from pipeline.core.components import build_component
 from pipeline.errors import UsageError
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -77,6 +78,14 @@ def test_a_line_pairs_the_images_before_the_first_gap(tmp_path):
         "| Grad-CAM | patches | 3 (1 left out) | 4.00 [1.52, 6.48] | 2.00 | +2.00 [+2.00, +2.00] "
         "| +1.5 | inconclusive |"
     )
+
+
+@pytest.mark.parametrize(("level", "answer"), [(41, "yes"), (45, "no")])
+def test_a_line_says_whether_its_interval_holds_the_published_level(tmp_path, level, answer):
+    store_rows(tmp_path, "gradcam", dict(zip("abcdef", range(38, 44), strict=True)))
+    line = Line("Grad-CAM", FLIP, LINE.source, claim=claim_level(level))
+    result = summarize_line(build_measurement(tmp_path, "abcdef", line), line)
+    assert f"| {level} | {answer} | reproduced |" in format_results("Toy", [result])
 
 
 def test_a_line_without_rows_is_not_measured(tmp_path):
@@ -152,7 +161,7 @@ def test_one_part_of_a_table_needs_only_its_own_run():
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", smdl.TABLES)
+@pytest.mark.parametrize("name", ["smdl_table1", "smdl_table2", "smdl_fast_ranking"])
 def test_smdl_is_compared_with_the_baseline_that_formed_its_groups(name):
     evaluate = import_module("jobs.evaluate").main
     lines = smdl.TABLES[name].lines
@@ -175,3 +184,18 @@ def test_smdl_is_compared_with_the_baseline_that_formed_its_groups(name):
         assert run_settings["masking"]["_target_"].endswith(
             "Zero" if "mean colour" in line.label else "Black"
         )
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "name", ["libragrad_table2", "moxi_shapley", "smdl_divisions", "undesirable_torchvision"]
+)
+def test_a_run_computes_exactly_the_methods_that_its_table_reads(name):
+    sources = [source for line in papers.TABLES[name].lines for source in line.sources]
+    for run in {source.run for source in sources}:
+        settings = import_module(f"jobs.{run.job}").main.settings(run.overrides)
+        assert set(settings["methods"]) == {
+            source.method for source in sources if source.run == run
+        }
+        for node in settings["methods"].values():
+            build_component(node, allowed=settings["plugins"])

@@ -206,4 +206,5 @@ def assert_heatmaps_match(reference, method, module) -> None:
     for actual_HW, image_CHW, target in zip(actual_BHW, x_BCHW, targets, strict=True):
         expected_L = reference(module, image_CHW[None], target)
         actual_L = actual_HW[::4, ::4].flatten()
-        torch.testing.assert_close(actual_L, expected_L / expected_L.max(), atol=1e-4, rtol=1e-3)
+        expected_L = expected_L / expected_L.abs().max()
+        torch.testing.assert_close(actual_L, expected_L, atol=1e-4, rtol=1e-3)

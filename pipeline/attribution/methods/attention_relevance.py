@@ -6,9 +6,10 @@ from typing import ClassVar
 import torch
 from torch import Tensor
 
+from ...core.components.limits import setting
 from ...models import Model
 from .heatmaps import HeatMap
-from .image_copies import select_target_outputs
+from .image_copies import TargetOutput, select_target_outputs
 from .vit_attention import (
     build_attention_collector,
     relevance_to_heatmaps,
@@ -18,7 +19,7 @@ from .vit_attention import (
 
 
 @dataclass(frozen=True, kw_only=True)
-class AttentionRelevance(HeatMap):
+class AttentionRelevance(HeatMap, place="chefer"):
     """Propagates gradient-weighted attention through all layers of a Vision Transformer.
 
     This is the method of Chefer et al. (ICCV 2021), equations 5 and 6. It starts with R = I and
@@ -26,10 +27,13 @@ class AttentionRelevance(HeatMap):
     where A is the attention and z_t is the target's logit. As in `Rollout`, the importance of a
     patch is its entry in the class token's row of R.
 
-    The method has no settings. It needs a plain Vision Transformer.
+    The method needs a plain Vision Transformer.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.attention_relevance.AttentionRelevance"
+
+    # The differentiated output: logit | probability
+    read: TargetOutput = setting("logit", later=True)
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
@@ -40,7 +44,7 @@ class AttentionRelevance(HeatMap):
             x_BCHW = images_BCHW.detach().requires_grad_(True)
             collect = build_attention_collector(layers_BhLL)
             logits_BK, pool_BL = run_with_attention(model, x_BCHW, collect)
-            select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
+            select_target_outputs(model, logits_BK, targets, self.read).sum().backward()
         return relevance_to_heatmaps(model, propagate_relevance(layers_BhLL), pool_BL)
 
 

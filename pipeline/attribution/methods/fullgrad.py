@@ -46,7 +46,7 @@ class FullGrad(HeatMap):
             if contribution_BDhw.ndim == 3:
                 raise UsageError(
                     "fullgrad: The method reads the feature maps of a convolutional network, but "
-                    f"{model.name} computes tokens. Choose libragrad or chefer."
+                    f"{model.name} computes tokens. Choose libra_fullgrad_plus or chefer."
                 )
             # The classifier's contribution (B, K) has no spatial positions, so it is skipped.
             if contribution_BDhw.ndim == 4:

@@ -5,10 +5,12 @@ from typing import Any, ClassVar
 
 from torch import Tensor, nn
 
+from ...core.components.limits import at_least, setting
 from ...inference.engine import ForwardCounter, ProgramWrapper, Request, map_requests
 from ...inference.masking import Masking
 from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
+from ...models.gradients.relevance import use_gamma_rule
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .input_x_gradient import InputXGradient
 
@@ -25,6 +27,10 @@ class LibraGrad(HeatMap, place="libragrad"):
 
     method: HeatMap = field(default_factory=InputXGradient)  # Any method that uses gradients.
     rule: BalanceRule = "libragrad"  # The rules of the backward pass: libragrad | attnlrp
+    # The gamma of LRP's gamma rule in convolutions, such as the patch embedding. 0 turns it off.
+    conv_gamma: float = setting(0.0, at_least(0), later=True)
+    # The gamma in the linear layers outside the attention. 0 turns the rule off.
+    linear_gamma: float = setting(0.0, at_least(0), later=True)
 
     version: ClassVar[int] = 2
 
@@ -49,7 +55,8 @@ class LibraGrad(HeatMap, place="libragrad"):
 
     def _balance_request(self, request: Request) -> Request:
         """Return the same request with a program that uses balanced gradients."""
-        return Request(_BalancedProgram(request.program, self.rule), request.rows)
+        program = _BalancedProgram(request.program, self.rule, self.conv_gamma, self.linear_gamma)
+        return Request(program, request.rows)
 
 
 @dataclass(frozen=True)
@@ -57,9 +64,14 @@ class _BalancedProgram(ProgramWrapper):
     """Runs another engine program while the model's gradients follow `rule`."""
 
     rule: BalanceRule
+    conv_gamma: float
+    linear_gamma: float
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
         """Launch the wrapped program with the modified backward pass."""
         networks = nn.ModuleList([model.module, model.unmerged_module])  # It may run either.
-        with balance_gradients(networks, self.rule):
+        with (
+            balance_gradients(networks, self.rule),
+            use_gamma_rule(networks, self.conv_gamma, self.linear_gamma),
+        ):
             return self.program.launch(model, pieces, count_forwards)

@@ -10,11 +10,12 @@ import torch
 from torch import Tensor, nn
 from torch.nn.functional import cosine_similarity
 
+from ...core.components.limits import setting
 from ...errors import UsageError
 from ...models import Model
 from .gradients import require_gradient
 from .heatmaps import HeatMap
-from .image_copies import select_target_outputs
+from .image_copies import TargetOutput, select_target_outputs
 from .vit_attention import (
     build_attention_collector,
     relevance_to_heatmaps,
@@ -30,7 +31,7 @@ PRE_NORM_MLP_ENTRY_NAMES = ("norm2", "ln_2", "layernorm_after", "layer_norm2")
 
 
 @dataclass(frozen=True, kw_only=True)
-class TokenTM(HeatMap):
+class TokenTM(HeatMap, place="tokentm"):
     """Propagates attention through all layers, weighted by how each layer transforms the tokens.
 
     TokenTM (Wu et al., CVPR 2024, arXiv:2403.14552) starts with C = diag |e| of the embedded tokens
@@ -44,10 +45,13 @@ class TokenTM(HeatMap):
     As in `Rollout`, the importance of a patch is its entry in the class token's row of C. The paper
     has no code, so this class follows the interpretation of LibraGrad's authors.
 
-    The method has no settings. It needs a plain Vision Transformer.
+    The method needs a plain Vision Transformer.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.tokentm.TokenTM"
+
+    # The differentiated output: logit | probability
+    read: TargetOutput = setting("logit", later=True)
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
@@ -60,7 +64,7 @@ class TokenTM(HeatMap):
                 collect = build_attention_collector(layers_BhLL)
                 logits_BK, pool_BL = run_with_attention(model, x_BCHW, collect)
             require_gradient(logits_BK)
-            select_target_outputs(model, logits_BK, targets, "logit").sum().backward()
+            select_target_outputs(model, logits_BK, targets, self.read).sum().backward()
         return relevance_to_heatmaps(model, compute_contributions(layers_BhLL, tokens_BLD), pool_BL)
 
 

@@ -3,16 +3,17 @@
 In tensor names, the suffix `BhLL` stands for (batch, heads, queries, keys).
 """
 
-from collections.abc import Callable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn.functional import interpolate
 
 from ...errors import UsageError
 from ...models import Model
+from ...models.layers import enter_all
 from ...models.questions import get_network_class_name
 
 
@@ -81,6 +82,28 @@ def restart_graph(x_BLD: Tensor) -> Tensor:
     return x_BLD.detach().requires_grad_(True)
 
 
+@contextmanager
+def record_block_inputs(model: Model) -> Iterator[list[Tensor]]:
+    """Record the tokens (B, L, D) that enter each block, and let them retain their gradients.
+
+    The autograd graph starts at the first block.
+    """
+    assert model.transformer is not None
+    blocks = model.transformer.network.blocks
+    inputs_BLD: list[Tensor] = []
+
+    def record(block: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
+        """Store the block's tokens, and pass the stored tensor on to the block."""
+        x_BLD = restart_graph(inputs[0]) if block is blocks[0] else inputs[0]
+        if x_BLD.requires_grad:
+            x_BLD.retain_grad()
+        inputs_BLD.append(x_BLD)
+        return (x_BLD, *inputs[1:])
+
+    with enter_all(block.register_forward_pre_hook(record) for block in blocks):
+        yield inputs_BLD
+
+
 def relevance_to_heatmaps(
     model: Model, relevance_BLL: Tensor, pool_BL: Tensor | None = None
 ) -> Tensor:
@@ -104,13 +127,12 @@ def relevance_to_heatmaps(
 def tokens_to_heatmaps(model: Model, heat_BL: Tensor) -> Tensor:
     """Spread the importance of each patch token over the pixels of its patch.
 
-    Class and register tokens are dropped. The importance must not be negative, and each heatmap (H,
-    W) is scaled to the maximum 1.
+    Class and register tokens are dropped. Each heatmap (H, W) is scaled to the largest magnitude 1.
     """
     transformer = model.transformer
     assert transformer is not None
     heat_BL = heat_BL[:, transformer.n_prefix_tokens :]
-    heat_BL = heat_BL / heat_BL.amax(1, keepdim=True).clamp_min(1e-30)
+    heat_BL = heat_BL / heat_BL.abs().amax(1, keepdim=True).clamp_min(1e-30)
     maps_B1hw = heat_BL.unflatten(1, transformer.grid_hw)[:, None]
     # Bilinear interpolation would blend neighbouring patches into the mean of a patch.
     return interpolate(maps_B1hw, model.input_hw, mode="nearest")[:, 0]

@@ -1,14 +1,15 @@
 """Record bias x gradient for every constant that a network adds, as FullGrad needs."""
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
+from ..layers import enter_all
 from .function_overrides import FunctionOverrides, TensorFunction
 from .local_linearity import LINEARISING_OVERRIDES
 
@@ -35,6 +36,31 @@ def record_bias_contributions(on_contribution: ContributionCallback) -> Iterator
     }
     with FunctionOverrides(LINEARISING_OVERRIDES | recorders):
         yield
+
+
+def expose_attention_biases(vit: nn.Module) -> AbstractContextManager[None]:
+    """Return a context in which the biases of `nn.MultiheadAttention` can be recorded too.
+
+    That layer adds them inside a single function, where no override sees them.
+    """
+    return enter_all(
+        layer.register_forward_hook(_attend_step_by_step, with_kwargs=True)
+        for layer in vit.modules()
+        if isinstance(layer, nn.MultiheadAttention) and layer.batch_first
+    )
+
+
+def _attend_step_by_step(
+    layer: Any, args: tuple[Any, ...], kwargs: dict[str, Any], result: tuple[Tensor, Any]
+) -> tuple[Tensor, Any]:
+    """Compute a layer's output again from its attention weights and its two linear projections."""
+    _, weights_BhLL = layer.forward(
+        *args, **kwargs | {"need_weights": True, "average_attn_weights": False}
+    )
+    rows = slice(-layer.embed_dim, None)
+    values_BLD = F.linear(args[2], layer.in_proj_weight[rows], layer.in_proj_bias[rows])
+    values_BhLd = values_BLD.unflatten(2, (layer.num_heads, -1)).transpose(1, 2)
+    return layer.out_proj((weights_BhLL @ values_BhLd).transpose(1, 2).flatten(2)), result[1]
 
 
 def _add_bias_hook(

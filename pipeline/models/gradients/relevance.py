@@ -15,17 +15,21 @@ norm are treated as constants, as in `pipeline.models.gradients.balanced_gradien
 product, each factor receives half of the relevance.
 """
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
-from .function_overrides import FunctionOverrides, TensorFunction
+from .function_overrides import FunctionOverrides, Override, TensorFunction
 from .local_linearity import LINEARISING_OVERRIDES
+
+ATTENTION_PARAMETER_PATTERN = re.compile(r"(attn|attention)\.")
+"""Matches the names of the parameters in an attention layer, such as `blocks.0.attn.qkv.weight`."""
 
 
 @contextmanager
@@ -43,26 +47,56 @@ def propagate_relevance(gamma: float, epsilon: float) -> Iterator[None]:
         yield
 
 
-def _apply_gamma_rule(conv: TensorFunction, gamma: float, epsilon: float) -> TensorFunction:
-    """Override a convolution so that its backward pass follows the gamma rule."""
+@contextmanager
+def use_gamma_rule(
+    module: nn.Module, conv_gamma: float, linear_gamma: float, epsilon: float = 1e-6
+) -> Iterator[None]:
+    """Give the gamma rule to a transformer's convolutions and linear layers inside the block.
+
+    The projections of the attention keep their gradients, as in the example of AttnLRP's authors
+    for torchvision's Vision Transformer. So do the layers whose gamma is 0.
+    """
+    weights_outside_attention = {
+        weight
+        for name, weight in module.named_parameters()
+        if not ATTENTION_PARAMETER_PATTERN.search(name)
+    }
+    linear_with_gamma = _apply_gamma_rule(F.linear, linear_gamma, epsilon)
+
+    def apply_linear(x: Tensor, weight: Tensor, bias: Tensor | None = None) -> Tensor:
+        """Apply a linear layer, with the gamma rule if it is outside the attention."""
+        linear = linear_with_gamma if weight in weights_outside_attention else F.linear
+        return linear(x, weight, bias)
+
+    rules: dict[Any, Override] = {}
+    if conv_gamma:
+        rules[F.conv2d] = partial(_apply_gamma_rule, gamma=conv_gamma, epsilon=epsilon)
+    if linear_gamma:
+        rules[F.linear] = lambda _: apply_linear
+    with FunctionOverrides(rules):
+        yield
+
+
+def _apply_gamma_rule(layer: TensorFunction, gamma: float, epsilon: float) -> TensorFunction:
+    """Override `F.conv2d` or `F.linear` so that its backward pass follows the gamma rule."""
 
     def call(
         x: Tensor, weight: Tensor, bias: Tensor | None = None, *args: Any, **kwargs: Any
     ) -> Tensor:
-        """Convolve, with the gradient of the reweighted contributions."""
+        """Apply the layer, with the gradient of the reweighted contributions."""
 
-        def convolve(x: Tensor, weight: Tensor) -> Tensor:
-            """Convolve without the bias."""
-            return conv(x, weight, None, *args, **kwargs)
+        def weigh(x: Tensor, weight: Tensor) -> Tensor:
+            """Apply the layer without the bias."""
+            return layer(x, weight, None, *args, **kwargs)
 
-        z = conv(x.detach(), weight, bias, *args, **kwargs)
+        z = layer(x.detach(), weight, bias, *args, **kwargs)
         is_positive = z > 0
-        total = convolve(x, weight)
-        positive = convolve(x.relu(), weight.relu()) - convolve((-x).relu(), -(-weight).relu())
+        total = weigh(x, weight)
+        positive = weigh(x.relu(), weight.relu()) - weigh((-x).relu(), -(-weight).relu())
         reweighted = total + gamma * torch.where(is_positive, positive, total - positive)
         denominator = reweighted.detach()
         if bias is not None:
-            bias = bias[:, None, None]
+            bias = bias if layer is F.linear else bias[:, None, None]
             same_sign_bias = torch.where(is_positive, bias.relu(), -(-bias).relu())
             denominator = denominator + bias + gamma * same_sign_bias
         return _attach_gradient(z, reweighted * (z / _stabilise(denominator, epsilon)))

@@ -8,6 +8,7 @@ from pipeline.attribution.methods.attention_relevance import AttentionRelevance,
 from pipeline.errors import UsageError
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.models.timm import TimmModel
+from tests.support import plain_transformers
 from tests.support.games import sharpen_attention
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -116,3 +117,12 @@ def test_models_without_attention_over_all_tokens_are_refused():
         UsageError, match=r"chefer: .* not a supported plain Vision Transformer.*gradcam"
     ):
         AttentionRelevance().heatmaps(model, make_images(model), [0, 0])
+
+
+def test_probability_gives_the_heatmap_of_a_logit_with_the_same_gradient():
+    vit = plain_transformers.build_family("timm ViT").module
+    arguments = (plain_transformers.wrap_as_model(vit), plain_transformers.make_images(1), [2])
+    heat_1HW = AttentionRelevance(read="probability").heatmaps(*arguments)
+    probability_K = vit(arguments[1]).softmax(1)[0]
+    vit.head.weight[2] = probability_K[2] * (vit.head.weight[2] - probability_K @ vit.head.weight)
+    torch.testing.assert_close(heat_1HW, AttentionRelevance().heatmaps(*arguments))

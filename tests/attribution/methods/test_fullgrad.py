@@ -75,7 +75,7 @@ def test_transformer_is_refused_and_cnn_is_explained(tiny_model):
     vit_kwargs = {"img_size": 32, "patch_size": 8, "embed_dim": 32, "depth": 1, "num_heads": 2}
     from timm.models.vision_transformer import VisionTransformer
 
-    with pytest.raises(UsageError, match="Choose libragrad or chefer"):
+    with pytest.raises(UsageError, match="Choose libra_fullgrad_plus or chefer"):
         explain(
             VisionTransformer(num_classes=3, **vit_kwargs),
             torch.randn(1, 3, 32, 32),

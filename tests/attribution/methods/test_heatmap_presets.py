@@ -26,7 +26,7 @@ REDUCED_FORWARDS = {
     "vargrad": 4,
 }
 REDUCED_FORWARDS |= {"integrated_gradients": 4, "scorecam": 20}
-ATTENTION_METHODS = ("rollout", "chefer", "legrad", "grad_eclip", "tokentm")
+ATTENTION_METHODS = ("rollout", "chefer", "legrad", "grad_eclip", "tokentm", "libra_fullgrad_plus")
 CONTROLS = ("center_gaussian",)
 NAMES = (
     *("saliency", "input_x_gradient", "smoothgrad", "squaregrad", "vargrad"),

@@ -1,5 +1,8 @@
 """Test that balanced gradients of a transformer attribute exactly the target's logit."""
 
+import json
+from dataclasses import replace
+
 import pytest
 import timm
 import torch
@@ -7,10 +10,13 @@ import torchvision
 from torch import nn
 
 from pipeline.api import explain
+from pipeline.api.presets import build_preset
 from pipeline.attribution.methods.libragrad import LibraGrad
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.models.gradients.balanced_gradients import balance_gradients
-from tests.support import small_transformers, tiny_language_models
+from tests.support import lxt_reference, small_transformers, tiny_language_models
+from tests.support.games import compute_heatmaps_in_engine
+from tests.support.plain_transformers import wrap_as_model
 
 ADDITIVE_PARAMETERS = (
     "bias",
@@ -121,3 +127,16 @@ def test_libragrad_changes_order_of_wrapped_method():
         for method in (Saliency(), LibraGrad(method=Saliency()))  # type: ignore[arg-type]
     )
     assert plain.order != balanced.order
+
+
+@pytest.mark.parametrize("name", lxt_reference.CASES)
+def test_relevance_matches_the_package_of_attnlrps_authors(name):
+    case = lxt_reference.CASES[name]
+    preset = build_preset("methods", "attnlrp_gamma" if case.has_gamma else "attnlrp")
+    model = wrap_as_model(lxt_reference.build_network(case.family))
+    (heat_HW,), _ = compute_heatmaps_in_engine(
+        model, replace(preset, rule=case.rule), [lxt_reference.IMAGE_CHW], [lxt_reference.TARGET]
+    )
+    expected_P = torch.tensor(json.loads(lxt_reference.RELEVANCE_PATH.read_text())[name])
+    tolerance = 1e-4 * float(expected_P.abs().max())
+    torch.testing.assert_close(heat_HW.flatten(), expected_P, rtol=0, atol=tolerance)

@@ -1,5 +1,7 @@
 """Test TokenTM against a direct implementation of its formula."""
 
+from functools import partial
+
 import pytest
 import torch
 
@@ -24,7 +26,7 @@ def test_tokens_that_keep_their_direction_get_more_weight():
     torch.testing.assert_close(compute_transformation_weights(before, after)[0], expected)
 
 
-def compute_reference_heatmap(vit, x_1CHW: torch.Tensor, target: int) -> torch.Tensor:
+def compute_reference_heatmap(vit, x_1CHW: torch.Tensor, target: int, read: str) -> torch.Tensor:
     """Compute the class token's row of the contribution matrix of a timm ViT."""
     x = vit.norm_pre(vit._pos_embed(vit.patch_embed(x_1CHW)))
     tokens, weights = [x], []
@@ -38,7 +40,9 @@ def compute_reference_heatmap(vit, x_1CHW: torch.Tensor, target: int) -> torch.T
         tokens.append(x)
         x = x + block.ls2(block.mlp(block.norm2(x)))
         tokens.append(x)
-    gradients = torch.autograd.grad(vit.forward_head(vit.norm(x))[0, target], weights)
+    logits_K = vit.forward_head(vit.norm(x))[0]
+    outputs_K = logits_K if read == "logit" else logits_K.softmax(0)
+    gradients = torch.autograd.grad(outputs_K[target], weights)
     lengths = [state[0].detach().double().norm(dim=1) for state in tokens]
     units = [
         state[0].detach().double() / n[:, None] for state, n in zip(tokens, lengths, strict=True)
@@ -62,8 +66,10 @@ def compute_reference_heatmap(vit, x_1CHW: torch.Tensor, target: int) -> torch.T
     return contribution[0, 1:].float()
 
 
-def test_heatmap_matches_reference():
-    assert_heatmaps_match(compute_reference_heatmap, TokenTM(), build_family("timm ViT").module)
+@pytest.mark.parametrize("read", ["logit", "probability"])
+def test_heatmap_matches_reference(read):
+    reference = partial(compute_reference_heatmap, read=read)
+    assert_heatmaps_match(reference, TokenTM(read=read), build_family("timm ViT").module)
 
 
 def test_unsupported_block_structure_is_refused():

@@ -85,7 +85,9 @@ def test_apples_gpu_needs_no_float64(arguments):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("method", ["moxi_fast", "moxi_screened_vit", "chefer"])
+@pytest.mark.parametrize(
+    "method", ["moxi_fast", "moxi_screened_vit", "chefer", "libra_fullgrad_plus", "attnlrp_gamma"]
+)
 def test_a_named_transformer_runs_on_apples_gpu(method):
     assert_same_as_on_cpu("mps", SMALL_VIT.load, method=method, masking="token_drop", grid=2)
 

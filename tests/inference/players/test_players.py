@@ -481,7 +481,8 @@ def test_segment_anything_masks_become_players(sam, tmp_path):
     assert check_and_count_players(players(build_blank_view(PREPROCESSING))) == 49
     for _ in range(2):
         assert players(build_view())[0].bincount().tolist() == [50, 46]  # The smaller mask wins.
-    assert sam == [{"stability_score_thresh": 0.8}]  # The generator is loaded only once.
+    # The generator is loaded only once.
+    assert sam == [{"points_per_side": 32, "stability_score_thresh": 0.8}]
     assert get_component_name(players) == "sam_vit_h"
 
 

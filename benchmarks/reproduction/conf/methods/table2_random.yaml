@@ -1,0 +1,5 @@
+# The control of LibraGrad's Table 2.
+random:
+  _target_: benchmarks.reproduction.libragrad_protocol.DeletionOnly
+  method:
+    _target_: pipeline.attribution.methods.random.Random
