@@ -61,7 +61,7 @@ def read_sign_images(store: FeatureStore, sources: Path) -> Images:
 
 
 def simulate_split(images: Images, used_share: float, seed: int) -> dict[str, float]:
-    """Return whether half of one audit's images are clean, and which intervals hold the truth."""
+    """Return whether half of one audit's images are clean, and how near each estimate comes."""
     features_ND, label_N, subject_N = images
     rng = np.random.default_rng(seed)
     is_used_N = (rng.random(subject_N.max() + 1) < used_share)[subject_N]
@@ -90,7 +90,8 @@ def simulate_split(images: Images, used_share: float, seed: int) -> dict[str, fl
     covers = {name: bool(x.low <= truth <= x.high) for name, x in intervals.items() if x}
     corrected = intervals["corrected"]
     width = {"width": corrected.high - corrected.low} if corrected else {}
-    return {"is_half_clean": leaks.share <= 0.5} | covers | width
+    errors = {f"{name}_error": abs(x.value - truth) for name, x in intervals.items() if x}
+    return {"is_half_clean": leaks.share <= 0.5} | covers | errors | width
 
 
 def summarise(outcomes: Sequence[Mapping[str, float]]) -> Iterator[str]:
@@ -99,7 +100,8 @@ def summarise(outcomes: Sequence[Mapping[str, float]]) -> Iterator[str]:
     yield f"{sum('corrected' in outcome for outcome in half_clean)} of {len(half_clean)}"
     for name in ("corrected", "clean", "all"):
         given = [outcome[name] for outcome in outcomes if name in outcome]
-        yield f"{sum(given)} of {len(given)}"
+        errors = [outcome[f"{name}_error"] for outcome in outcomes if name in outcome]
+        yield f"{sum(given)} of {len(given)}, mean error {100 * np.mean(errors):.1f}"
     yield f"{100 * np.median([outcome['width'] for outcome in outcomes if 'width' in outcome]):.0f}"
 
 

@@ -15,7 +15,7 @@ import numpy as np
 from pixel_quorum.analysis.statistics.units import Units, number_values
 from pixel_quorum.audits.verdict.accuracy import LabelledImages
 from pixel_quorum.audits.verdict.failure_groups import find_failure_groups
-from pixel_quorum.audits.verdict.giveaways import find_giveaways
+from pixel_quorum.audits.verdict.giveaways import measure_properties
 from pixel_quorum.audits.verdict.group_kinds import split_by_column
 
 from pixel_quorum import load_findings
@@ -58,12 +58,8 @@ def shuffle_labels(images: LabelledImages) -> int:
     shuffles = (
         np.random.default_rng(seed).permutation(images.label_n) for seed in range(N_SHUFFLES)
     )
-    return sum(
-        bool(
-            find_giveaways(replace(images, outcomes=replace(images.outcomes, label_n=label_n)), str)
-        )
-        for label_n in shuffles
-    )
+    runs = (replace(images, outcomes=replace(images.outcomes, label_n=x)) for x in shuffles)
+    return sum(any(entry.is_confirmed for entry in measure_properties(run, str)) for run in runs)
 
 
 def main() -> None:

@@ -54,6 +54,7 @@ class StoredFindings:
         findings: The shortcuts, ranked by the accuracy that they cost in the stress test, and then
             by the real mistakes that they cause.
         cues: Those findings that are cues.
+        trials: The screening or the trial of every suspected cue.
         swaps: The tests of the edge and of plugins' kinds, whether they are findings or not.
         concepts: The context and the concepts of each class, whether they are findings or not.
         coverage: Sentences on what was looked for, and on what could have been missed.
@@ -68,6 +69,7 @@ class StoredFindings:
     findings: Sequence[AnyFinding] = ()
     concepts: Sequence[Concept] = field(default=(), repr=False)
     cues: Sequence[Finding] = field(default=(), repr=False)
+    trials: pa.Table = field(default_factory=EVIDENCE.schema.empty_table, repr=False)
     swaps: Sequence[Swap] = field(default=(), repr=False)
     coverage: Sequence[str] = ()
     manifest: Manifest = field(default_factory=create_manifest, repr=False)
@@ -263,6 +265,7 @@ def load_findings(
         findings=findings,
         concepts=concepts,
         cues=sorted(cues, key=attrgetter("cost"), reverse=True),
+        trials=trials,
         swaps=swaps,
         coverage=[*coverage, *describe_untested_contexts(untested_contexts, reader.format_class)],
         manifest=manifest,

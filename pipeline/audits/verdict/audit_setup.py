@@ -34,6 +34,7 @@ class AuditSetup:
         looks: The clusters of similar images.
         has_last_layer: Whether the model ends in a linear layer, which a repair could refit.
         backbone_forecast: What a probe on the embeddings of the looks achieves, if that is known.
+        skips_label_check: Whether the class order and the preprocessing were not checked.
         has_no_subjects: Whether the user has said that the images show no subjects.
         requirements: The setting `require`.
         requested_images: The file that lists the images which they must cover, if there are any.
@@ -56,6 +57,7 @@ class AuditSetup:
     looks: Looks = field(default_factory=Looks)
     has_last_layer: bool = True
     backbone_forecast: Forecast | None = None
+    skips_label_check: bool = False
     has_no_subjects: bool = False
     requirements: Mapping[str, Any] = field(default_factory=dict)
     requested_images: str = ""

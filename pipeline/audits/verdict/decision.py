@@ -95,6 +95,11 @@ class Assessment:
             return f"{found}. It meets your requirements."
         return f"{found}. Ship it only if this accuracy is enough for your use."
 
+    def state_limits(self) -> str:
+        """Say what the passed checks could have missed, or return an empty string."""
+        effects = [result.could_miss for result in self.results.values() if result.could_miss]
+        return f"The passed checks could have missed {'; '.join(effects)}." if effects else ""
+
     def _explain_indecision(self) -> str:
         """Return a sentence on what prevents a decision, or an empty string."""
         if not self.is_final:
@@ -138,7 +143,10 @@ def _run_check(check: Check, verdict: Measurements) -> CheckResult:
                 f"{problem.severity!r}. Use one of {', '.join(get_args(Severity))}."
             )
     problems = [replace(x, check=check.name, question=check.question) for x in result.problems]
-    return replace(result, name=check.name, title=check.title, problems=problems)
+    could_miss = result.could_miss if result.status == "passed" else ""
+    return replace(
+        result, name=check.name, title=check.title, problems=problems, could_miss=could_miss
+    )
 
 
 def _describe_requirement(result: RequirementResult) -> Problem:

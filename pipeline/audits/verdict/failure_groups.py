@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import numpy as np
 from scipy.special import ndtr, ndtri
-from scipy.stats import hypergeom
+from scipy.stats import binom, hypergeom
 
 from ...analysis.statistics.paired import apply_holm_correction
 from ...analysis.statistics.units import ImageName
@@ -34,6 +34,9 @@ MAX_EXACT_VARIANCE = 400
 
 MAX_SHORTLISTED = 300
 MAX_CHOSEN = 12
+MAX_PLANNED_SIZE = 1000
+MIN_GROUP_MISTAKES = 6
+"""A group with fewer mistakes can hardly be confirmed."""
 
 MIN_SHARED_MISTAKES = 2 / 3
 """Two groups are merged if each has this share of its mistakes in the other."""
@@ -206,6 +209,19 @@ def find_failure_groups(
     kept = _drop_redundant([entry for entry in confirmed if id(entry) in clear], whole_test)
     merged = _merge_groups([clear[id(entry)] for entry in kept], list(clear.values()))
     return sorted(merged, key=lambda group: -len(group.mistakes))
+
+
+def count_detectable_mistakes(error_rate: float) -> float:
+    """Estimate the mistakes that it takes to confirm a group with half of the usual accuracy.
+
+    Half of the group must pass the corrected test. The result is infinite for a model that is
+    hardly ever right.
+    """
+    size_S = np.arange(1, MAX_PLANNED_SIZE)
+    n_wrong_S = np.floor(size_S * (1 + error_rate) / 2)
+    p_value_S = 2 * MAX_CHOSEN * binom.sf(n_wrong_S - 1, size_S, error_rate)
+    n_wrong = n_wrong_S[p_value_S <= FAMILYWISE_ALPHA].min(initial=np.inf)
+    return max(MIN_GROUP_MISTAKES, 2 * float(n_wrong))
 
 
 def _merge_groups(

@@ -19,9 +19,9 @@ from ...analysis.statistics.class_metrics import estimate_balanced_accuracy
 from ...analysis.statistics.intervals import Interval, estimate_mean
 from ...analysis.statistics.units import ImageName
 from ...data.parsing.ordered_columns import parse_ordered_column
-from ..findings.first_pass.duplicates import THUMBNAIL_SIDE
 from ..findings.rows import FAMILYWISE_ALPHA
 from .accuracy import LabelledImages
+from .corners import CENTRAL_CELLS, CORNER_CELLS, describe_cells, has_plain_backdrop
 from .group_kinds import format_cell, read_metadata_columns
 
 N_FOLDS = 5
@@ -39,15 +39,12 @@ the age may well say something about the label, while the corners should say not
 MIN_CLASS_CONTRAST = 0.8
 """Among many classes, it is enough that one has this precision and this recall."""
 MIN_STATED_CONTRAST = 0.5
-CORNER_CELLS = (0, THUMBNAIL_SIDE - 1)
-CENTRAL_CELLS = (THUMBNAIL_SIDE // 2 - 3, THUMBNAIL_SIDE // 2 + 2)
-"""The rows and columns of four cells of a thumbnail."""
 _SERIAL_COLUMN = re.compile(r"(.*[ _.])?(id|index|row|path|file|filename)|unnamed.*", re.IGNORECASE)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Giveaway:
-    """A property that predicts the label, although it is not the object.
+    """A property that should say nothing about the label, and how well it predicts it.
 
     Attributes:
         kind: `size`, `format`, `compression`, `mode`, `corners` or `column`.
@@ -58,6 +55,9 @@ class Giveaway:
         example: A sentence on the value that sets one class apart, if there is such a value.
         examples: An image of each of the first classes that it gives away, with a caption.
         singled_out_class: A class that it alone tells with a high precision and recall, if any.
+        is_predictive: Whether it predicts the label strongly and significantly.
+        is_backdrop: Whether it is the colour of a plain backdrop behind the objects.
+        may_be_object: Whether it is the corners of images that a texture or a scene may fill.
     """
 
     kind: str
@@ -68,6 +68,14 @@ class Giveaway:
     example: str
     examples: Sequence[tuple[ImageName, str]] = field(default=(), repr=False)
     singled_out_class: int | None = None
+    is_predictive: bool = True
+    is_backdrop: bool = False
+    may_be_object: bool = False
+
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the property predicts the label, although it is not the object."""
+        return self.is_predictive and not self.may_be_object
 
 
 class _Property(NamedTuple):
@@ -79,8 +87,8 @@ class _Property(NamedTuple):
     values: Sequence[str] = ()
 
 
-def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) -> list[Giveaway]:
-    """Return the strong and significant give-aways, the strongest first."""
+def measure_properties(images: LabelledImages, quote_class: Callable[[int], str]) -> list[Giveaway]:
+    """Guess the label from each property that varies, and return the strongest first."""
     sample = _sample_classes(images)
     label_m, unit_m = images.label_n[sample], images.unit_n[sample]
     n_classes = len(np.unique(label_m))
@@ -101,29 +109,33 @@ def find_giveaways(images: LabelledImages, quote_class: Callable[[int], str]) ->
         )
         is_strong = accuracy.value >= chance + MIN_STRENGTH[source] * (1 - chance)
         singled_out_class = _find_singled_out_class(guess_m, label_m)
-        is_found = corrected.low > chance and (is_strong or singled_out_class is not None)
-        if is_found and (kind != "corners" or _beats_centre(chosen, guess_m, folds)):
-            noun = "images" if sample.all() else "sampled images"
-            guessed = np.flatnonzero(guess_m == label_m)
-            firsts = guessed[np.unique(label_m[guessed], return_index=True)[1]][
-                :N_EXAMPLES
-            ].tolist()
-            captions = [[quote_class(int(label_m[i])), *values[i : i + 1]] for i in firsts]
-            giveaways.append(
-                Giveaway(
-                    kind=kind,
-                    source=source,
-                    description=description,
-                    balanced_accuracy=accuracy,
-                    chance=chance,
-                    example=_describe_value(values, label_m.tolist(), quote_class, noun),
-                    examples=[
-                        (chosen.names[index], ", ".join(words))
-                        for index, words in zip(firsts, captions, strict=True)
-                    ],
-                    singled_out_class=singled_out_class,
-                )
+        is_predictive = corrected.low > chance and (is_strong or singled_out_class is not None)
+        is_backdrop = may_be_object = False
+        if is_predictive and kind == "corners":
+            is_backdrop = has_plain_backdrop(chosen)
+            may_be_object = not is_backdrop and not _beats_centre(chosen, guess_m, folds)
+        noun = "images" if sample.all() else "sampled images"
+        guessed = np.flatnonzero(guess_m == label_m)
+        firsts = guessed[np.unique(label_m[guessed], return_index=True)[1]][:N_EXAMPLES].tolist()
+        captions = [[quote_class(int(label_m[i])), *values[i : i + 1]] for i in firsts]
+        giveaways.append(
+            Giveaway(
+                kind=kind,
+                source=source,
+                description="the colour of the corners" if may_be_object else description,
+                balanced_accuracy=accuracy,
+                chance=chance,
+                example=_describe_value(values, label_m.tolist(), quote_class, noun),
+                examples=[
+                    (chosen.names[index], ", ".join(words))
+                    for index, words in zip(firsts, captions, strict=True)
+                ],
+                singled_out_class=singled_out_class,
+                is_predictive=is_predictive,
+                is_backdrop=is_backdrop,
+                may_be_object=may_be_object,
             )
+        )
     return sorted(giveaways, key=lambda entry: -round(entry.balanced_accuracy.value, 1))
 
 
@@ -140,21 +152,12 @@ def _beats_centre(images: LabelledImages, guess_n: np.ndarray, folds: Predefined
     In tissue, textures and satellite tiles, the corners show the object, as every cell does.
     """
     label_n, class_n = images.label_n, images.numbered_classes[1]
-    features_nF = _describe_cells(images, CENTRAL_CELLS)
+    features_nF = describe_cells(images, CENTRAL_CELLS).reshape(len(label_n), -1)
     control_n = cross_val_predict(_build_classifier("corners"), features_nF, label_n, cv=folds)
     lead_n = ((guess_n == label_n).astype(float) - (control_n == label_n)) / np.bincount(class_n)[
         class_n
     ]
     return estimate_mean(lead_n, images.unit_n, confidence=1 - 2 * FAMILYWISE_ALPHA).low > 0
-
-
-def _describe_cells(images: LabelledImages, positions: Sequence[int]) -> np.ndarray:
-    """Return the grey level and the tint of the thumbnails' cells in some rows and columns."""
-    pixels = np.frombuffer(b"".join(images.rows["thumbnail"].to_pylist()), np.uint8)
-    thumbnails_nhw3 = pixels.reshape(-1, THUMBNAIL_SIDE, THUMBNAIL_SIDE, 3)
-    cells_nc3 = thumbnails_nhw3[:, positions][:, :, positions].reshape(len(thumbnails_nhw3), -1, 3)
-    grey_nc1 = cells_nc3.mean(2, keepdims=True)
-    return np.concatenate([grey_nc1, cells_nc3 - grey_nc1], 2).reshape(len(grey_nc1), -1)
 
 
 def _sample_classes(images: LabelledImages) -> np.ndarray:
@@ -184,7 +187,8 @@ def _iter_properties(images: LabelledImages) -> Iterator[_Property]:
         if len(np.unique(steps_n1[steps_n1 > 0])) > 1:  # Otherwise, this repeats the format.
             yield _Property("compression", "the JPEG quality", steps_n1)
     description = "the colour of the background in the corners"
-    yield _Property("corners", description, _describe_cells(images, CORNER_CELLS))
+    corners_nF = describe_cells(images, CORNER_CELLS).reshape(len(images.names), -1)
+    yield _Property("corners", description, corners_nF)
     for name, cells in read_metadata_columns(images.rows).items():
         texts = list(map(format_cell, cells))
         features_nF = _encode_values(texts)

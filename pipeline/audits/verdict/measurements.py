@@ -19,7 +19,7 @@ from .accuracy import (
 )
 from .audit_setup import AuditSetup
 from .failure_groups import FailureGroup
-from .giveaways import Giveaway, find_giveaways
+from .giveaways import Giveaway, measure_properties
 from .leaks import MIN_BLOCKING_SHARE, Leaks, correct_accuracy
 from .remedies import Forecast, forecast_biases, forecast_probe, has_all_classes
 from .requested_images import IMAGE_SCHEMA
@@ -52,6 +52,7 @@ class Measurements:
         labelled: The labelled images with their predictions.
         unjudged: The `shard`, `key` and `label` of the requested images that have no prediction, or
             whose class the model lacks. They are listed only if the audit has requirements.
+        n_failed: The number of images that could not be classified.
         pending: What the audit has yet to examine, if this is only its first answer.
     """
 
@@ -74,6 +75,7 @@ class Measurements:
     setup: AuditSetup = field(repr=False)
     labelled: LabelledImages = field(repr=False, compare=False)
     unjudged: pa.Table = field(default_factory=IMAGE_SCHEMA.empty_table, repr=False, compare=False)
+    n_failed: int = field(default=0, repr=False)
     pending: Sequence[str] = field(default=(), repr=False)
 
     @property
@@ -187,11 +189,16 @@ class Measurements:
         return correct_accuracy(self.labelled, self.leaks)
 
     @cached_property
-    def giveaways(self) -> list[Giveaway]:
-        """The properties of the files, and the columns, that predict the label."""
+    def measured_properties(self) -> list[Giveaway]:
+        """How well each property of the files, and each column, predicts the label."""
         if self.columns is None:
             return []
-        return find_giveaways(self.labelled.sampled, self.stored.quote_class)
+        return measure_properties(self.labelled.sampled, self.stored.quote_class)
+
+    @property
+    def giveaways(self) -> list[Giveaway]:
+        """The properties of the files, and the columns, that predict the label."""
+        return [entry for entry in self.measured_properties if entry.is_confirmed]
 
     @property
     def findings(self) -> Sequence[AnyFinding]:

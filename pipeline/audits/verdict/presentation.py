@@ -173,6 +173,7 @@ def render_verdict_html(
         other_problems=[x for x in verdict.problems if x not in illustrated.values()],
         next_step=None if verdict.pending else list_advice(verdict)[0],
         checks=list(verdict.checks.values()),
+        limits=verdict.assessment.state_limits(),
         status_words=STATUS_WORDS,
         chart_data=chart_data,
         galleries=[_draw_gallery(verdict, gallery) for gallery in galleries if has_images],

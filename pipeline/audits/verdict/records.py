@@ -106,7 +106,7 @@ def build_decision_record(verdict: Verdict) -> dict[str, Any]:
         "decision_text": assessment.state_decision(),
         "problems": list(map(_build_problem_record, verdict.problems)),
         "checks": {
-            name: {"title": result.title, "status": result.status, "reason": result.reason}
+            name: {key: getattr(result, key) for key in ("title", "status", "reason", "could_miss")}
             for name, result in verdict.checks.items()
         },
         "requirements": [result._asdict() for result in assessment.requirements],

@@ -113,6 +113,7 @@ def build_verdict(
         leaks=assess_leaks(setup.leaks, names, images) if setup.leaks else None,
         setup=replace(setup, warnings=list(dict.fromkeys([*warnings, *setup.warnings]))),
         labelled=images,
+        n_failed=n_failed,
         unjudged=find_unjudged_images(
             out, setup.requested_images, all_rows, is_multi_label=images.outcomes.is_multi_label
         ),

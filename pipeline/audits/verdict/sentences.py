@@ -68,7 +68,7 @@ def format_verdict(verdict: Verdict) -> str:
     lines = [f"Verdict on {verdict.model}: {state_headline(verdict)}"]
     if warnings := list_warnings(verdict):
         lines.append(" ".join(warnings))
-    lines.append(verdict.assessment.state_decision())
+    lines += filter(None, [verdict.assessment.state_decision(), verdict.assessment.state_limits()])
     for question, statements in list_answers(verdict).items():
         lines.append(f"\n{question}")
         for statement in statements:

@@ -35,6 +35,7 @@ from .accuracy import LabelledImages
 from .audit_setup import AuditSetup
 from .audited_data import AuditedData
 from .checks.registry import build_checks
+from .failure_groups import MIN_GROUP_MISTAKES
 from .remedies import forecast_probe
 from .requested_images import count_required_classes, save_requested_images
 from .requirements import check_required_names, read_requirements
@@ -45,8 +46,6 @@ MAX_IMAGES_BEFORE_VERDICT = 2000
 UNFINISHED_SEARCH_WARNING = (
     "The search for copies of training images has not ended. Run the audit again to continue it."
 )
-MIN_GROUP_MISTAKES = 6
-"""Fewer mistakes hardly ever confirm a group, so the images are not embedded for them."""
 
 
 def check_threshold(threshold: float | None, model: Model) -> None:
@@ -126,8 +125,10 @@ def describe_setup(
         readings=list(filter(None, [data.table_reading, describe_renamed_classes(work.data)])),
         warnings=redact_secrets(list(dict.fromkeys(filter(None, warnings)))),
         has_last_layer=model.last_layer is not None,
+        skips_label_check=settings["label_check"] == "skip",
         has_no_subjects=settings["dataset"].get("identity") == NO_IDENTITY,
         requirements=settings["require"],
+        n_required_classes=count_required_classes(work.data, model),
         checks=settings["checks"],
     )
     if settings["require"]:

@@ -76,6 +76,8 @@ def _format_checks(verdict: Verdict) -> list[str]:
             result.title for result in verdict.checks.values() if result.status == status
         ]:
             lines.append(_wrap(f"{word}: {', '.join(titles)}."))
+    if limits := verdict.assessment.state_limits():
+        lines.append(_wrap(limits))
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     lines += map(_wrap, untested[:1])

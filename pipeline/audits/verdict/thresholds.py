@@ -8,6 +8,7 @@ from scipy.special import expit
 
 from ...analysis.statistics.classifications import BinaryTask
 from ...analysis.statistics.intervals import estimate_mean
+from ...analysis.statistics.paired_proportions import estimate_rate_difference
 from .accuracy import LabelledImages
 from .remedies import Forecast
 
@@ -29,6 +30,7 @@ class ThresholdGain(NamedTuple):
         is_trade_off: Whether it was chosen for the balanced accuracy, because no threshold clearly
             raises the accuracy. It then only trades one kind of mistake for the other.
         is_clear: Whether it significantly removes `MIN_REMOVED_SHARE` of the error.
+        max_gain: The upper bound of the accuracy that the best threshold for it would gain.
     """
 
     label: int
@@ -38,6 +40,7 @@ class ThresholdGain(NamedTuple):
     balanced_gain: tuple[float, float] = (0.0, 0.0)
     is_trade_off: bool = False
     is_clear: bool = True
+    max_gain: float = 0.0
 
     def to_forecast(self) -> Forecast:
         """Present the threshold of a model with two classes as a change of its biases."""
@@ -94,10 +97,13 @@ def _cross_validate(
             is_trade_off=weight_m is balance_m,
             # Giving up a rare class would raise the accuracy too.
             is_clear=bool(is_large and gain.low > 0 and balanced_gain.mean > 0),
+            max_gain=estimate_rate_difference(is_right_m, was_right_m, confidence, unit_m).high,
         )
 
     for_accuracy = estimate(np.ones(len(unit_m)))
-    return for_accuracy if for_accuracy.is_clear else estimate(balance_m)
+    if for_accuracy.is_clear:
+        return for_accuracy
+    return estimate(balance_m)._replace(max_gain=for_accuracy.max_gain)
 
 
 def _choose_cut(is_true_m: np.ndarray, log_odds_m: np.ndarray, weight_m: np.ndarray) -> float:

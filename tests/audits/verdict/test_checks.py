@@ -1,9 +1,11 @@
 """Each check blocks what is costly, notes what is harmless, and never passes without power."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
+import pyarrow as pa
 import pytest
 from scipy.special import logit
 
@@ -134,14 +136,68 @@ def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():
     assert judge_sizes(label_n, label_n == 2).checks["giveaways"].status == "not_tested"
 
 
-@pytest.mark.parametrize(("fills_image", "kinds"), [(True, []), (False, ["corners"])])
-def test_corners_that_show_the_same_as_the_centre_are_no_confounder(fills_image, kinds):
+def judge_thumbnails(pixels):
+    columns = describe_images(200, thumbnail=[image.tobytes() for image in pixels])
+    return judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
+
+
+@pytest.mark.parametrize(
+    ("fills_image", "kinds", "status"), [(True, [], "not_tested"), (False, ["corners"], "failed")]
+)
+def test_corners_that_show_the_same_as_the_centre_are_only_a_doubt(fills_image, kinds, status):
     pixels = np.random.default_rng(0).integers(0, 100, (200, 16, 16, 3), dtype=np.uint8)
     cells = slice(None, None, 1 if fills_image else 15)
     pixels[TWO_CLASSES == 1, cells, cells] += 120
-    columns = describe_images(200, thumbnail=[image.tobytes() for image in pixels])
-    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
+    verdict = judge_thumbnails(pixels)
     assert [giveaway.kind for giveaway in verdict.giveaways] == kinds
+    assert (verdict.decision, verdict.checks["giveaways"].status) == ("risks", status)
+
+
+@pytest.mark.parametrize(("tint", "decision"), [(25, "blocked"), (0, "clear")])
+def test_a_plain_backdrop_blocks_even_if_the_camera_tints_the_object_too(tint, decision):
+    pixels = np.random.default_rng(0).integers(120, 135, (200, 16, 16, 3), dtype=np.uint8)
+    pixels[:, 3:-3, 3:-3, 1] += 80
+    pixels[TWO_CLASSES == 1, ..., 0] += tint
+    verdict = judge_thumbnails(pixels)
+    assert verdict.decision == decision
+    assert [problem.check for problem in verdict.problems] == ["giveaways"] * bool(tint)
+
+
+def test_a_confounder_whose_interval_reaches_the_model_is_not_passed():
+    check = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 24)).checks["giveaways"]
+    assert (check.status, check.could_miss) == ("not_tested", "") and "88%" in check.reason
+
+
+@pytest.mark.parametrize(("n_images", "status"), [(44, "not_tested"), (400, "passed")])
+def test_the_same_accuracy_passes_only_with_enough_images(n_images, status):
+    index_n = np.arange(n_images)
+    logits_nK = predict(index_n % 2, index_n % 11 > 0)
+    logits_nK *= np.random.default_rng(0).random((n_images, 1))
+    checks = judge_rows(index_n % 2, logits_nK, columns=describe_images(n_images)).checks
+    assert checks["failure_groups"].status == status
+    assert bool(checks["failure_groups"].could_miss) == (status == "passed")
+
+
+def test_twelve_right_images_exclude_neither_wrong_labels_nor_a_wrong_threshold():
+    checks = judge_rows(TWO_CLASSES[:12], predict(TWO_CLASSES[:12])).checks
+    assert checks["labels"].status == checks["threshold"].status == "not_tested"
+
+
+def test_the_recalls_do_not_pass_without_a_class_or_with_failed_images():
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES))
+    assert verdict.checks["classes"].could_miss == "a recall of 96%"
+    assert "a recall of 96%" in build_json(verdict)["text"]
+    for incomplete in (
+        replace(verdict, n_failed=40),
+        replace(verdict, unjudged=pa.table({"shard": ["toy"], "key": ["x"], "label": [2]})),
+        judge_rows(TWO_CLASSES, predict(TWO_CLASSES, n_classes=3), n_required_classes=3),
+    ):
+        assert incomplete.checks["classes"].status == "not_tested"
+
+
+def test_a_skipped_check_against_the_labels_does_not_pass_the_set_up():
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), skips_label_check=True)
+    assert verdict.checks["setup"].status == "not_tested"
 
 
 def build_mark(target, loss, n_caused, may_be_object=False):
@@ -159,9 +215,9 @@ def build_mark(target, loss, n_caused, may_be_object=False):
 @pytest.mark.parametrize(
     ("costs", "severity", "target"),
     [
-        ([(0.35, 0)], "risk", 0),
-        ([(0.5, 0)], "blocker", 0),
-        ([(0.5, 0, True)], "risk", 0),
+        ([(0.5, 0)], "risk", 0),
+        ([(0.8, 0)], "blocker", 0),
+        ([(0.8, 0, True)], "risk", 0),
         ([(0.09, 0), (0.08, 40)], "blocker", 1),
     ],
 )
@@ -170,6 +226,18 @@ def test_a_shortcut_is_weighed_by_the_most_costly_of_its_classes(costs, severity
     stored = {"findings": marks, "cues": marks, "manifest": {"evidence": "fingerprint"}}
     (problem,) = Marks().run(judge_rows(TWO_CLASSES, predict(TWO_CLASSES), stored=stored)).problems
     assert problem.severity == severity and f"“c{target}”" in problem.title
+
+
+def test_real_mistakes_weigh_more_than_edited_ones_and_both_add_up():
+    marks = [build_mark(0, 0.4, 0)]
+    stored = {"findings": marks, "cues": marks, "manifest": {"evidence": "fingerprint"}}
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), stored=stored)
+    rates = [verdict.labelled.estimate_rate(np.arange(200) < n_wrong) for n_wrong in (80, 0)]
+    group = SimpleNamespace(attribute="mark-0", error_rate=rates[0], rest_error_rate=rates[1])
+    (edited,) = Marks().run(verdict).problems
+    (both,) = Marks().run(replace(verdict, failure_groups=[group])).problems
+    assert (edited.severity, both.severity) == ("risk", "blocker")
+    assert edited.cost < both.cost - edited.cost == pytest.approx(0.4)
 
 
 def test_flipped_labels_are_listed_but_a_cluster_that_the_model_misreads_is_not():

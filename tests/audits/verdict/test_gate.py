@@ -65,10 +65,17 @@ def test_a_class_of_the_model_without_any_image_is_undecided():
     assert result.status == "undecided" and "c3" in result.text
 
 
-@pytest.mark.parametrize(("minimum", "status"), [(0.9, "failed"), (0.4, "met")])
-def test_all_images_are_a_group_too(minimum, status):
-    (result,) = judge({"groups": {"accuracy": minimum}}, predict(LABEL_N, INDEX_N % 5 < 3))
-    assert result.status == status and "all images is 60" in result.text
+@pytest.mark.parametrize(
+    ("n_right", "minimum", "status", "words"),
+    [
+        (6, 0.9, "failed", "all images is 60"),
+        (6, 0.4, "undecided", "too few to exclude a failure group"),
+        (9, 0.4, "met", "all images is 90"),
+    ],
+)
+def test_all_images_are_a_group_too(n_right, minimum, status, words):
+    (result,) = judge({"groups": {"accuracy": minimum}}, predict(LABEL_N, INDEX_N % 10 < n_right))
+    assert result.status == status and words in result.text
 
 
 @pytest.mark.parametrize(("minimum", "status"), [(0.85, "undecided"), (0.7, "met")])

@@ -7,7 +7,7 @@ import pyarrow as pa
 
 from pipeline.analysis.statistics.units import Units
 from pipeline.audits.verdict.accuracy import LabelledImages
-from pipeline.audits.verdict.giveaways import find_giveaways
+from pipeline.audits.verdict.giveaways import measure_properties
 
 
 def test_only_the_size_that_one_class_has_is_a_giveaway():
@@ -21,6 +21,7 @@ def test_only_the_size_that_one_class_has_is_a_giveaway():
         }
         for i in range(80)
     ]
-    (found,) = find_giveaways(LabelledImages.select(pa.Table.from_pylist(rows), Units(), 0.95), str)
+    images = LabelledImages.select(pa.Table.from_pylist(rows), Units(), 0.95)
+    (found,) = [entry for entry in measure_properties(images, str) if entry.is_confirmed]
     assert (found.kind, found.balanced_accuracy.value) == ("size", 1)
     assert found.example.startswith("All 40 images of 1 have 1024 x 1024 pixels, against none")

@@ -65,8 +65,8 @@ class Problem:
             changes neither the decision nor the check's status.
         title: A clause in lower case that can follow "but" in the headline.
         text: One or two sentences with the figures.
-        cost: The share of the accuracy that it can cost, overall or in one class. This orders the
-            problems of one severity.
+        cost: The share of the accuracy that it can cost on the images that it affects. This orders
+            the problems of one severity.
         pictures: A few pictures that show it.
         step: What to do about it.
         check: The name of the check, which the audit fills in.
@@ -89,8 +89,10 @@ class CheckResult:
 
     Attributes:
         problems: What it has found.
-        reason: A sentence on why it could not be made, or lacked the power to fail. A risk that
-            comes with a reason is only suspected, so it does not fail the check.
+        reason: A sentence on why it could not be made, or cannot exclude a harmful effect. A risk
+            that comes with a reason is only suspected, so it does not fail the check.
+        could_miss: The largest effect that a pass leaves possible, as words that can follow "It
+            could have missed". The audit empties it unless the check has passed.
         details: Paragraphs for the full text of the verdict.
         advice: Further steps, besides those of the problems.
         numbers: Values for trackers, which are logged as `verdict/<name>`.
@@ -104,6 +106,7 @@ class CheckResult:
 
     problems: Sequence[Problem] = ()
     reason: str = ""
+    could_miss: str = ""
     details: Sequence[Statement] = field(default=(), repr=False)
     advice: Sequence[Statement] = field(default=(), repr=False)
     numbers: Mapping[str, float] = field(default_factory=dict, repr=False)

@@ -28,8 +28,9 @@ class Chance(Check):
             f"{chance:.1%}."
         )
         if balanced.low > chance:
+            could_miss = f"a balanced accuracy of {balanced.low:.0%}"
             if record["accuracy"] > record["majority_accuracy"]:
-                return CheckResult()
+                return CheckResult(could_miss=could_miss)
             note = Problem(
                 severity="note",
                 title="the most common answer is right as often",
@@ -38,7 +39,7 @@ class Chance(Check):
                     f"{record['majority_accuracy']:.1%}. {text}"
                 ),
             )
-            return CheckResult(problems=[note])
+            return CheckResult(problems=[note], could_miss=could_miss)
         if balanced.high >= (1 + chance) / 2:
             return CheckResult(reason=f"These images are too few to show a lead. {text}")
         problem = Problem(

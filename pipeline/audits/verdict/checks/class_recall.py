@@ -1,5 +1,6 @@
 """Check whether the model misses most images of a class."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 from ....analysis.statistics.class_metrics import MetricRecord
@@ -11,8 +12,9 @@ from ..statements import Statement, quote_class
 from .base import Check, CheckResult, Problem
 from .needs import needs_labels
 from .pictures import show_misses
+from .severity import MIN_BLOCKING_COST
 
-MAX_WEAK_RECALL = 0.5
+MAX_WEAK_RECALL = 1 - MIN_BLOCKING_COST
 MAX_WEAK_RECALL_BOUND = 0.75
 """A class is mostly missed if its recall is at most the first, and its interval ends below the
 second after the correction for the number of classes."""
@@ -32,13 +34,34 @@ class ClassRecall(Check):
         weak.sort(key=lambda record: -record["n"] * (1 - record["recall"]))
         if shown := [record for record in weak if _is_shown(verdict, record, len(records))]:
             return CheckResult(problems=[_describe_weak_classes(verdict, shown, is_shown=True)])
-        n_open = sum(record["recall_low"] <= MAX_WEAK_RECALL for record in records)
-        reason = (
-            f"For {format_count(n_open, 'classes')}, the independent images are too few to show "
-            "that most are found."
-        )
         problems = [_describe_weak_classes(verdict, weak, is_shown=False)] if weak else []
-        return CheckResult(problems=problems, reason=reason if n_open else "")
+        bounds = _bound_recalls(verdict, records)
+        if n_open := sum(bound <= MAX_WEAK_RECALL for bound in bounds):
+            reason = (
+                f"For {format_count(n_open, 'classes')}, the independent images are too few to "
+                "show that most are found."
+            )
+        elif verdict.n_failed and not verdict.setup.requested_images:
+            reason = "The images without a prediction may belong to a class that is mostly missed."
+        elif not bounds:
+            reason = "No image has one of the labels."
+        else:
+            return CheckResult(could_miss=f"a recall of {min(bounds):.0%}")
+        return CheckResult(problems=problems, reason=reason)
+
+
+def _bound_recalls(verdict: Measurements, records: Sequence[MetricRecord]) -> list[float]:
+    """Return the lower bound of each class's recall, if all its unjudged images are missed."""
+    if verdict.is_multi_label:  # An unjudged image may have any label.
+        n_unjudged = Counter({record["label"]: len(verdict.unjudged) for record in records})
+        bounds = {}
+    else:
+        n_unjudged = Counter(verdict.unjudged["label"].to_pylist())
+        bounds = dict.fromkeys([*range(verdict.setup.n_required_classes), *n_unjudged], 0.0)
+    for record in records:
+        label, n_judged = record["label"], record["n"]
+        bounds[label] = record["recall_low"] * n_judged / (n_judged + n_unjudged[label])
+    return list(bounds.values())
 
 
 def _is_shown(verdict: Measurements, record: MetricRecord, n_classes: int) -> bool:

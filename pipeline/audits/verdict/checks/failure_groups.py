@@ -4,22 +4,23 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
+import numpy as np
+
 from ....core.system.counts import format_count
 from ..accuracy import name_rate_columns
-from ..failure_groups import FailureGroup
+from ..failure_groups import FailureGroup, count_detectable_mistakes
 from ..measurements import Measurements
 from ..shortcut_splits import list_directed_findings
 from ..statements import Statement, format_rate, truncate_statements
 from .base import Check, CheckResult, Problem
 from .needs import needs_descriptions
 from .pictures import show_mistakes
+from .severity import MIN_BLOCKING_SHARE, Harm
 
 MIN_UNITS = 40
 """Among fewer units, not even a group that always fails could be confirmed."""
-MIN_BLOCKING_ERROR_RATE = 0.5
-MIN_BLOCKING_LOSS = 0.05
-"""A group with the first error rate blocks if its interval lies above that rate too, or if it
-lowers the overall accuracy by the second."""
+MIN_LARGE_LOSS = 0.05
+"""A group is large if it lowers the overall accuracy by this much."""
 
 
 class FailureGroups(Check):
@@ -33,14 +34,19 @@ class FailureGroups(Check):
     def run(self, verdict: Measurements) -> CheckResult:
         """Return the problem of the worst group, and a statement on each group."""
         groups, problems, reason = verdict.failure_groups, [], ""
+        max_loss = _bound_hidden_loss(verdict)
+        could_miss = f"a failure group with mistakes on {max_loss:.0%} of all images"
         if groups:
-            worst = max(groups, key=lambda group: (_is_blocking(verdict, group), group.error_rate))
+            worst = max(groups, key=lambda group: _measure_harm(verdict, group).cost)
             problems.append(_weigh_group(verdict, worst))
         elif verdict.n_units < MIN_UNITS:
             reason = f"A search for failure groups needs {MIN_UNITS} independent images."
+        elif max_loss >= MIN_BLOCKING_SHARE:
+            reason = f"These images are too few to exclude {could_miss}."
         return CheckResult(
             problems=problems,
             reason=reason,
+            could_miss=could_miss,
             details=_state_groups(verdict),
             numbers={"failure_groups": len(groups)},
         )
@@ -79,24 +85,28 @@ def describe_group(group: FailureGroup) -> str:
     ) + "".join(f" {description} hold mostly the same mistakes." for description in group.merged)
 
 
-def _count_excess_mistakes(group: FailureGroup) -> float:
-    return (group.error_rate.value - group.rest_error_rate.value) * group.error_rate.n
+def _bound_hidden_loss(verdict: Measurements) -> float:
+    """Return the accuracy that a group can cost while it has too few mistakes to be confirmed."""
+    assert verdict.overall is not None
+    n_units = len(np.unique(verdict.labelled.unit_n))
+    n_mistakes = count_detectable_mistakes(1 - verdict.overall.value)
+    return min(1 - verdict.overall.low, n_mistakes / n_units)
 
 
-def _is_blocking(verdict: Measurements, group: FailureGroup) -> bool:
-    rate, loss = group.error_rate, _count_excess_mistakes(group) / len(verdict.labelled.names)
-    is_mostly_wrong = rate.value >= MIN_BLOCKING_ERROR_RATE
-    return is_mostly_wrong and (rate.low >= MIN_BLOCKING_ERROR_RATE or loss >= MIN_BLOCKING_LOSS)
+def _measure_harm(verdict: Measurements, group: FailureGroup) -> Harm:
+    """Take only the lower bound of a small group's error rate, for which the group was chosen."""
+    rate = group.error_rate
+    loss = (rate.value - group.rest_error_rate.value) * rate.n / len(verdict.labelled.names)
+    return Harm(real_rate=rate.value if loss >= MIN_LARGE_LOSS else rate.low)
 
 
 def _weigh_group(verdict: Measurements, group: FailureGroup) -> Problem:
-    """Return the problem of a group. Its cost is its excess of mistakes within its classes."""
-    rate = group.error_rate
+    rate, harm = group.error_rate, _measure_harm(verdict, group)
     return Problem(
-        severity="blocker" if _is_blocking(verdict, group) else "risk",
+        severity=harm.severity,
         title=f"it fails on {rate.n_counted} of the {rate.n} images in its worst group",
         text=describe_group(replace(group, merged=())),
-        cost=_count_excess_mistakes(group) / (rate.n + group.rest_error_rate.n),
+        cost=harm.cost,
         pictures=show_mistakes(verdict, group.mistakes),
         step=Statement(
             "Label more images like the mistakes of the worst group, and retrain with them.",
@@ -126,8 +136,7 @@ def _state_groups(verdict: Measurements) -> list[Statement]:
     n_mistakes = int(verdict.labelled.is_wrong_n.sum())
     text = (
         f"No group of images was confirmed to fail more often than the rest of its class. Groups "
-        f"were sought by {attributes}, among {format_count(n_mistakes, 'mistakes')}. A group needs "
-        "about six mistakes to be confirmed."
+        f"were sought by {attributes}, among {format_count(n_mistakes, 'mistakes')}."
     )
     if verdict.causes:
         text = f"It fails on images that have a shortcut of another class, as shown below. {text}"

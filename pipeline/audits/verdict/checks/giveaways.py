@@ -20,6 +20,10 @@ MEANINGS = {
     "corners": "The classes were probably photographed in different conditions.",
     "column": "Unless it restates the label, a model can learn it in place of the class.",
 }
+DOUBT = (
+    "The centre tells the class as well as the corners do, so a texture or a scene that fills the "
+    "picture cannot be told from a difference of the camera, the light or the stain."
+)
 
 
 class Giveaways(Check):
@@ -36,19 +40,16 @@ class Giveaways(Check):
         for giveaway in verdict.giveaways:
             strongest.setdefault(giveaway.source, giveaway)
         problems = [_weigh_giveaway(verdict, giveaway) for giveaway in strongest.values()]
-        reason = ""
-        n_classes = len(verdict.labelled.numbered_classes[0])
-        n_skipped = n_classes - len(list_examined_classes(verdict.labelled.sampled))
-        if n_skipped and all(problem.severity == "note" for problem in problems):
-            reason = (
-                f"The search for confounders left out {format_count(n_skipped, 'classes')}. It "
-                f"takes at most {MAX_CLASSES} classes, each with {MIN_CLASS_UNITS} independent "
-                "images."
-            )
+        is_failed = any(problem.severity != "note" for problem in problems)
+        properties = verdict.measured_properties
+        doubtful = [x for x in properties if x.may_be_object and _can_explain(verdict, x)]
+        bound = max((entry.balanced_accuracy.high for entry in properties), default=None)
+        reason = DOUBT if doubtful else _explain_gap(verdict)
         details = [Statement(describe_giveaway(giveaway)) for giveaway in verdict.giveaways]
         return CheckResult(
-            problems=problems,
-            reason=reason,
+            problems=[*problems, *(_weigh_giveaway(verdict, entry) for entry in doubtful)],
+            reason="" if is_failed else reason,
+            could_miss=f"a confounder that tells {bound:.0%} of the labels" if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
         )
 
@@ -76,12 +77,40 @@ def describe_giveaway(giveaway: Giveaway) -> str:
     ).strip()
 
 
+def _explain_gap(verdict: Measurements) -> str:
+    """Say why the search cannot exclude a harmful confounder, or return an empty string."""
+    n_classes = len(verdict.labelled.numbered_classes[0])
+    if n_skipped := n_classes - len(list_examined_classes(verdict.labelled.sampled)):
+        return (
+            f"The search for confounders left out {format_count(n_skipped, 'classes')}. It takes "
+            f"at most {MAX_CLASSES} classes, each with {MIN_CLASS_UNITS} independent images."
+        )
+    if n_classes < 2:
+        return "The search for confounders needs images of two classes."
+    for entry in verdict.measured_properties:
+        if entry.balanced_accuracy.high >= _compute_harmful_accuracy(verdict, entry):
+            return f"{describe_giveaway(entry)} That may be enough to explain the model's accuracy."
+    return ""
+
+
+def _compute_harmful_accuracy(verdict: Measurements, giveaway: Giveaway) -> float:
+    """Return the balanced accuracy from which a property can explain that of the model."""
+    lead = (verdict.balanced_accuracy or 0) - giveaway.chance
+    return giveaway.chance + MIN_EXPLAINED_SHARE * lead
+
+
+def _explains_all(verdict: Measurements, giveaway: Giveaway) -> bool:
+    return giveaway.balanced_accuracy.value >= _compute_harmful_accuracy(verdict, giveaway)
+
+
+def _can_explain(verdict: Measurements, giveaway: Giveaway) -> bool:
+    return _explains_all(verdict, giveaway) or giveaway.singled_out_class is not None
+
+
 def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     """Weigh a property by whether it can explain the accuracy, and whether the model uses it."""
     accuracy, chance = giveaway.balanced_accuracy.value, giveaway.chance
-    lead = accuracy - chance
-    explains_all = lead >= MIN_EXPLAINED_SHARE * ((verdict.balanced_accuracy or 0) - chance)
-    can_explain = explains_all or giveaway.singled_out_class is not None
+    explains_all, can_explain = _explains_all(verdict, giveaway), _can_explain(verdict, giveaway)
     is_used = giveaway.source == "corners" and any(
         finding.kind in CORNER_SHORTCUTS for finding in verdict.findings
     )
@@ -91,6 +120,15 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     )
     if giveaway.singled_out_class is not None and not explains_all:
         text += f" It sets {quote_class(verdict, giveaway.singled_out_class)} apart."
+    pictures = [Picture(*example) for example in giveaway.examples]
+    if giveaway.may_be_object:
+        return Problem(
+            severity="risk",
+            title="the colour alone may give the label away",
+            text=f"{text} {DOUBT}",
+            pictures=pictures,
+            step=Statement("Check that all classes were recorded under the same conditions."),
+        )
     severity: Severity = "risk"
     if not can_explain and not is_used:
         severity = "note"
@@ -98,7 +136,8 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     else:
         text += f" {MEANINGS[giveaway.source]}"
         # Scenery goes with the classes of most photographs, and a column may restate the label.
-        if (giveaway.source == "file" and can_explain) or (is_used and explains_all):
+        is_artefact = is_used or giveaway.is_backdrop
+        if (giveaway.source == "file" and can_explain) or (is_artefact and explains_all):
             severity = "blocker"
     classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
     step = (
@@ -111,7 +150,7 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
         severity=severity,
         title=f"the data {'gives' if explains_all else 'partly gives'} the label away",
         text=text,
-        cost=lead,
-        pictures=[Picture(*example) for example in giveaway.examples],
+        cost=accuracy - chance,
+        pictures=pictures,
         step=Statement(step),
     )

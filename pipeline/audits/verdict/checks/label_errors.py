@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ....analysis.report.tables import Table
 from ....analysis.statistics.classifications import read_matrix
+from ....analysis.statistics.intervals import estimate_proportion
 from ....analysis.statistics.label_errors import rank_label_errors
 from ....analysis.statistics.units import ImageName
 from ....core.system.counts import format_count, format_subject
@@ -14,6 +15,7 @@ from ..statements import Statement
 from .base import Check, CheckResult, Example, Gallery, Picture, Problem
 from .needs import needs_labels
 from .pictures import N_PICTURES
+from .severity import MIN_BLOCKING_SHARE
 
 MIN_RISKY_SHARE = 0.02
 """A shorter list is a note, because every model makes some confident mistakes."""
@@ -55,9 +57,14 @@ class LabelErrors(Check):
     def run(self, verdict: Measurements) -> CheckResult:
         """Return the shortlist as a problem, a table and a gallery."""
         suspects, reason = _list_suspects(verdict), ""
-        share = len(suspects) / len(verdict.labelled.sampled.names)
+        n_images = len(verdict.labelled.sampled.names)
+        share, _, max_share = estimate_proportion(
+            min(len(suspects), n_images), n_images, verdict.confidence
+        )
         if share < MIN_RISKY_SHARE and not _can_rank(verdict):
             reason = "Labels are ranked only with the scores of all classes, and one label each."
+        elif share < MIN_RISKY_SHARE and max_share >= MIN_BLOCKING_SHARE:
+            reason = f"These images are too few to exclude that {max_share:.0%} are mislabelled."
         records = [
             dict(zip(COLUMNS, (*entry.image, *entry[1:5]), strict=True)) for entry in suspects
         ]
@@ -70,6 +77,7 @@ class LabelErrors(Check):
         return CheckResult(
             problems=problems,
             reason=reason,
+            could_miss="wrong labels that the model does not clearly contradict",
             advice=[problem.step for problem in problems if problem.step],
             numbers={"label_errors": len(suspects)},
             tables={"label_errors": Table(list(COLUMNS), rows, "The likely label errors", records)},

@@ -54,6 +54,8 @@ class TrainingLeaks(Check):
         return CheckResult(
             problems=problems,
             reason=reason,
+            could_miss="strongly edited copies"
+            + (" and shared subjects" if leaks.n_shared_subjects is None else ""),
             details=[_state_search(verdict, leaks)],
             advice=list(_advise_on_clean_images(verdict, leaks)),
             numbers=numbers,

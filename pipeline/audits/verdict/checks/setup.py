@@ -7,6 +7,7 @@ from ..audited_data import FOLD_WARNING, TRAINING_WARNING
 from ..measurements import Measurements
 from ..statements import Statement
 from .base import Check, CheckResult, Problem
+from .needs import needs_labels
 
 
 class Setup(Check):
@@ -24,7 +25,15 @@ class Setup(Check):
             title = "several splits could be the held-out images"
             problems.append(Problem(severity="note", title=title, text=choice))
         details = [Statement(text) for text in (*setup.readings, choice) if text]
-        return CheckResult(problems=problems, details=details)
+        reason = "" if setup.warnings else _explain_gap(verdict)
+        return CheckResult(problems=problems, reason=reason, details=details)
+
+
+def _explain_gap(verdict: Measurements) -> str:
+    """Say why the model was not checked against the labels, or return an empty string."""
+    if verdict.setup.skips_label_check:
+        return "With label_check=skip, the class order and the preprocessing were not checked."
+    return needs_labels(verdict)
 
 
 def _describe_other_splits(setup: AuditSetup) -> str:

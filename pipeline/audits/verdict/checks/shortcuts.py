@@ -6,42 +6,43 @@ The four checks share their rule and their wording, and differ in the findings t
 import re
 import shlex
 from abc import abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, zip_longest
 from typing import Any, ClassVar
 
 from ....core.system.counts import format_count
+from ...findings.base.paired_tests import PairedShortcut
 from ...findings.coverage import (
     OUT_OF_BUDGET,
     describe_budget,
     describe_unreached_tests,
     describe_untested_contexts,
 )
+from ...findings.cues.result import has_enough_test_images
 from ...findings.effects.wording import format_percent
 from ...findings.locating.phrases import may_need_another_phrase
 from ...findings.manifest import get_located
 from ...findings.options import NO_BUDGET
 from ...findings.results import AnyFinding, StoredFindings
+from ...findings.row_views import TrialRow
 from ...findings.rows import BOXES_FILE
 from ...findings.swaps.edge import Edge as EdgeKind
+from ..failure_groups import FailureGroup
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_ENTRIES, Statement, quote_class, truncate_statements
 from .base import Check, CheckResult, Picture, Problem
 from .pictures import N_PICTURES
-
-MAX_BLOCKING_STRESS_ACCURACY = 0.5
-MIN_BLOCKING_STRESS_BOUND = 0.1
-"""A shortcut blocks if its stress test makes the model mostly wrong, and the interval of the loss
-lies above the second. Sound models of photographs also lose much before misleading backgrounds."""
-MIN_BLOCKING_CAUSED_SHARE = 0.1
-"""It also blocks if the real mistakes that it causes amount to this share of its class."""
+from .severity import Harm
+from .unconfirmed import FlipBound, bound_paired_tests, bound_trials, judge_bounds
 
 
 class ShortcutCheck(Check):
     """The base of the checks that each cover one family of findings."""
 
     section = "Why?"
+    subject: ClassVar[str]
+    """One shortcut of the family, with its article."""
     steps: ClassVar[Sequence[str]] = ()
     """The steps of the search whose unreached tests leave this check not tested."""
 
@@ -53,6 +54,14 @@ class ShortcutCheck(Check):
     def explain_gap(self, stored: StoredFindings) -> str:
         """Return a sentence on what the search has not tested, or an empty string."""
 
+    def bound_effects(self, verdict: Measurements) -> Iterator[FlipBound]:
+        """Yield how many predictions each of the family's tests leaves a shortcut to change."""
+        return bound_paired_tests(
+            candidate
+            for candidate in self.list_candidates(verdict.stored)
+            if isinstance(candidate, PairedShortcut)
+        )
+
     def run(self, verdict: Measurements) -> CheckResult:
         """Return one problem for the findings that differ only in their class."""
         stored = verdict.stored
@@ -63,10 +72,13 @@ class ShortcutCheck(Check):
         for finding in stored.findings:
             if finding.id in ids:
                 by_subject.setdefault(finding.wording.subject, []).append(finding)
+        if not by_subject:
+            if reason := self._explain_budget(stored) or self.explain_gap(stored):
+                return CheckResult(reason=reason)
+            return judge_bounds(verdict, self.subject, self.bound_effects(verdict))
         details = [_state_findings(verdict, findings) for findings in by_subject.values()]
         return CheckResult(
             problems=[_weigh_findings(verdict, findings) for findings in by_subject.values()],
-            reason="" if by_subject else self._explain_budget(stored) or self.explain_gap(stored),
             details=truncate_statements(details, "findings.csv"),
         )
 
@@ -81,6 +93,7 @@ class Backgrounds(ShortcutCheck):
 
     name = "backgrounds"
     title = "reliance on backgrounds"
+    subject = "a background"
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the context of each class."""
@@ -128,11 +141,17 @@ class Marks(ShortcutCheck):
 
     name = "marks"
     title = "reliance on stamps and tints"
+    subject = "a mark or a colour"
     steps = ("screenings", "trials")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the cues."""
         return stored.cues
+
+    def bound_effects(self, verdict: Measurements) -> Iterator[FlipBound]:
+        """Yield the bounds of the suspected cues."""
+        trials = map(TrialRow.read, verdict.stored.trials.to_pylist())
+        return bound_trials(trials, verdict.confidence)
 
     def run(self, verdict: Measurements) -> CheckResult:
         """Add a suspected risk if a promising cue got no trial, and no other is a finding."""
@@ -148,8 +167,10 @@ class Marks(ShortcutCheck):
         return replace(result, problems=[problem])
 
     def explain_gap(self, stored: StoredFindings) -> str:
-        """Say so if no group of images was large enough for a test."""
-        is_tested = bool(stored.manifest.get("groups"))
+        """Say so if groups were left out, or if the images are too few for a test."""
+        if n_untried := stored.manifest.get("untried"):
+            return f"The search for stamps and tints left out {format_count(n_untried, 'groups')}."
+        is_tested = stored.manifest.get("groups") and has_enough_test_images(stored.trials)
         return "" if is_tested else "The images are too few to look for stamps and tints."
 
 
@@ -158,6 +179,7 @@ class Edge(ShortcutCheck):
 
     name = "edge"
     title = "reliance on the edge"
+    subject = "an edge"
     steps = ("swaps",)
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -174,6 +196,7 @@ class OtherShortcuts(ShortcutCheck):
 
     name = "other_shortcuts"
     title = "reliance on other things"
+    subject = "another thing beside the object"
     steps = ("concepts", "swaps")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -193,37 +216,35 @@ def describe_finding(verdict: Measurements, finding: AnyFinding) -> str:
     return f"{finding.state(name)} {finding.describe_cost(name)}"
 
 
-def _measure_caused_share(verdict: Measurements, finding: AnyFinding) -> float:
-    """Return the real mistakes that a shortcut causes, as a share of the images of its class."""
-    rate = verdict.class_accuracies.get(finding.target)
-    return min(1.0, finding.cost[1] / (rate.n if rate else verdict.n_images))
+def _find_misled_group(verdict: Measurements, finding: AnyFinding) -> FailureGroup | None:
+    """Return the worst failure group that the presence or the absence of a shortcut defines."""
+    groups = (group for group in verdict.failure_groups if group.attribute == finding.id)
+    return max(groups, key=lambda group: group.error_rate, default=None)
 
 
-def _is_blocking(verdict: Measurements, finding: AnyFinding) -> bool:
-    """Return whether a shortcut costs much.
+def _measure_harm(verdict: Measurements, finding: AnyFinding) -> Harm:
+    """Count the mistakes of a shortcut on real images and in its stress test.
 
-    Without a stress test, nothing bounds its cost. A true feature of the class loses in that test
-    too, so whatever may be the object blocks only by its real mistakes.
+    Without that test, nothing bounds its cost. A true feature of the class is missed wherever it
+    is absent too, so whatever may be the object counts only by the mistakes that it causes.
     """
-    if _measure_caused_share(verdict, finding) >= MIN_BLOCKING_CAUSED_SHARE:
-        return True
-    is_costly = not finding.stress or any(
-        accuracy.value <= MAX_BLOCKING_STRESS_ACCURACY and loss.low > MIN_BLOCKING_STRESS_BOUND
-        for _, _, accuracy, _, loss in finding.stress
+    stress_loss, n_caused = finding.cost
+    recall = verdict.class_accuracies.get(finding.target)
+    caused_share = min(1.0, n_caused / (recall.n if recall else verdict.n_images))
+    if finding.may_be_object:
+        return Harm(avoidable_share=caused_share)
+    group = _find_misled_group(verdict, finding)
+    return Harm(
+        real_rate=group.error_rate.value - group.rest_error_rate.value if group else 0.0,
+        edited_rate=stress_loss if finding.stress else 1.0,
+        avoidable_share=caused_share,
     )
-    return is_costly and not finding.may_be_object
 
 
 def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Problem:
     """Present the findings of one kind by the heaviest of them."""
-
-    def weigh(finding: AnyFinding) -> tuple[bool, float]:
-        stress_loss = 0.0 if finding.may_be_object else finding.cost[0]
-        cost = max(stress_loss, _measure_caused_share(verdict, finding))
-        return _is_blocking(verdict, finding), cost
-
-    worst = max(findings, key=weigh)
-    is_blocking, cost = weigh(worst)
+    weighed = ((finding, _measure_harm(verdict, finding)) for finding in findings)
+    worst, harm = max(weighed, key=lambda entry: (entry[1].is_blocking, entry[1].cost))
     name = classes = quote_class(verdict, worst.target)
     if n_others := len({finding.target for finding in findings}) - 1:
         classes += f" and {format_count(n_others, 'other classes')}"
@@ -234,6 +255,9 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
             f"is right on {format_percent(stress.accuracy)} of {stress.n} images, against "
             f"{stress.control_accuracy.value:.0%} after a neutral edit."
         )
+    if group := _find_misled_group(verdict, worst):
+        rate = group.error_rate
+        text += f" It fails on {rate.n_counted} of {rate.n} real images that mislead like that."
     if n_caused := round(worst.cost[1]):
         text += f" This causes about {format_count(n_caused, 'real mistakes')}."
     elif worst.may_be_object:
@@ -244,12 +268,12 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         for role, (tile, prediction) in zip(roles, worst.stress_example, strict=False)
     ]
     shown = [Picture(tile, worst.wording.caption) for tile in worst.pictures]
-    extent = "takes a shortcut, telling" if is_blocking else "partly tells"
+    extent = "takes a shortcut, telling" if harm.is_blocking else "partly tells"
     return Problem(
-        severity="blocker" if is_blocking else "risk",
+        severity=harm.severity,
         title=f"it {extent} {classes} by {worst.wording.subject}",
         text=text,
-        cost=cost,
+        cost=harm.cost,
         pictures=pictures or shown[:N_PICTURES],
         step=Statement(worst.wording.advice),
     )

@@ -9,12 +9,10 @@ from ..advice import advise_on_threshold
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_CLASSES, Statement, quote_class
 from ..thresholds import MIN_CLASS_UNITS, ThresholdGain
-from .base import Check, CheckResult, Problem, Severity
+from .base import Check, CheckResult, Problem
 from .needs import needs_labels
 from .pictures import show_misses
-
-MIN_BLOCKING_GAIN = 0.1
-"""A threshold blocks if another would raise the accuracy by this much."""
+from .severity import MIN_BLOCKING_SHARE, Harm
 
 
 class Threshold(Check):
@@ -34,12 +32,17 @@ class Threshold(Check):
         gains, reason = verdict.thresholds, ""
         n_labels = len(verdict.labelled.outcomes.list_thresholded_classes())
         is_wrong = any(not gain.is_trade_off for gain in gains)
+        max_gain = _bound_gain(verdict)
+        could_miss = f"a threshold that corrects {max_gain:.0%} of the images"
         if verdict.confusions and len(verdict.threshold_estimates) < n_labels and not is_wrong:
             reason = f"A threshold needs {MIN_CLASS_UNITS} independent images on each side."
+        elif max_gain >= MIN_BLOCKING_SHARE and not is_wrong:
+            reason = f"These images cannot exclude {could_miss}."
         first = min(gains, key=lambda gain: gain.is_trade_off, default=None)
         return CheckResult(
             problems=[_weigh_threshold(verdict, first)] if first else [],
             reason=reason,
+            could_miss=could_miss,
             details=[Statement(_describe(verdict, gain)) for gain in gains[:MAX_LISTED_CLASSES]],
             advice=advise_on_threshold(verdict),
         )
@@ -47,6 +50,13 @@ class Threshold(Check):
     def build_record(self, verdict: Measurements) -> Mapping[str, Any]:
         """Return the key `better_thresholds`."""
         return {"better_thresholds": [gain._asdict() for gain in verdict.thresholds]}
+
+
+def _bound_gain(verdict: Measurements) -> float:
+    """Return the most accuracy that another threshold could gain, which is at most the error."""
+    assert verdict.overall is not None
+    max_gain = max((gain.max_gain for gain in verdict.threshold_estimates), default=1.0)
+    return max(0.0, min(max_gain, 1 - verdict.overall.low))
 
 
 def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
@@ -67,10 +77,9 @@ def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
         title = "another threshold offers a trade-off"
         text = f"Another threshold is a trade-off between two kinds of mistake. {text}"
         return Problem(severity="note", title=title, text=text)
-    severity: Severity = "blocker" if after - before >= MIN_BLOCKING_GAIN else "risk"
     worst, rate = next(iter(verdict.class_accuracies.items()))
     return Problem(
-        severity=severity,
+        severity=Harm(avoidable_share=after - before).severity,
         title="the decision threshold is wrong for these images",
         text=text,
         cost=1 - rate.value,
