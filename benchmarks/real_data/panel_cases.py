@@ -197,9 +197,11 @@ def _divide_marked(sources: Path) -> Parts:
     return {part: read_folders(out / part) for part in parts}
 
 
-def _read_steel(sources: Path, *names: str) -> Classes:
+def _divide_steel(sources: Path) -> Parts:
+    """Split by hundreds, because files with close numbers are overlapping crops of one picture."""
     classes = read_named_files(locate(sources, "steel"))
-    return {name: classes[name] for name in names}
+    chosen = {name: classes[name] for name in ("crazing", "inclusion", "patches")}
+    return _cut_by_subject(chosen, lambda x: str(int(x.stem.rpartition("_")[2]) // 101), 40, 40)
 
 
 def _starve_class(parts: Parts, name: str, n_images: int) -> Parts:
@@ -294,12 +296,7 @@ CASES: Mapping[str, Case] = {
             50,
         ),
     ),
-    "steel": Case(
-        "report",
-        "three textures of steel, which fill the picture",
-        (),
-        lambda x: _cut(_read_steel(x, "crazing", "inclusion", "patches"), 40, 40),
-    ),
+    "steel": Case("report", "three textures of steel, which fill the picture", (), _divide_steel),
     "marked": Case("report", "a mark on one of two kinds of scene", ("marks",), _divide_marked),
     "lesions": Case("report", "lesions, split by image", ("leaks",), _divide_lesions),
     "actions": Case("report", "actions in their usual places", ("backgrounds",), _divide_actions),

@@ -74,7 +74,7 @@ def test_a_class_of_the_model_without_any_image_is_undecided():
     ],
 )
 def test_all_images_are_a_group_too(n_right, minimum, status, words):
-    (result,) = judge({"groups": {"accuracy": minimum}}, predict(LABEL_N, INDEX_N % 10 < n_right))
+    (result,) = judge({"groups": {"accuracy": minimum}}, predict(LABEL_N, n_right > INDEX_N % 10))
     assert result.status == status and words in result.text
 
 

@@ -47,15 +47,14 @@ def bound_trials(trials: Iterable[TrialRow], confidence: float) -> Iterator[Flip
     Neither a strong control nor a like cue of another class lowers the bound. For a cue that was
     only screened, its effect or the limit of the screening stands in for the rate.
     """
+    _, screening_limit = SCREENINGS[-1]
     for trial in trials:
         if trial.remaining_content is not None and trial.remaining_content < MIN_REMAINING_CONTENT:
             continue
         if trial.hits:
             rate = estimate_proportion(sum(trial.hits), len(trial.hits), confidence).high
-        elif trial.distinctness is None:
-            _, rate = SCREENINGS[-1]
         else:
-            rate = min(1.0, trial.effect)
+            rate = min(1.0, max(trial.effect, screening_limit))
         yield FlipBound(rate, trial.target)
 
 
