@@ -126,6 +126,7 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
             severity="risk",
             title="the colour alone may give the label away",
             text=f"{text} {DOUBT}",
+            cost=accuracy - chance,
             pictures=pictures,
             step=Statement("Check that all classes were recorded under the same conditions."),
         )

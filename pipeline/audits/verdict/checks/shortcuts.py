@@ -36,6 +36,8 @@ from .pictures import N_PICTURES
 from .severity import Harm
 from .unconfirmed import FlipBound, bound_paired_tests, bound_trials, judge_bounds
 
+MIN_CLEAR_LOSS = 0.1
+
 
 class ShortcutCheck(Check):
     """The base of the checks that each cover one family of findings."""
@@ -228,15 +230,17 @@ def _measure_harm(verdict: Measurements, finding: AnyFinding) -> Harm:
     Without that test, nothing bounds its cost. A true feature of the class is missed wherever it
     is absent too, so whatever may be the object counts only by the mistakes that it causes.
     """
-    stress_loss, n_caused = finding.cost
+    _, n_caused = finding.cost
     recall = verdict.class_accuracies.get(finding.target)
     caused_share = min(1.0, n_caused / (recall.n if recall else verdict.n_images))
     if finding.may_be_object:
         return Harm(avoidable_share=caused_share)
     group = _find_misled_group(verdict, finding)
+    # The loss on a handful of images counts only by its lower bound.
+    losses = (x.loss.value if x.loss.low > MIN_CLEAR_LOSS else x.loss.low for x in finding.stress)
     return Harm(
         real_rate=group.error_rate.value - group.rest_error_rate.value if group else 0.0,
-        edited_rate=stress_loss if finding.stress else 1.0,
+        edited_rate=max(losses, default=1.0),
         avoidable_share=caused_share,
     )
 

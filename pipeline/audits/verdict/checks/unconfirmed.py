@@ -16,10 +16,19 @@ MAX_HARMLESS_FLIP_RATE = 0.25
 
 
 class FlipBound(NamedTuple):
-    """The largest share of predictions that a test leaves a shortcut of one class to change."""
+    """The largest effect that a test leaves possible for a shortcut of one class."""
 
     rate: float
     target: int
+    is_screened: bool = False
+
+    def describe(self, subject: str) -> str:
+        """Return the words for a shortcut of that size. A screening counts no predictions."""
+        if self.is_screened:
+            return f"{subject} with about {self.rate:.0%} of a whole image's effect on the scores"
+        if self.rate <= 0:  # Nothing was found that could be tested.
+            return f"{subject} that is small or rare"
+        return f"{subject} that changes {self.rate:.0%} of the predictions"
 
 
 def bound_paired_tests(candidates: Iterable[PairedShortcut]) -> Iterator[FlipBound]:
@@ -55,7 +64,7 @@ def bound_trials(trials: Iterable[TrialRow], confidence: float) -> Iterator[Flip
             rate = estimate_proportion(sum(trial.hits), len(trial.hits), confidence).high
         else:
             rate = min(1.0, max(trial.effect, screening_limit))
-        yield FlipBound(rate, trial.target)
+        yield FlipBound(rate, trial.target, is_screened=not trial.hits)
 
 
 def judge_bounds(verdict: Measurements, subject: str, bounds: Iterable[FlipBound]) -> CheckResult:
@@ -63,17 +72,12 @@ def judge_bounds(verdict: Measurements, subject: str, bounds: Iterable[FlipBound
     bounds = list(bounds)
     if not bounds:
         return CheckResult(reason=f"No class was tested for {subject}.")
-    rate, target = max(bounds)
-    if rate > MAX_HARMLESS_FLIP_RATE:
-        return CheckResult(
-            reason=(
-                f"The tests of {quote_class(verdict, target)} neither confirm nor exclude "
-                f"{subject} that changes up to {rate:.0%} of the predictions."
-            )
-        )
+    largest = max(bounds)
+    effect = largest.describe(subject)
+    if largest.rate > MAX_HARMLESS_FLIP_RATE:
+        name = quote_class(verdict, largest.target)
+        return CheckResult(reason=f"The tests of {name} neither confirm nor exclude {effect}.")
     if untested := verdict.class_accuracies.keys() - {bound.target for bound in bounds}:
         name = quote_class(verdict, min(untested))
         return CheckResult(reason=f"The class {name} could not be tested for {subject}.")
-    if rate <= 0:  # Nothing was found that could be tested.
-        return CheckResult(could_miss=f"{subject} that is small or rare")
-    return CheckResult(could_miss=f"{subject} that changes {rate:.0%} of the predictions")
+    return CheckResult(could_miss=effect)
