@@ -37,6 +37,8 @@ def test_the_corrected_interval_covers_the_truth_although_the_clean_images_are_e
     )
     assert corrected >= 27 and plain <= 3
     assert all(x.corrected_accuracy.value <= x.accuracy for x in verdicts)
+    _, low, high = verdicts[0].corrected_accuracy
+    assert verdicts[0].problems[0].text.endswith(f"between {low:.1%} and {high:.1%}.")
 
 
 def test_many_copies_without_known_subjects_give_no_reassuring_number():

@@ -14,7 +14,7 @@ from ...similarity.unit_split import UNIT_SPLIT_PATH
 from ..accuracy import name_rate_columns
 from ..leaks import CLEAN_LIST_PATH, MIN_BLOCKING_SHARE, Leaks
 from ..measurements import Measurements
-from ..statements import Statement, format_accuracy, quote_class
+from ..statements import Statement, quote_class
 from .base import Check, CheckResult, Example, Gallery, Picture, Problem, Severity
 
 MIN_RISKY_SHARE = 0.01
@@ -145,7 +145,9 @@ def _find_most_leaked_class(verdict: Measurements, leaks: Leaks) -> tuple[int, i
 def _describe_correction(verdict: Measurements, leaks: Leaks) -> str:
     """Return a sentence on the accuracy that new images would show, or on why it is unknown."""
     if corrected := verdict.corrected_accuracy:
-        return f"Corrected for that, the accuracy is {format_accuracy(corrected)}."
+        # On real data, the point estimate is often no nearer to the truth than the plain accuracy.
+        bounds = f"{corrected.low:.1%} and {corrected.high:.1%}"
+        return f"Corrected for that, the accuracy is likely between {bounds}."
     if not (clean := leaks.accuracy_without):
         return "No image is left to show the accuracy on new data."
     cause = "too few images are left"
