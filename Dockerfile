@@ -20,7 +20,7 @@ COPY --chown=quorum pipeline pipeline
 COPY --chown=quorum jobs jobs
 COPY --chown=quorum conf conf
 # docs/clusters.md explains these two arguments.
-ARG EXTRAS=captum,clip,cluster,corruptions,demo,dicom,heic,http,lora,query,segment-anything,sweep,tensorboard,tiff,zarr
+ARG EXTRAS=captum,clip,cluster,corruptions,demo,dicom,heic,http,lora,query,segment-anything,shapiq,sweep,tensorboard,tiff,zarr
 ARG TORCH=
 # A chosen PyTorch replaces the pinned one. OpenCV comes last, because the extra `corruptions`
 # overwrites it with a build that has no superpixels.
