@@ -8,6 +8,7 @@ from ...analysis.statistics.units import ImageName
 from ...core.system.counts import format_count
 from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
+from .checks.failure_groups import FailureGroups
 from .checks.registry import CHECKS, build_checks
 from .gate import RequirementResult, RequirementStatus, judge_requirements
 from .measurements import Measurements
@@ -162,7 +163,8 @@ def _describe_requirement(result: RequirementResult) -> Problem:
     )
 
 
-def _rank_problem(problem: Problem) -> tuple[int, int, float]:
+def _rank_problem(problem: Problem) -> tuple[int, int, float, bool]:
     """Order by severity and then by cost. Among blockers, the three questions come in turn."""
     question = get_args(Question).index(problem.question) if problem.severity == "blocker" else 0
-    return get_args(Severity).index(problem.severity), question, -problem.cost
+    is_symptom = problem.check == FailureGroups.name  # At equal cost, a cause says more.
+    return get_args(Severity).index(problem.severity), question, -problem.cost, is_symptom

@@ -136,9 +136,9 @@ def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():
     assert judge_sizes(label_n, label_n == 2).checks["giveaways"].status == "not_tested"
 
 
-def judge_thumbnails(pixels):
+def judge_thumbnails(pixels, is_right_n=True):
     columns = describe_images(200, thumbnail=[image.tobytes() for image in pixels])
-    return judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
+    return judge_rows(TWO_CLASSES, predict(TWO_CLASSES, is_right_n), columns=columns)
 
 
 @pytest.mark.parametrize(
@@ -161,6 +161,13 @@ def test_a_plain_backdrop_blocks_even_if_the_camera_tints_the_object_too(tint, d
     verdict = judge_thumbnails(pixels)
     assert verdict.decision == decision
     assert [problem.check for problem in verdict.problems] == ["giveaways"] * bool(tint)
+
+
+def test_a_backdrop_with_many_exceptions_is_only_a_risk():
+    pixels, is_usual_n = np.full((200, 16, 16, 3), 120, np.uint8), np.arange(200) >= 50
+    pixels[:, 3:-3, 3:-3] = np.random.default_rng(0).integers(0, 90, (200, 10, 10, 3))
+    pixels[is_usual_n == TWO_CLASSES, ..., 0] += 25
+    assert list_severities(judge_thumbnails(pixels, is_usual_n), "giveaways") == ["risk"]
 
 
 def test_a_confounder_whose_interval_reaches_the_model_is_not_passed():

@@ -13,6 +13,8 @@ from .needs import needs_descriptions, needs_several_classes
 
 MIN_EXPLAINED_SHARE = 0.8
 """A property can explain the accuracy if it reaches this share of the model's lead over chance."""
+MIN_BACKDROP_ACCURACY = 0.85
+"""Below this, enough images lie on another class's backdrop to show what the model does there."""
 CORNER_SHORTCUTS = ("context", "edge")
 """The kinds of findings which show that the model looks at the corners."""
 MEANINGS = {
@@ -137,7 +139,7 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     else:
         text += f" {MEANINGS[giveaway.source]}"
         # Scenery goes with the classes of most photographs, and a column may restate the label.
-        is_artefact = is_used or giveaway.is_backdrop
+        is_artefact = is_used or (giveaway.is_backdrop and accuracy >= MIN_BACKDROP_ACCURACY)
         if (giveaway.source == "file" and can_explain) or (is_artefact and explains_all):
             severity = "blocker"
     classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
