@@ -508,8 +508,11 @@ def _get_hub_repository(name: str) -> str:
     """Return the `<org>/<name>` of the hub repository from which timm loads a model."""
     if ":" in name:
         return name.partition(":")[2]
-    default_release = None if "." in name else timm.get_pretrained_cfg(name)
-    return f"timm/{name}.{default_release.tag}" if default_release else f"timm/{name}"
+    try:
+        release = timm.get_pretrained_cfg(name)
+    except RuntimeError:  # The architecture has no release with this tag.
+        release = None
+    return (release.hf_hub_id if release else None) or f"timm/{name}"
 
 
 def resolve_weights_source(source: str) -> str:

@@ -308,6 +308,12 @@ def test_unavailable_model_raises_one_line_error(name, monkeypatch, tmp_path):
     [
         ("resnet18", "timm/resnet18.a1_in1k", "model.name=local-dir:<directory>"),
         ("timm/resnet50.a1_in1k", "timm/resnet50.a1_in1k", "model.name=local-dir:<directory>"),
+        pytest.param(
+            "vit_base_patch32_clip_quickgelu_224.openai",
+            "timm/vit_base_patch32_clip_224.openai",
+            "model.name=local-dir:<directory>",
+            marks=pytest.mark.thorough,
+        ),
         ("hf-hub:me/mine", "me/mine", "model.name=local-dir:<directory>"),
         ("me/mine@main", "me/mine", "model.name=<directory>"),
     ],
