@@ -12,6 +12,7 @@ from benchmarks.reproduction.definitions import (
     Run,
     Source,
     accept_any,
+    claim_direction,
     claim_level,
 )
 
@@ -38,19 +39,31 @@ def _define_line(label: str, part: str, method: str, published: float) -> Line:
     return Line(label, DELETION_SCORE, Source(run, method), claim=claim_level(published), part=part)
 
 
-TABLES = {
-    "libragrad_table2": PaperTable(
-        "LibraGrad, Table 2: ViT-B/16, random images, most important tokens deleted first",
-        [
-            _define_line("random", "random", "random", 26.5),
-            _define_line("input x gradient", "one_pass", "token_input_x_gradient", 34.4),
-            _define_line("integrated gradients", "integrated", "token_integrated_gradients", 35.4),
-            _define_line("attention rollout", "one_pass", "rollout", 35.4),
-            _define_line("AttnLRP", "one_pass", "token_attnlrp", 38.5),
-            _define_line("Libra input x gradient", "one_pass", "token_libragrad", 38.6),
-            _define_line("TokenTM", "one_pass", "tokentm", 56.8),
-            _define_line("GenAtt", "one_pass", "chefer", 58.2),
-            _define_line("Libra FullGrad+", "one_pass", "libra_fullgrad_plus", 63.1),
-        ],
-    ),
-}
+def _compare_lines(line: Line, reference: Line) -> Line:
+    """Return the paired difference of two lines, whose sign the published levels imply."""
+    assert line.claim and line.claim.level and reference.claim and reference.claim.level
+    claim = claim_direction(line.claim.level - reference.claim.level)
+    label = f"{line.label} against {reference.label}"
+    return Line(label, DELETION_SCORE, line.source, reference.source, claim, line.part)
+
+
+def _define_table() -> PaperTable:
+    """Return the nine levels, each method's lead over random, and the lead of the best method."""
+    levels = [
+        _define_line("random", "random", "random", 26.5),
+        _define_line("input x gradient", "one_pass", "token_input_x_gradient", 34.4),
+        _define_line("integrated gradients", "integrated", "token_integrated_gradients", 35.4),
+        _define_line("attention rollout", "one_pass", "rollout", 35.4),
+        _define_line("AttnLRP", "one_pass", "token_attnlrp", 38.5),
+        _define_line("Libra input x gradient", "one_pass", "token_libragrad", 38.6),
+        _define_line("TokenTM", "one_pass", "tokentm", 56.8),
+        _define_line("GenAtt", "one_pass", "chefer", 58.2),
+        _define_line("Libra FullGrad+", "one_pass", "libra_fullgrad_plus", 63.1),
+    ]
+    random, *_, second_best, best = levels
+    leads = [_compare_lines(line, random) for line in levels[1:]]
+    title = "LibraGrad, Table 2: ViT-B/16, random images, most important tokens deleted first"
+    return PaperTable(title, [*levels, *leads, _compare_lines(best, second_best)])
+
+
+TABLES = {"libragrad_table2": _define_table()}

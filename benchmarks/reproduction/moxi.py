@@ -188,29 +188,43 @@ def build_fig3_table(subject: Subject) -> PaperTable:
     return PaperTable(f"MoXI, Figs. 3 and 4: {subject.title}, with MoXI as the reference", lines)
 
 
+def _build_coarse_measures(objective: Objective) -> tuple[Measure, Measure]:
+    """Describe the accuracy of Fig. 3 and the count of Fig. 4, for whole curves of 49 patches."""
+    picks, is_insertion = COARSE_PICKS[objective], objective == "insertion"
+
+    def count_patches(row: Row) -> int:
+        """Return the first step at which the prediction has changed, or else the last step."""
+        has_changed = [is_right == is_insertion for is_right in row["top1"][1:-1]]
+        return [*has_changed, True].index(True) + 1
+
+    name = f"patches until {'right' if is_insertion else 'wrong'}"
+    return (
+        replace(ACCURACIES[objective], read=lambda row: row["top1"][picks]),
+        Measure(name, objective, count_patches, within=(1, 49), digits=1),
+    )
+
+
 def build_shapley_table(n: int) -> PaperTable:
     """Describe the Shapley baseline of Figs. 3 and 4, against MoXI's exact searches.
 
     It departs from the paper with 7 x 7 patches, which need a quarter of the forward passes.
     """
-    run = VIT_TINY.build_run(
-        ["moxi_insertion", "moxi_deletion", "shapley_moxi"],
-        "players.grid=7",
-        *(f"judge.{objective}={picks}" for objective, picks in COARSE_PICKS.items()),
-        *(f"methods.moxi_{objective}.budget={picks}" for objective, picks in COARSE_PICKS.items()),
+    overrides = (
+        *("dataset=imagenet", "players=patch7", "target=label", f"masking={VIT_TINY.masking}"),
+        *VIT_TINY.model,
+        "methods=[moxi_insertion,moxi_deletion,shapley_moxi]",
     )
-    run = replace(run, name="moxi_shapley", n=n)
+    run = Run("moxi_shapley", overrides, ImageList(VIT_TINY.model, is_correct), n)
     lower, higher = Claim("lower", high=0), Claim("higher", low=0)
-    lines = [
-        Line(
-            "Shapley", measure, Source(run, "shapley_moxi"), Source(run, f"moxi_{objective}"), claim
-        )
-        for objective, picks in COARSE_PICKS.items()
-        for measure, claim in (
-            (ACCURACIES[objective], lower if objective == "insertion" else higher),
-            (_build_patch_count(objective, picks), higher),
-        )
-    ]
+    lines = []
+    for objective, auc in zip(OBJECTIVES, (INSERTION_AUC, DELETION_AUC), strict=True):
+        sources = Source(run, "shapley_moxi"), Source(run, f"moxi_{objective}")
+        accuracy, patch_count = _build_coarse_measures(objective)
+        lines += [
+            Line("Shapley", accuracy, *sources, lower if objective == "insertion" else higher),
+            Line("Shapley", patch_count, *sources, higher),
+            Line("Shapley", auc, *sources),
+        ]
     title = "MoXI, Figs. 3 and 4: ViT-T/16 with 49 patches, with MoXI as the reference"
     return PaperTable(title, lines)
 

@@ -182,15 +182,20 @@ def _define_ranking_check() -> PaperTable:
 
 
 def _define_divisions() -> PaperTable:
-    """Return the four divisions of the authors' README, whose single example is no claim."""
+    """Return the four divisions of the authors' README, whose single example is no claim.
 
-    def define_source(players: str) -> Source:
-        """Return the rows of SMDL on one kind of players."""
-        choices = ("model.name=resnet18.a1_in1k", "methods=[smdl]", f"players={players}")
-        overrides = ("experiment=smdl_division", *choices)
-        return Source(
-            Run(f"smdl_division_{players}", overrides, CORRECT_IMAGES, N_DIVISIONS), "smdl"
+    The curves take equal steps of pixels, because a step for each region would give a division with
+    large regions a coarser curve.
+    """
+
+    def define_source(players: str, method: str = "smdl") -> Source:
+        """Return the rows of a method on one kind of players."""
+        overrides = (
+            *("experiment=smdl_division", "model.name=resnet18.a1_in1k", "judge=smdl_mistakes"),
+            *("methods=[smdl,random_0]", f"players={players}"),
         )
+        run = Run(f"smdl_division_{players}", overrides, CORRECT_IMAGES, N_DIVISIONS)
+        return Source(run, method)
 
     labels = {"slico": "SLICO", "seeds": "SEEDS", "segment_anything": "Segment Anything"}
     region_count = Measure(
@@ -200,6 +205,11 @@ def _define_divisions() -> PaperTable:
         Line(label, measure, define_source(players), define_source("groups_cub"), part=players)
         for measure in (*TABLE1_MEASURES, region_count)
         for players, label in labels.items()
+    ]
+    lines += [
+        Line(f"{label}, random order", measure, define_source(players, "random_0"), part=players)
+        for measure in TABLE1_MEASURES
+        for players, label in ({"groups_cub": "prior map"} | labels).items()
     ]
     title = "SMDL's divisions: ResNet-18, with the groups of Grad-CAM's prior map as the reference"
     return PaperTable(title, lines)

@@ -1,6 +1,7 @@
 """Tables 1 and 2 of F-TC and F-NTC (arXiv:1909.12446), with ResNet-18 on ImageNet."""
 
 import math
+from dataclasses import replace
 
 from benchmarks.reproduction.definitions import (
     ImageList,
@@ -8,6 +9,7 @@ from benchmarks.reproduction.definitions import (
     Measure,
     PaperTable,
     Prediction,
+    Row,
     Run,
     Source,
     accept_any,
@@ -52,6 +54,15 @@ AREA = Measure(
 )
 
 
+def restrict_to_uncertain_images(measure: Measure) -> Measure:
+    """Leave out the images whose top probability is above `MAX_PROBABILITY`."""
+
+    def read(row: Row) -> float | None:
+        return measure.read(row) if row["probability_before"] <= MAX_PROBABILITY else None
+
+    return replace(measure, name=f"{measure.name}, p <= {MAX_PROBABILITY}", read=read)
+
+
 def build_table(run: Run, subject: str) -> PaperTable:
     """Describe both of the paper's tables. `subject` names the run's weights and images."""
     f_tc, f_ntc = Source(run, "f_tc"), Source(run, "f_ntc")
@@ -64,6 +75,12 @@ def build_table(run: Run, subject: str) -> PaperTable:
         Line("F-NTC", RANDOM_PHI, f_ntc),
         Line("F-NTC against F-TC", PHI, f_ntc, f_tc),
     ]
+    if run.images and run.images.accepts is accept_any:
+        lines += [
+            Line(line.label, restrict_to_uncertain_images(line.measure), line.source)
+            for line in lines
+            if line.claim
+        ]
     return PaperTable(f"F-TC and F-NTC, Tables 1 and 2: {subject}", lines)
 
 

@@ -199,3 +199,18 @@ def test_a_run_computes_exactly_the_methods_that_its_table_reads(name):
         }
         for node in settings["methods"].values():
             build_component(node, allowed=settings["plugins"])
+
+
+@pytest.mark.parametrize(
+    ("name", "top1", "expected"),
+    [
+        ("accuracy, 4% visible", [0, 0, 1, 0, 1], 1),
+        ("accuracy, 10% masked", [1, 1, 1, 1, 1, 0, 1], 0),
+        ("patches until right", [1, 0, 0, 1, 1], 3),
+        ("patches until wrong", [1, 1, 0, 1, 0], 2),
+        ("patches until wrong", [1, 1, 1, 1, 1], 4),
+    ],
+)
+def test_the_shapley_table_reads_its_measures_from_whole_curves(name, top1, expected):
+    measures = {line.measure.name: line.measure for line in papers.TABLES["moxi_shapley"].lines}
+    assert measures[name].read({"top1": top1}) == expected
