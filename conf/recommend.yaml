@@ -8,7 +8,7 @@ defaults:
   - masking: zero
   - masking@curve_masking: null  # The masking of the curves, as in masking@curve_masking=donors. null is one that no search has used: blur, or zero if masking is blur or token_drop.
   - judge: regions
-  - methods: [random_0, gradcam, layercam, input_x_gradient, chefer, libragrad, libragrad_gradcam, attnlrp, integrated_gradients, occlusion, kernel_shap, rise_players, moxi_fast]
+  - methods: [random_0, gradcam, layercam, input_x_gradient, chefer, libra_fullgrad_plus, libragrad, libragrad_gradcam, attnlrp, integrated_gradients, occlusion, kernel_shap, rise_players, moxi_fast]
   - until: never
   - cluster: local
   - tracking: disabled
@@ -33,7 +33,7 @@ engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.
   ranking: null  # The arithmetic in which searches rank candidates, which the model then verifies: auto (the first that passes a check) | int8 | int7 | bf16 | fp16 | fp32. null continues as the run directory began, or else uses fp32.
   tokens_per_batch: null  # The size of a batch, where a token is 256 pixels. null chooses it for the device.
-  images_in_flight: null  # The number of images in progress at a time. null keeps enough work for two batches.
+  images_in_flight: null  # The images that a worker computes at once. null chooses enough to fill the batches.
 label_check: stop  # What happens if another class order or preprocessing fits the labels far better: stop | warn | skip (do not check)
 retry: none  # With "failed", rows that failed earlier are computed again.
 max_failed: 0.05  # The exit status is 1 if a larger fraction of the rows fails.
