@@ -86,7 +86,7 @@ class OrderMeasurement:
 
         Returns:
             A row. `orders`, `forwards`, `auc` and each item of `other_aucs` have a value for every
-            objective of the method. `total_forwards` counts an order that serves both objectives
+            objective of the method. `total_forwards` counts passes that serve both objectives
             once. `cpu_seconds` is the time of the method, which a shared cache shortens.
         """
         start = time.process_time()
@@ -99,11 +99,11 @@ class OrderMeasurement:
             objective: result.order for objective, result in explanation.items()
         }
         forwards = {objective: result.evaluations for objective, result in explanation.items()}
-        forwards_by_order = {tuple(orders[objective]): forwards[objective] for objective in orders}
+        combine_costs = sum if getattr(self.method, "has_separate_orders", False) else max
         row: Row = {
             "orders": orders,
             "forwards": forwards,
-            "total_forwards": sum(forwards_by_order.values()),
+            "total_forwards": combine_costs(forwards.values()),
             "cpu_seconds": cpu_seconds,
         }
         score = partial(self._score_orders, orders)

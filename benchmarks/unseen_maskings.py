@@ -11,11 +11,13 @@ that are missing.
 
 import csv
 import hashlib
+import math
 import random
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
+from typing import ClassVar
 
 import numpy as np
 import torch
@@ -35,7 +37,10 @@ from benchmarks.orders import (
 )
 from pipeline.analysis.report.tables import Table
 from pipeline.api.presets import resolve_component
-from pipeline.inference.game import OBJECTIVES
+from pipeline.attribution.methods.base import MethodCoroutine
+from pipeline.attribution.methods.robust import Robust, build_neighbour_means
+from pipeline.attribution.methods.sampling import build_explanation
+from pipeline.inference.game import OBJECTIVES, Game, count_coalitions
 from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.donors import Donors
 from pipeline.inference.masking.linear_imputation import LinearImputation
@@ -48,23 +53,40 @@ REFERENCE = "moxi_robust"
 UNSEEN_MASKINGS = {"imputation": LinearImputation(), "another image": Donors(count=1)}
 N_DONORS = 32
 N_SAMPLES = 640
-"""The forward passes of LIME and RISE, which are about those of the reference with 49 patches."""
+"""The forward passes of a method that samples, about those of the reference with 49 patches."""
 CNN_METHODS = ("gradcam", "lrp")
-TRANSFORMER_METHODS = ("chefer", "libragrad")
+TRANSFORMER_METHODS = ("libra_fullgrad_plus", "chefer", "tokentm")
 N_FIRST_PATCHES = 5
 MAX_OBJECT_SHARE = 0.5
 """Images whose boxes cover more than this are skipped, because any order would hit the object."""
 
 
-def build_measurements(bench: Bench) -> dict[str, OrderMeasurement]:
+@dataclass(frozen=True, kw_only=True)
+class RegressionAlone(Robust):
+    """Ranks the players by the smoothed regression of `moxi_robust`, without its searches."""
+
+    component_id: ClassVar[str] = "benchmarks.unseen_maskings.RegressionAlone"
+
+    has_separate_orders = False
+
+    def explain(self, game: Game) -> MethodCoroutine:
+        """Return one order for both objectives."""
+        prior_N, n_forwards = yield from count_coalitions(self._fit_prior(game))
+        scores_N = prior_N + self.smoothing * build_neighbour_means(game) @ prior_N
+        return build_explanation(torch.from_numpy(scores_N), n_forwards)
+
+
+def build_measurements(bench: Bench, n_players: int) -> dict[str, OrderMeasurement]:
     """Return the methods to compare. The searches share no cache, so their times are their own."""
     robust, fast = (resolve_component("methods", name) for name in (REFERENCE, "moxi_fast"))
+    regression = RegressionAlone(samples=math.ceil(N_SAMPLES / (2 * n_players)))
     measurements = {
         REFERENCE: OrderMeasurement(method=robust, search_masking=Zero()),
+        "regression": OrderMeasurement(method=regression),
         "moxi_fast, zero": OrderMeasurement(method=fast, search_masking=Zero()),
         "moxi_fast, blur": OrderMeasurement(method=fast, search_masking=Blur()),
     }
-    for name in ("lime", "rise_players"):
+    for name in ("banzhaf_pairs", "lime", "rise_players"):
         method = replace(resolve_component("methods", name), forwards=N_SAMPLES)
         measurements[name] = OrderMeasurement(method=method)
     one_pass_methods = CNN_METHODS if bench.model.transformer is None else TRANSFORMER_METHODS
@@ -78,6 +100,8 @@ def build_quality_table(results: Results, title: str) -> Table:
     lines = []
     for name in results:
         pairs = pair_rows(results, name, REFERENCE)
+        if not pairs:
+            continue
         quality_n2M = np.array([[list_qualities(row) for row in pair] for pair in pairs])
         lead_nM = quality_n2M[:, 1] - quality_n2M[:, 0]
         leads = (lead_nM[:, 0], lead_nM[:, 1:].mean(1))
@@ -90,12 +114,12 @@ def build_quality_table(results: Results, title: str) -> Table:
                 *("" if name == REFERENCE else format_mean(n.tolist(), signed=True) for n in leads),
             ]
         )
-    pairs = pair_rows(results, "moxi_fast, zero", REFERENCE)
-    fast_seconds, seconds = np.mean([[row["cpu_seconds"] for row in pair] for pair in pairs], 0)
     heads = ["method", "n", "forward passes", "zero", *UNSEEN_MASKINGS]
     heads += [f"lead of {REFERENCE}, zero", "lead, mean of the unseen"]
-    caption = f"{title}. {REFERENCE} takes {seconds / fast_seconds:.2f} times moxi_fast's CPU time."
-    return Table(heads, lines, caption)
+    if "moxi_fast, zero" in results and (pairs := pair_rows(results, "moxi_fast, zero", REFERENCE)):
+        fast_seconds, seconds = np.mean([[row["cpu_seconds"] for row in pair] for pair in pairs], 0)
+        title += f". {REFERENCE} takes {seconds / fast_seconds:.2f} times moxi_fast's CPU time."
+    return Table(heads, lines, title)
 
 
 def read_object_masks(boxes: Path, folder: Path, model: Model) -> dict[Path, np.ndarray]:
@@ -159,7 +183,11 @@ def main() -> None:
     options = parser.parse_args()
     grid = options.grid
     bench = load_bench(options, PatchGrid(grid=grid))
-    measurements = build_measurements(bench)
+    measurements = build_measurements(bench, grid**2)
+    if options.methods:
+        if unknown := set(options.methods) - set(measurements):
+            parser.error(f"--methods {min(unknown)}: Choose from {list(measurements)}.")
+        measurements = {name: measurements[name] for name in (REFERENCE, *options.methods)}
     title = f"{options.model}, {grid**2} patches"
     if options.boxes:
         masks = read_object_masks(options.boxes, Path(options.data), bench.model)

@@ -11,11 +11,13 @@ from webdataset import TarWriter
 
 from benchmarks import comparison, screened
 from benchmarks.orders import Bench, OrderMeasurement, RowFile
+from benchmarks.unseen_maskings import RegressionAlone
 from pipeline.api.presets import build_preset
 from pipeline.attribution.metrics.regions import Regions
-from pipeline.inference.game import OBJECTIVES
+from pipeline.inference.game import OBJECTIVES, VariantGameQuery
 from pipeline.inference.game.standalone import build_toy_game, drive_coroutine
 from pipeline.inference.masking.black import Black
+from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.token_drop import TokenDrop
 from pipeline.inference.players.patch_grid import PatchGrid
 from tests.support.searches import build_small_vit
@@ -49,6 +51,35 @@ def test_sparse_curve_is_integrated_between_its_points():
     row = drive_coroutine(replace(MOXI, steps=(1, 3, 9)).measure(game), answer)
     probabilities = 1 / (1 + np.exp(-np.array([0, 2, 2.75, 1.75])))
     assert row["auc"]["insertion"] == pytest.approx(np.trapezoid(probabilities, [0, 0.25, 0.75, 1]))
+
+
+def test_two_orders_from_the_same_passes_count_those_passes_once():
+    def add_with_redundancy(coalitions_CN):
+        return (
+            add_weights(coalitions_CN) - 1.9 * (coalitions_CN[:, 2] & coalitions_CN[:, 3]).numpy()
+        )
+
+    game, answer = build_toy_game(add_with_redundancy, 4)
+    measurement = OrderMeasurement(method=build_preset("methods", "banzhaf_pairs"))
+    row = drive_coroutine(measurement.measure(game), answer)
+    assert row["orders"]["insertion"] != row["orders"]["deletion"]
+    assert row["total_forwards"] == 2**4
+
+
+def test_the_regression_alone_ranks_an_additive_game_by_its_weights():
+    game, answer = build_toy_game(add_weights, 4)
+    maskings = []
+
+    def answer_under_any_masking(query):
+        if not isinstance(query, VariantGameQuery):
+            return answer(query)
+        maskings.append(query.masking)
+        return drive_coroutine(query.play(game), answer)
+
+    measurement = OrderMeasurement(method=RegressionAlone(samples=20))
+    row = drive_coroutine(measurement.measure(game), answer_under_any_masking)
+    assert row["orders"]["insertion"] == row["orders"]["deletion"] == [2, 0, 3, 1]
+    assert row["total_forwards"] == 2 * 20 * 4 + 1 and maskings == [Blur()]
 
 
 def test_truncated_line_loses_only_its_own_row(tmp_path):

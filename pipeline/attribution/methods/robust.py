@@ -148,7 +148,7 @@ class Robust(Component, place="moxi_robust"):
         sign = HIDING_SIGNS[objective]
         set_function = yield from Target(visible="others", sign=sign).open(game)
         walk = Walk(set_function, game, Stop())
-        maskings, neighbours_NN = cycle((self.masking, None)), _build_neighbour_means(game)
+        maskings, neighbours_NN = cycle((self.masking, None)), build_neighbour_means(game)
         for n_steps in _plan_rounds(game.n_players, objective):
             if walk.order:
                 running_N = yield from self._measure_round(running_N, walk.rest, next(maskings))
@@ -219,7 +219,7 @@ def _plan_rounds(n_players: int, objective: Objective) -> list[int]:
     return plan
 
 
-def _build_neighbour_means(game: Game) -> np.ndarray:
+def build_neighbour_means(game: Game) -> np.ndarray:
     """Build the matrix (N, N) that averages each player's neighbours by their shared borders."""
     length_NN = np.zeros((game.n_players, game.n_players))
     if game.regions_HW is not None:
