@@ -42,7 +42,7 @@ GROUPS = {
 RECOMMENDED = {
     "methods": "moxi_robust moxi_fast smdl_fast kernel_shap lime rise_players gradcam "
     "integrated_gradients lrp "
-    "libra_fullgrad_plus legrad chefer",
+    "libra_fullgrad_plus chefer legrad",
 }
 """Presets to start with. Their page lists them first, ordered as in docs/attribution-methods.md."""
 
