@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+import torch
+
 from benchmarks.reproduction.class_heads import IMAGENETTE_CLASSES, write_checkpoint
 from benchmarks.reproduction.definitions import (
     DELETION_AUC,
@@ -25,6 +27,7 @@ from benchmarks.reproduction.definitions import (
     Source,
     is_correct,
 )
+from pipeline.attribution.metrics.curves import find_flip
 from pipeline.inference.game import OBJECTIVES, Objective
 
 PICKS: dict[Objective, int] = {"insertion": 8, "deletion": 20}
@@ -194,8 +197,8 @@ def _build_coarse_measures(objective: Objective) -> tuple[Measure, Measure]:
 
     def count_patches(row: Row) -> int:
         """Return the first step at which the prediction has changed, or else the last step."""
-        has_changed = [is_right == is_insertion for is_right in row["top1"][1:-1]]
-        return [*has_changed, True].index(True) + 1
+        top1_G = torch.tensor([not is_insertion, *row["top1"][1:]], dtype=torch.bool)
+        return find_flip(top1_G, objective) or len(top1_G) - 1
 
     name = f"patches until {'right' if is_insertion else 'wrong'}"
     return (
