@@ -186,6 +186,21 @@ def test_evidential_head_gives_confidence_and_is_fingerprinted_by_content(tmp_pa
         compute_fingerprint(describe_component(Confidence(head=str(tmp_path / "text"))))
 
 
+@pytest.mark.parametrize(("origin", "n_warnings"), [("same", 0), ("unknown", 0), ("other", 1)])
+def test_evidential_head_of_another_model_warns_once(
+    origin, n_warnings, tiny_model, tmp_path, caplog
+):
+    hashes = {"same": tiny_model.weights_hash, "other": "0123"}
+    metadata = {"weights_hash": hashes[origin]} if origin in hashes else None
+    path = tmp_path / "head.safetensors"
+    save_file({"weight": torch.eye(2), "bias": torch.zeros(2)}, path, metadata=metadata)
+    score = Submodular(terms={"confidence": Confidence(head=str(path))})
+    method = Subset(score=score, search=Greedy())
+    for _ in range(2):
+        describe_component(method, tiny_model)
+    assert caplog.text.count("trained for a model with other weights") == n_warnings
+
+
 @pytest.mark.parametrize("term_class", [Consistency, Collaboration])
 def test_invalid_read_setting_is_named_in_error(term_class):
     with pytest.raises(UsageError, match=f"{term_class.__name__.lower()}.read='logit'"):

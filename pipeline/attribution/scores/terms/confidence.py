@@ -1,9 +1,10 @@
 """The confidence term of SMDL (ICLR 2024, eq. 4)."""
 
 import hashlib
+import logging
 import math
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any, ClassVar, NamedTuple
 
 import torch
@@ -13,7 +14,10 @@ from torch import Tensor
 from ....core.components.limits import Component
 from ....errors import UsageError
 from ....inference.game import Outputs
+from ....models import Model
 from .base import TermInputs
+
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -46,6 +50,12 @@ class Confidence(Component):
             return {"weight": self.weight, "head": None}
         head = _load_head(self.head)
         return {"weight": self.weight, "head": head.digest, "scale": self._get_scale(head)}
+
+    def of_model(self, model: Model) -> dict[str, Any]:
+        """Warn if the head was trained for another model. The fingerprint gains nothing."""
+        if self.head is not None and self.weight:
+            _warn_of_another_model(self.head, model.weights_hash)
+        return {}
 
     def __call__(self, seen: TermInputs) -> Tensor:
         """Return the confidence from 0 to 1 for each set."""
@@ -85,6 +95,18 @@ def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
     return 1 - outputs.entropy_C.double() / math.log(outputs.n_classes)
 
 
+@cache
+def _warn_of_another_model(path: str, weights_hash: str) -> None:
+    """Warn once. It is no error, because two classifiers can share the same features."""
+    if _load_head(path).model_hash not in ("", weights_hash):
+        logger.warning(
+            "score.terms.confidence.head=%s: The head was trained for a model with other weights. "
+            "Its confidence is meaningless unless both models have the same backbone. Train a "
+            "head for this model with `pixel-quorum evidential`.",
+            path,
+        )
+
+
 class _EvidentialHead(NamedTuple):
     """A linear layer on the model's features, the scale of its logits, and its weights' hash."""
 
@@ -92,6 +114,7 @@ class _EvidentialHead(NamedTuple):
     bias_K: Tensor
     scale: float
     digest: str
+    model_hash: str  # The hash of the model that it was trained for, or "" if that is unknown.
 
 
 @lru_cache(maxsize=4)
@@ -104,7 +127,8 @@ def _load_head(path: str) -> _EvidentialHead:
         with safe_open(path, "pt") as file:
             weight_KD = file.get_tensor("weight").float()
             bias_K = file.get_tensor("bias").float()
-            scale = float((file.metadata() or {}).get("scale", 1))
+            metadata = file.metadata() or {}
+            scale = float(metadata.get("scale", 1))
     except (OSError, SafetensorError, ValueError) as error:
         raise UsageError(
             f"score.terms.confidence.head={path}: The head cannot be loaded ({error}). Check that "
@@ -112,4 +136,5 @@ def _load_head(path: str) -> _EvidentialHead:
             "`pixel-quorum evidential` writes it."
         ) from None
     content = torch.cat([weight_KD.flatten(), bias_K]).numpy().tobytes()
-    return _EvidentialHead(weight_KD, bias_K, scale, hashlib.sha256(content).hexdigest()[:16])
+    digest = hashlib.sha256(content).hexdigest()[:16]
+    return _EvidentialHead(weight_KD, bias_K, scale, digest, metadata.get("weights_hash", ""))
