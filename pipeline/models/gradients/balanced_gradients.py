@@ -19,6 +19,7 @@ from typing import Any, Literal
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
+from torch.overrides import wrap_torch_function
 
 from ...errors import UsageError
 from ..layers import enter_all
@@ -67,8 +68,14 @@ def _find_gated_mlp_output_layers(module: nn.Module) -> Iterator[nn.Module]:
 
 
 def _halve_input_gradient(module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-    """Halve the gradient of a layer's first input, so that each branch of a product gets half."""
-    return (scale_gradient(inputs[0], 0.5), *inputs[1:])
+    """Halve the gradient of a layer's first input."""
+    return (split_between_branches(inputs[0]), *inputs[1:])
+
+
+@wrap_torch_function(lambda product: (product,))
+def split_between_branches(product: Tensor) -> Tensor:
+    """Give each branch of a gated MLP half of the gradient, unless an override says otherwise."""
+    return scale_gradient(product, 0.5)
 
 
 def scale_gradient(x: Tensor, fraction: float) -> Tensor:

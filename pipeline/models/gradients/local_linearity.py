@@ -15,6 +15,7 @@ from .balanced_gradients import (
     detach_factor,
     detach_gate,
     scale_gradient,
+    split_between_branches,
 )
 from .function_overrides import Override, TensorFunction
 
@@ -73,5 +74,7 @@ LINEARISING_OVERRIDES: dict[Any, Override] = {
     **dict.fromkeys(CNN_ACTIVATIONS, detach_gate),
     **dict.fromkeys((Tensor.sigmoid_, *NORM_FACTOR_FUNCTIONS), detach_factor),
     **dict.fromkeys(PRODUCT_FUNCTIONS, _split_product_gradient),
+    # Inside `balance_gradients`, the product of a gated MLP would otherwise be split twice.
+    split_between_branches: lambda split: torch.clone,
     F.group_norm: _detach_group_std,
 }

@@ -39,6 +39,12 @@ def test_parts_sum_to_logit(family):
     assert_parts_sum_to_top_logit(wrap_as_model(build_family(family).module), make_images(2), 1e-4)
 
 
+def test_gated_mlp_is_not_balanced_twice_inside_libragrad():
+    model = wrap_as_model(build_family("timm EVA-02").module)
+    with balance_gradients(model.module):
+        assert_parts_sum_to_top_logit(model, make_images(2), 1e-4)
+
+
 @pytest.mark.thorough
 def test_parts_of_released_vit_tiny_sum_to_logit(photographs):
     with skip_without_hub():
