@@ -106,7 +106,7 @@ def test_subset_selects_correct_or_wrong_predictions(tmp_path, subset, n):
         )
         for budget in (25, 50, 75, 100)
     ):
-        assert low <= middle <= high
+        assert low <= middle <= high if n > 1 else np.isnan([low, high]).all()
 
 
 def test_empty_subset_is_rejected(tmp_path):

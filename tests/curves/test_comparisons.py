@@ -188,6 +188,15 @@ def test_single_cluster_is_too_few_for_a_verdict(run):
     assert (row["clusters"], row["verdict"], row["more_images"]) == (1, "too few images", None)
 
 
+def test_single_cluster_gives_means_without_intervals(run):
+    study = summarize(run, cluster="dataset")
+    for row in study.rows:
+        assert 0 < row["auc_probability"] < 1
+        assert np.isnan([row[name] for name in row if name.endswith(("_low", "_high"))]).all()
+    curves = study.extra_files["curves"]
+    assert np.isfinite(curves["mean"]).all() and np.isnan(curves["low"]).all()
+
+
 def test_clusters_change_intervals_but_not_means(tmp_path):
     run = write_run(tmp_path / "run", curve_maskings=("zero",), methods=("moxi", "gradcam"))
     plain, clustered = summarize(run), summarize(run, cluster="key:_")

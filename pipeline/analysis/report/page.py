@@ -181,8 +181,6 @@ def _build_page_data(
 
 def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
     """Return a mean curve as JSON-compatible values, rounded to four decimals."""
-    band = curve.band
-    arrays = {"x": curve.x_G, "mean": band.mean_G, "low": band.low_G, "high": band.high_G}
     return {
         "title": curve.name.title,
         "method": curve.name.method,
@@ -192,7 +190,8 @@ def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
         "n": curve.n,
         "quantity": curve.quantity,
         "subset": curve.subset,
-        **{name: [round(float(value), 4) for value in array] for name, array in arrays.items()},
+        "x": curve.x_G.round(4).tolist(),
+        **curve.band.to_lists(),
     }
 
 

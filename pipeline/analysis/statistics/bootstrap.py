@@ -34,6 +34,13 @@ class Band:
         nan_G = np.full(points, np.nan)
         return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)
 
+    def to_lists(self) -> dict[str, list[float]]:
+        """Return `mean`, `low` and `high` for a chart's JSON, without the bounds that are NaN."""
+        arrays = {"mean": self.mean_G}
+        if not np.isnan(self.low_G).all():
+            arrays |= {"low": self.low_G, "high": self.high_G}
+        return {name: values_G.astype(float).round(4).tolist() for name, values_G in arrays.items()}
+
 
 @dataclass(kw_only=True)
 class BootstrapSums:
@@ -146,9 +153,11 @@ def compute_interval_from_draws(
     `n_units` counts the independent images or clusters.
 
     Returns:
-        The lower and the upper bounds, each with shape (K,). They always include the mean, and for
-        a single unit they are equal to it.
+        The lower and the upper bounds, each with shape (K,). They include the mean. A single unit
+        says nothing about the spread, so its bounds are NaN.
     """
+    if n_units < 2:
+        return np.full(mean_K.shape, np.nan), np.full(mean_K.shape, np.nan)
     tail = (1 - confidence) / 2
     low_K, high_K = np.quantile(draws_RK, [tail, 1 - tail], axis=0)
     factor = compute_widening_factor(n_units, confidence)

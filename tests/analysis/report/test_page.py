@@ -163,7 +163,7 @@ def test_stored_curves_equal_the_plotted_curves(run):
             drawn_curve.name, drawn_curve.objective, drawn_curve.quantity, drawn_curve.subset
         ]
         assert stored_curve.labels.items() >= drawn_curve.labels.items()
-        assert stored_curve.band.high_G == pytest.approx(drawn_curve.band.high_G)
+        assert stored_curve.band.high_G == pytest.approx(drawn_curve.band.high_G, nan_ok=True)
     assert {c.name for c in stored} == {c.name for c in drawn}
 
 

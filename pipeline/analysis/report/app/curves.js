@@ -137,7 +137,8 @@ function computeAverage(curve) {
 function createCurveTable(curves) {
   const formatPoint = (curve, fraction) => {
     const index = Math.round(fraction * (curve.x.length - 1));
-    return `${formatNumber(curve.mean[index])} [${formatNumber(curve.low[index])}, ${formatNumber(curve.high[index])}]`;
+    const mean = formatNumber(curve.mean[index]);
+    return curve.low ? `${mean} [${formatNumber(curve.low[index])}, ${formatNumber(curve.high[index])}]` : mean;
   };
   const createRow = (cellTag, cells) => createElement("tr", {}, ...cells.map((cell) => createElement(cellTag, {}, cell)));
 
