@@ -130,7 +130,9 @@ def test_resume_computes_only_new_rows_and_the_report_shows_masks(finished_run, 
         "undesirable_base",
     ]
     assert len({line["title"] for line in lines}) == 4
-    assert all(float(line["phi_low"]) <= float(line["phi"]) for line in lines)
+    assert all(float(line["phi_printed_low"]) < float(line["phi_printed"]) for line in lines)
+    # Without the saturated image, only one image is left, which gives no interval.
+    assert {(line["saturated"], line["phi_low"]) for line in lines} == {("1", "nan")}
 
 
 @pytest.mark.thorough
