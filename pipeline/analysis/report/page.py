@@ -191,7 +191,7 @@ def _curve_to_dict(curve: MeanCurve) -> dict[str, Any]:
         "quantity": curve.quantity,
         "subset": curve.subset,
         "x": curve.x_G.round(4).tolist(),
-        **curve.band.to_lists(),
+        **curve.band.to_chart_data(),
     }
 
 

@@ -34,8 +34,8 @@ class Band:
         nan_G = np.full(points, np.nan)
         return cls(mean_G=nan_G, low_G=nan_G, high_G=nan_G)
 
-    def to_lists(self) -> dict[str, list[float]]:
-        """Return `mean`, `low` and `high` for a chart's JSON, without the bounds that are NaN."""
+    def to_chart_data(self) -> dict[str, list[float]]:
+        """Return `mean`, `low` and `high` as rounded lists, or only `mean` without an interval."""
         arrays = {"mean": self.mean_G}
         if not np.isnan(self.low_G).all():
             arrays |= {"low": self.low_G, "high": self.high_G}

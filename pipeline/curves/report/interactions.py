@@ -155,5 +155,5 @@ def _describe_chart(summary: InteractionSummary, name: str) -> Mapping[str, Any]
         "quantity": summary.quantity,
         "description": f"{name}: {summary.text}",
         "x": summary.fraction_G.round(4).tolist(),
-        "lines": [{"title": title, **band.to_lists()} for title, band in curves.items()],
+        "lines": [{"title": title, **band.to_chart_data()} for title, band in curves.items()],
     }

@@ -69,12 +69,12 @@ def _find_gated_mlp_output_layers(module: nn.Module) -> Iterator[nn.Module]:
 
 def _halve_input_gradient(module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
     """Halve the gradient of a layer's first input."""
-    return (split_between_branches(inputs[0]), *inputs[1:])
+    return (split_gated_mlp_gradient(inputs[0]), *inputs[1:])
 
 
 @wrap_torch_function(lambda product: (product,))
-def split_between_branches(product: Tensor) -> Tensor:
-    """Give each branch of a gated MLP half of the gradient, unless an override says otherwise."""
+def split_gated_mlp_gradient(product: Tensor) -> Tensor:
+    """Halve the gradient of the product of two branches. `FunctionOverrides` can replace this."""
     return scale_gradient(product, 0.5)
 
 

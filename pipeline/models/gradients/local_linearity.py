@@ -15,7 +15,7 @@ from .balanced_gradients import (
     detach_factor,
     detach_gate,
     scale_gradient,
-    split_between_branches,
+    split_gated_mlp_gradient,
 )
 from .function_overrides import Override, TensorFunction
 
@@ -75,6 +75,6 @@ LINEARISING_OVERRIDES: dict[Any, Override] = {
     **dict.fromkeys((Tensor.sigmoid_, *NORM_FACTOR_FUNCTIONS), detach_factor),
     **dict.fromkeys(PRODUCT_FUNCTIONS, _split_product_gradient),
     # Inside `balance_gradients`, the product of a gated MLP would otherwise be split twice.
-    split_between_branches: lambda split: torch.clone,
+    split_gated_mlp_gradient: lambda split: torch.clone,
     F.group_norm: _detach_group_std,
 }

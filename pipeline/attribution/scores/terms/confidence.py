@@ -52,9 +52,9 @@ class Confidence(Component):
         return {"weight": self.weight, "head": head.digest, "scale": self._get_scale(head)}
 
     def of_model(self, model: Model) -> dict[str, Any]:
-        """Warn if the head was trained for another model. The fingerprint gains nothing."""
+        """Warn if the head was trained for another model. Add nothing to the fingerprint."""
         if self.head is not None and self.weight:
-            _warn_of_another_model(self.head, model.weights_hash)
+            _warn_if_trained_for_another_model(self.head, model.weights_hash)
         return {}
 
     def __call__(self, seen: TermInputs) -> Tensor:
@@ -96,7 +96,7 @@ def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
 
 
 @cache
-def _warn_of_another_model(path: str, weights_hash: str) -> None:
+def _warn_if_trained_for_another_model(path: str, weights_hash: str) -> None:
     """Warn once. It is no error, because two classifiers can share the same features."""
     if _load_head(path).model_hash not in ("", weights_hash):
         logger.warning(
