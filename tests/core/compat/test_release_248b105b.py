@@ -78,7 +78,13 @@ def test_the_same_run_computes_nothing_and_gives_every_stored_number(computed_ro
     assert not computed_rows and read_row_files() == files
     after = read_summary()
     assert len({key[:3] for key in after}) == 5 * 2 * 2
-    assert {key: after[key] for key in before} == pytest.approx(before, nan_ok=True)
+    # Under blur, only one image has a normalised AUC. The release gave its value as both bounds.
+    corrected = {}
+    for *series, column in before:
+        if series[-1] == "blur" and column in ("auc_normalised_low", "auc_normalised_high"):
+            assert before[*series, column] == pytest.approx(before[*series, "auc_normalised"])
+            corrected[*series, column] = np.nan
+    assert {key: after[key] for key in before} == pytest.approx(before | corrected, nan_ok=True)
     np.testing.assert_allclose(
         pq.read_table("curves/interactions.parquet")["gain"], gains, atol=1e-4
     )
