@@ -21,6 +21,10 @@ class UnusableMethodError(UsageError):
         self.method = method
 
 
+class StorageError(UsageError):
+    """The storage did not deliver an input. Another host may still be able to read it."""
+
+
 class RunError(RuntimeError):
     """The request was valid, but the work could not be finished. The message says why.
 

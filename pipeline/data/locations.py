@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ..core.system.error_messages import format_one_line
-from ..errors import UsageError
+from ..errors import StorageError, UsageError
 
 _EXTRA_BY_PROTOCOL = {
     "s3": "s3",
@@ -35,7 +35,7 @@ def to_local_path(url: str) -> str | None:
 
 @contextmanager
 def translate_storage_errors(option: str, url: str) -> Iterator[None]:
-    """Turn any error in the `with` block into a one-line UsageError with a fix.
+    """Turn any error in the `with` block into a one-line StorageError with a fix.
 
     Every exception type is caught, because each storage client defines its own types.
     """
@@ -44,7 +44,7 @@ def translate_storage_errors(option: str, url: str) -> Iterator[None]:
     except UsageError:
         raise
     except Exception as error:
-        raise UsageError(f"{option}: {_describe_storage_error(error, option, url)}") from None
+        raise StorageError(f"{option}: {_describe_storage_error(error, option, url)}") from None
 
 
 def _describe_storage_error(error: Exception, option: str, url: str) -> str:

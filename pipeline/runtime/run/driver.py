@@ -18,7 +18,7 @@ from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.storage.writer import RowIdentity, register_writer
 from ...core.system.error_messages import end_sentence
-from ...errors import RunError, UsageError
+from ...errors import RunError, StorageError, UsageError
 from ...studies.base.work import build_provenance
 from .actors import ActorPool, PoolActor, PoolJob, describe_actor_error
 from .crash_history import CrashHistory
@@ -414,13 +414,19 @@ class Driver:
     ) -> None:
         """Handle an actor that is alive but could not start or could not commit its rows.
 
-        Invalid settings and errors during start-up end the run. A failed commit may be a passing
-        problem of the store or of one node, so the actor is replaced. The run ends only after
-        `cluster.tries` such errors per slot, and only if every node with an actor has had one.
+        Invalid settings and errors during start-up end the run. An unreadable input or a failed
+        commit may be a passing problem of the store or of one node, so the actor is replaced.
+        An unreadable input ends the run only if no other actor is left. Failed commits end it after
+        `cluster.tries` of them per slot, and only if every node with an actor has had one.
 
         To end the run, this raises `UsageError` for invalid settings and `RunError` otherwise.
         """
         reason = end_sentence(describe_actor_error(error))
+        if isinstance(error, StorageError) and not was_ready and len(self.pool.members) > 1:
+            logger.warning("A worker could not read its input: %s", reason)
+            self.pool.kill_member(member)
+            self._handle_startup_death(reason, others_may_start=True)
+            return
         if isinstance(error, UsageError):
             raise UsageError(f"A worker cannot continue: {reason}") from None
         self._commit_errors_by_node[member.node] += 1
@@ -450,7 +456,8 @@ class Driver:
         """
         recovered_rows = self.pool.kill_member(member)
         if member.name not in self.schedule.states:
-            self._handle_startup_death(reason)
+            # A GPU in exclusive mode admits only one of its actors, which may still be starting.
+            self._handle_startup_death(reason, others_may_start=self.pool.layout.divides_gpus)
             return
         logger.info("A worker died: %s", reason)
         durable = self._record_recovered_rows(member.name, recovered_rows)
@@ -461,18 +468,18 @@ class Driver:
             self._give_up_image(culprit, reason)
         self.crash_history.save()
 
-    def _handle_startup_death(self, reason: str) -> None:
+    def _handle_startup_death(self, reason: str, *, others_may_start: bool) -> None:
         """Count an actor that died before it was ready.
 
         After `cluster.tries` such deaths in a row, the run continues with one actor fewer. If no
-        actor is ready, `RunError` is raised instead.
+        actor is ready, `RunError` is raised instead. With `others_may_start`, an actor that is
+        still starting is enough to continue.
         """
         self._n_consecutive_startup_deaths += 1
         if self._n_consecutive_startup_deaths < self.limits.tries:
             return
         n_ready = sum(member.is_ready for member in self.pool.members.values())
-        # A GPU in exclusive mode admits only one of its actors, which may still be starting.
-        if not n_ready and not (self.pool.layout.divides_gpus and self.pool.members):
+        if not n_ready and not (others_may_start and self.pool.members):
             raise RunError(
                 f"The workers cannot start: {end_sentence(reason)} A common cause is that the "
                 "model does not fit into memory. Fix the cause, then run the same command again."

@@ -14,6 +14,7 @@ from pipeline.core.components.options import read_options
 from pipeline.core.storage import CommittedIndex, RunDir
 from pipeline.core.system import retry
 from pipeline.curves.rows import CURVES
+from pipeline.data.locations import translate_storage_errors
 from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Counters
@@ -289,6 +290,32 @@ def test_usage_error_in_worker_ends_the_run(make_driver):
     driver = make_driver(images=4, ready=False)
     with pytest.raises(UsageError, match="A worker cannot continue: grid=9"):
         deliver_result(driver, "a", "begin", make_task_error(UsageError("grid=9")))
+
+
+@pytest.fixture
+def refused_listing():
+    """The error of a worker whose request the store rejects."""
+    with pytest.raises(UsageError) as caught, translate_storage_errors("shards", "s3://b/*.tar"):
+        raise PermissionError("RequestTimeTooSkewed")
+    return make_task_error(caught.value)
+
+
+def test_workers_that_cannot_read_leave_the_images_to_a_slower_host(make_driver, refused_listing):
+    driver = make_driver(images=4, actors=2, ready=False)
+    for name in "bcd":
+        deliver_result(driver, name, "begin", refused_listing)
+        driver._tick()
+    mark_ready(driver, "a", 4)
+    assert get_assignments(driver) == {"a": [0, 1, 2, 3]}
+
+
+def test_input_that_no_worker_can_read_ends_the_run(make_driver, refused_listing):
+    driver = make_driver(images=4, actors=2, ready=False)
+    for name in "abc":
+        deliver_result(driver, name, "begin", refused_listing)
+        driver._tick()
+    with pytest.raises(UsageError, match=r"A worker cannot continue: .*RequestTimeTooSkewed"):
+        deliver_result(driver, "d", "begin", refused_listing)
 
 
 def test_unresponsive_actor_is_killed_after_deadline(make_driver, monkeypatch):

@@ -6,6 +6,7 @@ first.
 """
 
 import json
+import re
 import time
 
 import pytest
@@ -94,7 +95,7 @@ def test_worker_with_skewed_clock_is_replaced(tmp_path, shards, reference_rows, 
         output = run.wait_for_exit(process)
     finally:
         cluster.workers[0].ahead_h = 0
-    assert "replaced: RequestTimeTooSkewed" in output
+    assert re.search("A worker could not read its input: .*RequestTimeTooSkewed", output)
     assert_run_recovered("a worker's clock is an hour off", run, reference_rows, waited_s, output)
 
 

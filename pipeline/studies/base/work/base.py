@@ -416,7 +416,7 @@ class Work:
         names its line. `columns` are the values that were determined before the failure, such as
         `label` and `content`.
         """
-        is_expected = isinstance(error, str) or type(error) in (ValueError, UsageError)
+        is_expected = isinstance(error, str | UsageError) or type(error) is ValueError
         message = str(error) if is_expected else f"{type(error).__name__}: {error}"
         if isinstance(error, Exception) and (location := locate_plugin_error(error)):
             message += f" (in {location})"
