@@ -326,8 +326,7 @@ def test_run_in_object_store_resumes_with_little_rereading(tmp_path, photographs
             size += sum(map(len, members.values()))
             content = write_tar(tmp_path / "x.tar", members).read_bytes()
             store.pipe_file(f"bucket/noise-{shard}.tar", content)
-        # The label check reads a fixed number of images, which is no cost of resuming.
-        run = FaultRun(tmp_path, "s3://bucket/noise-*.tar", "label_check=skip", **env)
+        run = FaultRun(tmp_path, "s3://bucket/noise-*.tar", **env)
         run.out = "s3://bucket/run"
         process = run.start()
         run.wait_for_images(process, 20)
