@@ -89,11 +89,14 @@ class CommittedIndex:
     Attributes:
         n_wanted: The number of rows that are wanted for each sample.
         has_other_rows: Whether the parts also hold rows that are not wanted.
+        order_source_W: For each wanted row, the last wanted row that needs the same order. The
+            chunks offer an order only to that row.
     """
 
     n_wanted: int
     _chunks: Mapping[str, Sequence[PartChunk]]
     has_other_rows: bool = False
+    order_source_W: Sequence[int] = ()
 
     @classmethod
     def read(
@@ -137,7 +140,9 @@ class CommittedIndex:
             has_other_rows |= has_unwanted
             for shard, chunk in chunk_by_shard.items():
                 chunks[shard].append(chunk)
-        return cls(len(wanted), chunks, has_other_rows=has_other_rows)
+        last_by_order = {order: index for index, order in enumerate(wanted_orders)}
+        order_source_W = [last_by_order[order] for order in wanted_orders]
+        return cls(len(wanted), chunks, has_other_rows, order_source_W)
 
     def with_orders_from(
         self, run: RunDir, wanted: WantedRows, order_fingerprints: Sequence[str]
@@ -152,7 +157,7 @@ class CommittedIndex:
             shard: [*self._chunks.get(shard, ()), *other._chunks.get(shard, ())]
             for shard in self.shards | other.shards
         }
-        return CommittedIndex(len(wanted), chunks, has_other_rows=self.has_other_rows)
+        return CommittedIndex(len(wanted), chunks, self.has_other_rows, other.order_source_W)
 
     @property
     def shards(self) -> set[str]:
@@ -180,6 +185,8 @@ class CommittedIndex:
             is_incomplete_R = (sample_R >= 0) & chunk.is_incomplete_R
             cells = (sample_R[is_incomplete_R], chunk.wanted_R[is_incomplete_R])
             incomplete_part_nW[cells] = part_refs.index(chunk.part)
+        if self.order_source_W:
+            order_part_nW = order_part_nW[:, self.order_source_W]
         row_counts_nW = n_ok_nW + n_failed_nW
         # An incomplete row is completed from itself, not from another row with the same order.
         incomplete_nW = (incomplete_part_nW >= 0) & (row_counts_nW == 0)

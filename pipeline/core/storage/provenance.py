@@ -18,6 +18,9 @@ class Provenance(TypedDict):
         class_names: The model's class names, `imagenet`, or None for those of the dataset.
         n_classes: The number of the model's outputs, if it is a classifier.
         recorded_kwargs: The arguments of the network that its checkpoint records.
+        metric_traits: Whether the metric `has_curve`, and whether it `is_over_players`.
+        metric_list: If the command had `metrics`: the `name` of this metric, the `names` of all,
+            and under `inapplicable` the reason for each missing value, by metric and method.
     """
 
     config: dict[str, Any]
@@ -31,3 +34,5 @@ class Provenance(TypedDict):
     class_names: NotRequired[list[str] | str | None]
     n_classes: NotRequired[int | None]
     recorded_kwargs: NotRequired[dict[str, Any]]
+    metric_traits: NotRequired[dict[str, bool]]
+    metric_list: NotRequired[dict[str, Any] | None]

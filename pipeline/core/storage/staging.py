@@ -122,7 +122,7 @@ def write_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
 def _assign_groups_to_parts(
     writer: str, claim_number: int, groups: Mapping[int, pa.Table]
 ) -> dict[str, list[int]]:
-    """Name one part per provenance. Only writers of earlier releases staged more than one.
+    """Name one part per provenance. A run with several metrics has one for each metric.
 
     A part is one finished Parquet file of rows. Its provenance is the record of the settings that
     produced its rows.

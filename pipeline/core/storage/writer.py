@@ -39,7 +39,8 @@ class Writer:
     Attributes:
         run: The run directory and the kind of rows.
         name: The name that `register_writer` returned.
-        metadata: The provenance that is stored in every file.
+        metadata: The provenance that is stored in every file. If it has `parts`, each of them is
+            the provenance of the rows with its `fingerprints`, which get files of their own.
         last_claim: The number of the writer's latest claim.
         n_staged_rows: The number of rows that are staged but not yet sealed.
     """
@@ -57,13 +58,22 @@ class Writer:
 
         If the call fails, it can safely be repeated.
         """
-        table = parts.build_table(rows, self.metadata, self.run.kind.schema)
-        number = self._last_group + 1
-        path = staging.get_group_path(self.run, self.name, number)
-        call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
-        self._last_group = number
+        groups = dict(enumerate(self._build_tables(rows), start=self._last_group + 1))
+        for number, table in groups.items():
+            path = staging.get_group_path(self.run, self.name, number)
+            call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
+        self._last_group += len(groups)
         self.n_staged_rows += len(rows)
-        self._unsealed_groups[number] = table
+        self._unsealed_groups |= groups
+
+    def _build_tables(self, rows: Sequence[dict[str, Any]]) -> Iterator[pa.Table]:
+        """Yield one table for each provenance that the rows have."""
+        if "parts" not in self.metadata:
+            yield parts.build_table(rows, self.metadata, self.run.kind.schema)
+        for metadata in self.metadata.get("parts", ()):
+            fingerprints = set(metadata["fingerprints"].values())
+            if own_rows := [row for row in rows if row["fingerprint"] in fingerprints]:
+                yield parts.build_table(own_rows, metadata, self.run.kind.schema)
 
     def seal(self) -> None:
         """Merge all staged rows into a final Parquet file, which makes them visible to readers.

@@ -36,7 +36,7 @@ IGNORED_SETTINGS = (
     *("label_check", "max_failed", "retry", "until"),
 )
 """The settings that no row depends on."""
-UNCACHEABLE_SETTINGS = ("plugins", "orders", "sweep")
+UNCACHEABLE_SETTINGS = ("plugins", "orders", "sweep", "metrics")
 CACHEABLE_MODELS = (
     "pipeline.models.timm.TimmModel",
     "pipeline.models.torchvision.TorchvisionModel",

@@ -76,11 +76,21 @@ class LockedDirectory(ExitStack):
                 self._directory.write(path, text.encode())
 
     def add_request(
-        self, work: CachedFingerprints, selections: Sequence[ShardSelection]
+        self,
+        work: CachedFingerprints,
+        selections: Sequence[ShardSelection],
+        settings: Settings | None = None,
+        own_provenance: Mapping[str, Any] | None = None,
     ) -> RowScope:
-        """Add the rows of the run that was recorded last to `scope`, and return its own scope."""
+        """Add the rows of a run to `scope`, and return its own scope.
+
+        The `settings` default to those that were recorded last.
+        """
+        settings = settings or self._recorded_settings[-1]
         provenance = {
-            "config": redact_secrets(json.loads(json.dumps(self._recorded_settings[-1]))),
+            "metric_list": None,  # The rows may have been stored by a command with other metrics.
+            **(own_provenance or {}),
+            "config": redact_secrets(json.loads(json.dumps(settings))),
             "fingerprints": dict(work.fingerprints),
             "wanted": [list(row) for row in work.expected_rows],
             "class_names": work.class_names,

@@ -115,7 +115,8 @@ class Worklist:
                 if self.is_cancelled:
                     return
                 if stamps is not None:
-                    stamps.record(index, self.work)
+                    for part in self.work.parts:
+                        stamps.record(index, part)
                 self._scan_shard(index, positions)
         except BaseException as error:
             self.scan_error = error
@@ -288,7 +289,8 @@ def prepare_worklist(
         if retry and (n_dropped := drop_failed_rows(run, work)):
             log(f"{run.out}: {n_dropped} failed rows will be computed again.")
         selections = list(selections)
-        discard_stale_rows(run, work, [index for index, _ in selections], stamps, log)
+        for part in work.parts:
+            discard_stale_rows(run, part, [index for index, _ in selections], stamps, log)
         reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
         committed = CommittedIndex.read(
             run,

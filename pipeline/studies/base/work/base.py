@@ -145,6 +145,23 @@ class Work:
         return [(method_name, "image") for method_name in self.fingerprints]
 
     @property
+    def parts(self) -> Sequence["Work"]:
+        """The works whose rows this work computes in one pass, such as one for each metric.
+
+        The rows of each part are stored, checked and replaced as if the part had run alone.
+        """
+        return (self,)
+
+    def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the settings that would build this part alone, given those of its whole run."""
+        return settings
+
+    @property
+    def own_provenance(self) -> dict[str, Any]:
+        """Further entries for the metadata of the rows, as plain values."""
+        return {}
+
+    @property
     def completed_methods(self) -> Sequence[str]:
         """The names of the methods whose rows must have a value in `added_column`."""
         return ()

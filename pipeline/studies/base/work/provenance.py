@@ -19,13 +19,16 @@ TIMM_IMAGENET_SUFFIXES = (".in1k", "_in1k")
 def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
     """Collect the metadata that is stored with the rows of a run.
 
-    The result can be written as JSON, and secrets are removed from its settings.
+    The result can be written as JSON, and secrets are removed from its settings. For a work that
+    joins others, it has only the key `parts`, with the metadata of each.
     """
+    if work.parts[0] is not work:
+        return {"parts": [build_provenance(settings, part) for part in work.parts]}
     versions = {"python": platform.python_version()}
     versions |= {package: version(package) for package in RECORDED_PACKAGES}
     return {
         "schema_version": SCHEMA_VERSION,
-        "config": redact_secrets(_to_json_types(settings)),
+        "config": redact_secrets(_to_json_types(work.select_settings(settings))),
         "fingerprints": dict(work.fingerprints),
         "wanted": [list(method_and_facet) for method_and_facet in work.expected_rows],
         "more_is_better": work.metric_directions,
@@ -35,6 +38,7 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
         "versions": versions,
+        **work.own_provenance,
     }
 
 
