@@ -1,3 +1,3 @@
-# The fraction of the positive heatmap values that lies inside the sample's bounding boxes.
+# Energy (Wang et al., CVPR-W 2020): the fraction of the positive heatmap values inside the sample's bounding boxes.
 _target_: pipeline.attribution.metrics.boxes.Boxes
 measure: energy

@@ -1,3 +1,3 @@
-# Complexity: the entropy of the players' scores in nats. A low value means few important players.
+# Complexity (Bhatt et al., IJCAI 2020) over patches: the entropy of the absolute scores in nats.
 _target_: pipeline.attribution.metrics.complexity.Complexity
 measure: entropy

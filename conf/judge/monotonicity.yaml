@@ -1,2 +1,2 @@
-# The fraction of insertion or deletion steps at which the output moves in the expected direction.
+# Monotonicity (Luss et al., KDD 2021) over patches: the fraction of steps at which the output moves in the expected direction.
 _target_: pipeline.attribution.metrics.monotonicity.Monotonicity

@@ -1,2 +1,2 @@
-# mu-Fidelity: the rank correlation between the importance of cells and the effect of hiding them.
+# mu-Fidelity (Bhatt et al., IJCAI 2020): the rank correlation between the importance of cells and the effect of hiding them.
 _target_: pipeline.attribution.metrics.mu_fidelity.MuFidelity

@@ -1,2 +1,2 @@
-# Complexity: the Gini index of the players' scores. A high value means few important players.
+# Sparseness (Chalasani et al., ICML 2020) over patches: the Gini index of the absolute scores.
 _target_: pipeline.attribution.metrics.complexity.Complexity

@@ -1,2 +1,2 @@
-# Symmetric relevance gain: the area between the curves of an order and of its reverse.
+# Symmetric relevance gain (Bluecher et al., 2024) over patches: the area between the curves of an order and of its reverse.
 _target_: pipeline.attribution.metrics.srg.Srg

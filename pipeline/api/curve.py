@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from ..attribution.metrics.traits import is_measure_over_players
+
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class Curve:
@@ -46,4 +48,5 @@ class Curve:
         return self.probability if len(self.probability) else self.log_odds
 
     def __repr__(self) -> str:
-        return f"<Curve of {len(self.fraction)} points, {self.measure} {self.value:.4g}>"
+        note = " over patches" if is_measure_over_players(self.measure) else ""
+        return f"<Curve of {len(self.fraction)} points, {self.measure} {self.value:.4g}{note}>"

@@ -8,6 +8,7 @@ import numpy as np
 from torch import Tensor
 
 from ..attribution.methods import Attribution
+from ..attribution.methods.heatmaps import EMPTY_HEATMAP
 from ..attribution.methods.interaction import StepGains, split_step_gains
 from ..core.system.progress_bars import open_progress_bar
 from ..curves.explainer import Explainer, segment_by_heatmap
@@ -90,6 +91,7 @@ def explain_stream(
             results.append(result)
             progress.update()
     results.sort(key=lambda result: result.image_index)
+    _warn_of_empty_heatmaps(results)
     return Explained(
         pixels=[result.pixels_HWC for result in results],
         regions=CompactRegions([result.regions_HW for result in results]),
@@ -102,6 +104,19 @@ def explain_stream(
         names=class_names,
         gains=[result.gains for result in results],
     )
+
+
+def _warn_of_empty_heatmaps(results: Sequence["_ImageResult"]) -> None:
+    indices = [
+        result.image_index
+        for result in results
+        if any(attribution.details == EMPTY_HEATMAP for attribution in result.attributions.values())
+    ]
+    if indices:
+        warn_caller(
+            f"{len(indices)} of {len(results)} heatmaps are constant, starting with that of image "
+            f"{indices[0]}. They explain nothing, and their players are ranked by index."
+        )
 
 
 def _is_worth_packing(model: Model, n_images: int | None) -> bool:
@@ -217,7 +232,9 @@ class _TaskBuilder:
             if isinstance(scored, Exception):
                 raise scored
             evaluations = scored.columns["evaluations"]
-            attributions[objective] = replace(scored.attribution, evaluations=evaluations)
+            attributions[objective] = replace(
+                scored.attribution, evaluations=evaluations, full_heat_HW=None
+            )
             curves[objective] = _build_curve(scored.columns)
             if (own_value_N := scored.columns["own_value"]) is not None:
                 order, interaction = scored.attribution.order, scored.columns["interaction"]

@@ -212,11 +212,11 @@ def test_older_and_newer_names_give_the_same_values(tiny_model):
         judge(*arguments, grid=2, metric="srg", by="moxi")
 
 
-def test_constant_heatmaps_and_wrong_shapes_are_refused(tiny_model):
+def test_wrong_shapes_are_refused_and_constant_heatmaps_are_reported(tiny_model):
     images_BCHW = torch.randn(2, 3, 160, 160)
     with pytest.raises(UsageError, match="1 heatmaps for 2 images"):
         judge(torch.rand(1, 160, 160), tiny_model, images_BCHW, grid=2)
     with pytest.raises(UsageError, match="interpolate"):
         judge(torch.rand(2, 7, 7), tiny_model, images_BCHW, grid=2)
-    with pytest.raises(ValueError, match="constant"):
+    with pytest.warns(UserWarning, match="2 of 2 heatmaps are constant"):
         judge(torch.ones(2, 160, 160), tiny_model, images_BCHW, grid=2)

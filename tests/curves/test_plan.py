@@ -127,16 +127,16 @@ def test_planned_forward_passes_of_a_detector_equal_those_of_the_run(shard):
 
 
 @dataclass(frozen=True, kw_only=True)
-class ConstantSaliency(Saliency):
-    """Returns heatmaps of zeros, which cannot rank the players."""
+class NanSaliency(Saliency):
+    """Returns heatmaps of NaN, which cannot rank the players."""
 
     def heatmaps(self, model, images_BCHW, targets):
-        return super().heatmaps(model, images_BCHW, targets) * 0
+        return super().heatmaps(model, images_BCHW, targets) * float("nan")
 
 
 @pytest.mark.thorough
 def test_plan_counts_the_failures_of_a_method(tiny_model, shard):
-    methods = {"blind": ConstantSaliency(), "chance": Random()}
+    methods = {"blind": NanSaliency(), "chance": Random()}
     work = CurvesWork(
         data=Shards(name="x", shards=shard),
         model=tiny_model,
@@ -151,7 +151,7 @@ def test_plan_counts_the_failures_of_a_method(tiny_model, shard):
     )
     _, blind, chance = estimate_costs(work, list(work.data.index()), timed_images=2)
     ((message, count),) = blind.failures.items()
-    assert message.startswith("The heatmap is constant (0), so it cannot rank") and count == 2
+    assert message.startswith("The heatmap holds NaN") and count == 2
     assert blind.forwards > 0 and not chance.failures
 
 

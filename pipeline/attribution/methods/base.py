@@ -35,6 +35,8 @@ class Attribution:
         pairs: The interaction of each pair of players i < j, in row-major order.
         heat_hw: The downsampled heatmap of a method that scores pixels. See
             `pipeline.inference.players.downsample_heatmap`.
+        full_heat_HW: The heatmap as the method computed it. Rows do not store it, and only the
+            metrics that need it get it.
         details: Additional JSON-compatible results that are specific to the method.
         method: The method that produced this result. The evaluation fills it in for the metric.
         masking: The masking that the method used, also filled in for the metric. None means that
@@ -48,6 +50,7 @@ class Attribution:
     singles_N: Tensor | None = None
     pairs: Tensor | None = None
     heat_hw: Tensor | None = None
+    full_heat_HW: Tensor | None = None
     details: dict[str, Any] | None = None
     method: "Method | None" = None
     masking: Any = None
@@ -72,6 +75,7 @@ class Method(Protocol):
     - `has_separate_orders`: True if it computes an order for each objective, so that the costs of
       its rows add up. The default is False, which means that one order serves both.
     - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
+    - `has_pooled_heatmap`: True if it returns the result of `rank_players_by_heatmap`.
     - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
       not evaluate every single player itself. The default is False.
     - `uses_run_masking`: False if it never hides players with the run's masking, as a `HeatMap`.

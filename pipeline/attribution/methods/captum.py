@@ -57,6 +57,7 @@ class Captum(ScoringMethod):
     # seed numpy.random.default_rng([seed, zlib.crc32(key.encode())]).integers(2**32).
     seed: int = 0
 
+    has_pooled_heatmap = True
     uses_run_masking = False
 
     def __post_init__(self):
@@ -120,8 +121,6 @@ class Captum(ScoringMethod):
         seed = int(game.rng(self.seed).integers(2**32))
         row = _CaptumRow(game.view.image_CHW, game.regions_HW, game.target, seed)
         ((heat_HW, n_forwards),) = yield Request(_CaptumProgram(self), ObjectRows([row]))
-        if game.view.blank:  # A constant heatmap of the synthetic image says nothing of real ones.
-            heat_HW = torch.arange(heat_HW.numel()).view_as(heat_HW).float()
         attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
 

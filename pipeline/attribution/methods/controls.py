@@ -60,6 +60,7 @@ class BlurredRandom(ScoringMethod, place="blurred_random"):
     seed: int = 0  # The seed of the noise.
 
     forwards = 0
+    has_pooled_heatmap = True
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Draw one random number per pixel, blur the noise and rank the players by it."""

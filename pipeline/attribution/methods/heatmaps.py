@@ -28,6 +28,8 @@ from .base import (
 
 HeatmapCoroutine = Generator[Request, Any, Tensor]
 """A coroutine that yields requests to the engine and returns a heatmap (H, W)."""
+EMPTY_HEATMAP = {"empty_heatmap": True}
+"""The `details` of an attribution whose heatmap has the same value everywhere."""
 
 
 class HeatMap(ScoringMethod):
@@ -42,6 +44,7 @@ class HeatMap(ScoringMethod):
     """
 
     has_one_heatmap = True
+    has_pooled_heatmap = True
     uses_run_masking = False
 
     def of_model(self, /, model: Model) -> Mapping[str, Any]:
@@ -76,7 +79,7 @@ class HeatMap(ScoringMethod):
             The attribution of `rank_players_by_heatmap`.
 
         Raises:
-            ValueError: If the heatmap is constant or not finite.
+            ValueError: If the heatmap is not finite.
         """
         return rank_players_by_heatmap(heat_HW, regions_HW, evaluations)
 
@@ -110,7 +113,7 @@ class HeatMap(ScoringMethod):
 
         Returns:
             The importance of each pixel (B, H, W), at the resolution of the model's input. Each
-            heatmap must be finite and must not be constant.
+            heatmap must be finite.
 
         Raises:
             NotImplementedError: If the subclass overrides neither this method nor `heat`.
@@ -156,8 +159,8 @@ class HeatmapProgram(WholeImageProgram):
 def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: int) -> Attribution:
     """Score each player by the mean heatmap value of its pixels, and rank the players.
 
-    The attribution also holds a downsampled copy of the heatmap. A heatmap that is constant or not
-    finite raises ValueError.
+    The attribution also holds the heatmap and its downsampled copy. A constant heatmap ranks the
+    players by index, and is marked in `details`. A heatmap that is not finite raises ValueError.
     """
     if not heat_HW.isfinite().all():
         raise ValueError(
@@ -165,17 +168,16 @@ def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: in
             "engine.precision=fp32 if the run uses a lower precision. If neither helps, use "
             "another method."
         )
-    maximum = float(heat_HW.max())
-    if maximum == float(heat_HW.min()):
-        raise ValueError(
-            f"The heatmap is constant ({maximum:g}), so it cannot rank the players. Use another "
-            "method for this image."
-        )
     regions_P = regions_HW.flatten()
     scores_N = regions_P.bincount(heat_HW.flatten().double()) / regions_P.bincount()
+    is_empty = bool(heat_HW.max() == heat_HW.min())
+    if is_empty:  # Rounding must not rank players of different sizes.
+        scores_N.fill_(float(heat_HW.max()))
     return Attribution(
         order=rank_players(scores_N),
         scores_N=scores_N,
         heat_hw=downsample_heatmap(heat_HW),
+        full_heat_HW=heat_HW,
+        details=dict(EMPTY_HEATMAP) if is_empty else None,
         evaluations=evaluations,
     )

@@ -30,8 +30,8 @@ class OwnPlayers(Component):
     heatmaps can define players in turn. Each pixel gets the score of its player. If the method
     returns no scores, the pixel gets a score from the player's rank.
 
-    With `sharp`, a metric that takes pixels in order sees the method's own players, as it sees the
-    players of the run. Otherwise the stored heatmap is pooled, which blurs their borders.
+    With `sharp`, the heatmap consists of the ranks of the scores, and rows store all of it. A
+    metric over pixels can then score a stored row without running the method again.
     """
 
     component_id: ClassVar[str] = "pipeline.methods.own_players.OwnPlayers"
@@ -40,7 +40,7 @@ class OwnPlayers(Component):
     players: Players
     masking: Masking
     smooth: bool = False  # Interpolate bilinearly between the patches of a grid.
-    # Store the ranks of the scores at full resolution, so that pixel metrics see exact borders.
+    # Store the ranks of the scores at full resolution, so that no pixel metric repeats the method.
     sharp: bool = setting(False, later=True)
 
     searches = False
@@ -68,6 +68,11 @@ class OwnPlayers(Component):
     def has_one_heatmap(self) -> bool:
         """Whether `heat` serves every objective. A search may find another order for each."""
         return not self.method.searches
+
+    @property
+    def has_pooled_heatmap(self) -> bool:
+        """Whether rows store only a reduced copy of the heatmap."""
+        return not self.sharp
 
     @property
     def other_maskings(self) -> tuple[Masking, ...]:
@@ -107,7 +112,8 @@ class OwnPlayers(Component):
             return attribution
         # Rows store half precision, which would merge close scores but keeps their ranks apart.
         _, rank_HW = heat_HW.unique(return_inverse=True)
-        return replace(attribution, heat_hw=(rank_HW / rank_HW.max()).half().float())
+        scaled_HW = (rank_HW / rank_HW.max().clamp_min(1)).half().float()
+        return replace(attribution, heat_hw=scaled_HW, full_heat_HW=None)
 
     def heat(self, image_CHW: Tensor, target: int) -> Generator[Query, Any, Tensor]:
         """Compute the heatmap (H, W) for the method's first objective."""

@@ -60,7 +60,7 @@ class ScoreCam(HeatMap, place="scorecam"):
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Return the heatmap (H, W), or raise ValueError if every feature channel is constant."""
+        """Return the heatmap (H, W), which is 0 if every feature channel is constant."""
         heat_HW, _ = yield from self._compute_heatmap(image_CHW, target)
         return heat_HW
 
@@ -71,10 +71,7 @@ class ScoreCam(HeatMap, place="scorecam"):
         (maps_Dhw,) = yield Request(FeatureMapProgram(), ObjectRows([image_CHW]))
         maps_Khw = maps_Dhw[_select_varying_channels(maps_Dhw, self.forwards)]
         if not len(maps_Khw):
-            raise ValueError(
-                "Every channel of the feature map is constant, so Score-CAM cannot rank the "
-                "players. Choose another model.cam_layer or another method."
-            )
+            return torch.zeros(image_CHW.shape[1:]), 1
         outputs = []
         for masks_Khw in scale_to_unit_range(maps_Khw).split(ROWS_PER_REQUEST):
             rows = ChannelMasks(image_CHW, target, masks_Khw)

@@ -40,6 +40,7 @@ class StoredHeatmaps(ScoringMethod):
     component_id: ClassVar[str] = "pipeline.methods.stored_heatmaps.StoredHeatmaps"
 
     forwards = 0
+    has_pooled_heatmap = True
     is_stored = True
     # A folder with a file <key>.npy for each image, WebDataset tars with such members, or one .npz
     # file with an array for each key.

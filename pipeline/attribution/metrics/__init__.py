@@ -7,6 +7,9 @@ deletion curve also returns the columns of that curve.
 Shared modules:
     protocol: The `Judge` protocol that every metric implements.
     importance: The importance of each player or pixel according to an explanation.
+    full_heatmaps: When a metric needs more than the stored copy of a heatmap.
+    traits: Whether a metric has a curve, is over players, and applies to a method.
+    localisation: The measures that compare a heatmap with boxes or a mask.
     curves: Insertion and deletion curves and their AUC.
     direction: Whether more of a measure is better.
     replay_cache: Shares an expensive computation between the objectives of one image.

@@ -1,9 +1,4 @@
-"""Localisation metrics, which compare a heatmap with the bounding boxes of a sample.
-
-The pointing game (Zhang et al., ECCV 2016) checks whether the heatmap's maximum lies in a box, with
-a tolerance. The energy (Wang et al., CVPR-W 2020) is the fraction of the positive heatmap values
-that lies in the boxes.
-"""
+"""The pointing game and the energy, against the bounding boxes of a sample."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -22,6 +17,7 @@ from ...inference.players.bounding_boxes import (
 )
 from ..methods import Attribution
 from .importance import compute_pixel_importance
+from .localisation import compute_energy, compute_pointing
 from .protocol import Verdict
 
 
@@ -48,6 +44,8 @@ class Boxes(Component, place="judge"):
     classes: Literal["target_or_all", "target", "all"] = setting("target_or_all", later=True)
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"pointing": True, "energy": True}
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = True
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -65,7 +63,6 @@ class Boxes(Component, place="judge"):
 
         Raises:
             UsageError: If the image was passed without a dataset's sample.
-            ValueError: If the energy is requested and no pixel has a positive heatmap value.
         """
         yield from ()
         view = game.view
@@ -80,9 +77,9 @@ class Boxes(Component, place="judge"):
         inside_HW = self.mark_object(view.sample, game.target, view.preprocessing)
         heatmap_HW = compute_pixel_importance(attribution, game)
         if self.measure == "energy":
-            value = _compute_energy_inside(heatmap_HW, inside_HW)
+            value = compute_energy(heatmap_HW, inside_HW)
         else:
-            value = float(_is_maximum_near_box(heatmap_HW, inside_HW, self.tolerance))
+            value = compute_pointing(heatmap_HW, inside_HW, self.tolerance)
         return {"measure": self.measure, "value": value}
 
     def mark_object(self, sample: Sample, target: int, preprocessing: Mapping[str, Any]) -> Tensor:
@@ -100,22 +97,3 @@ class Boxes(Component, place="judge"):
                 )
             boxes = target_boxes or boxes
         return rasterise_boxes([box.corners for box in boxes], "xyxy", sample, preprocessing)
-
-
-def _compute_energy_inside(heatmap_HW: Tensor, inside_HW: Tensor) -> float:
-    """Return the fraction of the positive heatmap values that lies inside the boxes."""
-    positive_HW = heatmap_HW.double().clamp_min(0)
-    if not positive_HW.sum():
-        raise ValueError(
-            "The energy in the boxes is undefined, because no pixel has a positive heatmap value. "
-            "Use judge=pointing for this method."
-        )
-    return float(positive_HW[inside_HW].sum() / positive_HW.sum())
-
-
-def _is_maximum_near_box(heatmap_HW: Tensor, inside_HW: Tensor, tolerance: int) -> bool:
-    """Return whether a pixel of a box is within `tolerance` pixels of the heatmap's maximum."""
-    row, column = divmod(int(heatmap_HW.argmax()), heatmap_HW.shape[1])
-    box_rows, box_columns = inside_HW.nonzero().T
-    squared_distances = (box_rows - row) ** 2 + (box_columns - column) ** 2
-    return bool((squared_distances <= tolerance**2).any())

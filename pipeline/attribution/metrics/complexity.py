@@ -37,6 +37,8 @@ class Complexity(Component, place="judge"):
     measure: Literal["sparseness", "entropy"] = "sparseness"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:
         """Return 0 forward passes, because this metric does not run the model."""
@@ -54,7 +56,7 @@ class Complexity(Component, place="judge"):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Return the sparseness or entropy of the absolute scores as `value`, for any objective.
 
-        An order without scores raises UsageError, and scores that are all 0 raise ValueError.
+        An order without scores raises UsageError. Scores that are all 0 count as equal scores.
         """
         yield from ()
         if attribution.scores_N is None:
@@ -64,11 +66,8 @@ class Complexity(Component, place="judge"):
             )
         # Rows store float32, so this rounding gives a stored order the same value as a new order.
         score_N = np.sort(attribution.scores_N.float().abs().double().numpy())
-        if not score_N.sum() > 0:
-            raise ValueError(
-                f"The {self.measure} is undefined, because every player's score is 0. Check that "
-                "the method works with this model."
-            )
+        if not score_N.any():
+            score_N = np.ones_like(score_N)
         compute = compute_gini_index if self.measure == "sparseness" else compute_entropy
         return {"measure": self.measure, "value": compute(score_N)}
 

@@ -22,13 +22,27 @@ def compute_player_importance(attribution: Attribution, n_players: int) -> Tenso
 def compute_pixel_importance(attribution: Attribution, game: Game) -> Tensor:
     """Return the method's heatmap, or else give each pixel the importance of its player.
 
-    The result (H, W) has the size of the model's input, so the game must have an image.
+    The result (H, W) has the size of the model's input, so the game must have an image. Do not
+    write to it. Only a metric that sets `reads_pixels` gets the heatmap at its own resolution.
     """
     if game.regions_HW is None:
         raise ValueError(
             "This metric scores pixels, but the game has no image. Use a metric that scores "
             "players, such as judge=regions."
         )
+    if attribution.full_heat_HW is not None:
+        return attribution.full_heat_HW
     if attribution.heat_hw is not None:
         return upsample_heatmap(attribution.heat_hw, game.regions_HW.shape)
     return compute_player_importance(attribution, game.n_players).float()[game.regions_HW]
+
+
+def is_constant(values: Tensor) -> bool:
+    """Check whether all values are equal, as in an empty heatmap."""
+    return bool(values.max() == values.min())
+
+
+def scale_heatmap(heatmap_HW: Tensor) -> Tensor:
+    """Map the minimum to 0 and the maximum to 1, in float64. A constant heatmap becomes 0."""
+    shifted_HW = heatmap_HW.double() - heatmap_HW.min()
+    return shifted_HW / (float(shifted_HW.max()) or 1)

@@ -33,6 +33,7 @@ class Mas(Component):
     """
 
     component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
+    reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: one per inner point of the curve."""

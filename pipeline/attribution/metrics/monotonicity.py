@@ -35,6 +35,7 @@ class Monotonicity(Component):
         "auc_probability": False,
         "auc_top1": False,
     }
+    reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: one per inner point of the curve."""

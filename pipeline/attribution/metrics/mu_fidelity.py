@@ -18,7 +18,7 @@ from ...core.components.limits import Component, at_least, inside, setting
 from ...inference.game import Coalitions, Game, Objective, VariantGameQuery
 from ...inference.players import build_grid_regions
 from ..methods import Attribution
-from .importance import compute_pixel_importance, compute_player_importance
+from .importance import compute_pixel_importance, compute_player_importance, is_constant
 from .protocol import Verdict
 
 
@@ -40,6 +40,12 @@ class MuFidelity(Component, place="judge"):
     seed: int = 0  # The seed of the random sets.
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"mu_fidelity": True}
+    has_curve: ClassVar[bool] = False
+
+    @property
+    def reads_pixels(self) -> bool:
+        """Whether the cells are summed from the heatmap, instead of being the players."""
+        return self.grid is not None
 
     def forwards(self, n_players: int) -> int:
         """Return the number of forward passes: one for each random set."""
@@ -51,13 +57,17 @@ class MuFidelity(Component, place="judge"):
         The cells are the patches of a grid with `grid` patches per side, or the players if `grid`
         is None.
 
-        The objective has no effect. ValueError is raised if either quantity is the same for all
-        sets.
+        The objective has no effect. An empty explanation gets the value 0. Otherwise, ValueError is
+        raised if either quantity is the same for all sets.
         """
         if self.grid is None:
             importance_N = compute_player_importance(attribution, game.n_players)
+            if is_constant(importance_N):
+                return {"measure": "mu_fidelity", "value": 0.0}
             return (yield from self._correlate(importance_N, game))
         heatmap_HW = compute_pixel_importance(attribution, game)
+        if is_constant(heatmap_HW):
+            return {"measure": "mu_fidelity", "value": 0.0}
         cells_HW = build_grid_regions(self.grid, *heatmap_HW.shape)
         importance_N = cells_HW.flatten().bincount(heatmap_HW.flatten().double())
         play = partial(self._correlate, importance_N)
@@ -76,7 +86,7 @@ class MuFidelity(Component, place="judge"):
             raise ValueError(
                 "mu-Fidelity is undefined, because every set has the same importance or the same "
                 f"effect on the output. Increase judge.samples (now {self.samples}) or "
-                f"judge.subset (now {self.subset}). If the importance or the output is constant "
+                f"judge.subset (now {self.subset}). If the output is constant "
                 "for this image, use another metric."
             )
         correlate = spearmanr if self.correlation == "spearman" else pearsonr

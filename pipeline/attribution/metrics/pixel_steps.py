@@ -36,9 +36,8 @@ TYPICAL_IMAGE_PIXELS = 224 * 224
 class PixelSteps(Component):
     """Score a heatmap by the AUC of a curve that takes its highest pixels first.
 
-    Set either both numbers of steps or `pixels`. The heatmap is the method's own, at the reduced
-    resolution at which rows store it. For an order without a heatmap, each pixel has the importance
-    of its player. The column `flip` counts steps, not players.
+    Set either both numbers of steps or `pixels`. For an order without a heatmap, each pixel has
+    the importance of its player. The column `flip` counts steps, not players.
     """
 
     component_id: ClassVar[str] = "pipeline.judges.pixel_steps.PixelSteps"
@@ -50,6 +49,8 @@ class PixelSteps(Component):
     insertion_masking: Masking | None = None
     # The masking of the deletion curve. null uses curve_masking.
     deletion_masking: Masking | None = None
+
+    reads_pixels: ClassVar[bool] = True
 
     def __post_init__(self):
         """Require either both numbers of steps or only `pixels`, with values of at least 1."""

@@ -17,6 +17,10 @@ class Judge(Protocol):
 
     - `more_is_better`: A mapping from each measure's name to whether a higher value is better. See
       `pipeline.attribution.metrics.direction` for the default.
+    - `has_curve`: False if the value does not depend on the objective. The default is True.
+    - `reads_pixels`: True if it calls `compute_pixel_importance`, which then returns the heatmap at
+      its own resolution. False if it scores the players, so that its results say "over patches".
+    - `reads_heatmap_scale`: True if multiplying the heatmap by a positive number may matter.
     - `members`: The extensions of further files of a sample, such as `json` for boxes, that
       `game.view.sample` must contain.
     - `explains_again`: How many times the metric runs the explanation method again for an image.

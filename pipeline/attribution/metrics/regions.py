@@ -43,6 +43,8 @@ class Regions(Component, place="judge"):
     # The masking of the curve. null uses curve_masking.
     masking: Masking | None = setting(None, later=True)
 
+    reads_pixels: ClassVar[bool] = False
+
     @property
     def measure(self) -> str:
         """The name of the result for a classifier, such as `auc_probability` or `mean_top1`."""

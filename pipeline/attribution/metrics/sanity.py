@@ -46,6 +46,8 @@ class Sanity(Component):
     version: ClassVar[int] = 2
     more_is_better: ClassVar[Mapping[str, bool]] = {"sanity": False}
     explains_again: ClassVar[bool] = True
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:
         """Return 2 forward passes, for the shuffled model's whole and fully hidden image.
@@ -57,13 +59,12 @@ class Sanity(Component):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Return as `value` the rank correlation with the explanation of the shuffled model.
 
-        The value is 0 if the method gives all players the same importance only on the shuffled
-        model, because nothing of the original explanation is left.
+        An explanation that gives all players the same importance is empty. The value is 0 if only
+        one of the two is empty, and 1 if both are, because the weights have then changed nothing.
 
         Raises:
             UsageError: If the attribution has no method or the game has no image.
-            ValueError: If the original explanation is constant, or if the method fails on the
-                shuffled model.
+            ValueError: If the method fails on the shuffled model.
         """
         if attribution.method is None or game.view is None:
             raise UsageError(
@@ -71,17 +72,13 @@ class Sanity(Component):
                 "image. Pass a method instead of a finished heatmap, or choose another metric."
             )
         original_N = compute_player_importance(attribution, game.n_players).numpy()
-        if np.ptp(original_N) == 0:
-            raise ValueError(
-                "The explanation gives all players the same importance, so the sanity metric has "
-                "nothing to compare. Use another method for this image."
-            )
         cache_key = (self, attribution.method, game.target)
         explain_again = partial(self._explain_with_shuffled_weights, attribution)
         explanation = yield from play_once(game.view, cache_key, explain_again)
         shuffled_N = compute_player_importance(explanation[objective], game.n_players).numpy()
-        if np.ptp(shuffled_N) == 0:
-            return {"measure": "sanity", "value": 0.0}
+        are_empty = [np.ptp(original_N) == 0, np.ptp(shuffled_N) == 0]
+        if any(are_empty):
+            return {"measure": "sanity", "value": float(all(are_empty))}
         result: Any = spearmanr(original_N, shuffled_N)
         return {"measure": "sanity", "value": float(result.statistic)}
 

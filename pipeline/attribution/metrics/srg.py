@@ -32,6 +32,7 @@ class Srg(Component):
     component_id: ClassVar[str] = "pipeline.judges.srg.Srg"
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"srg": True}
+    reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: one per inner point of both curves."""

@@ -59,6 +59,8 @@ class Stability(Component, place="judge"):
         "max_sensitivity": False,
         "relative_stability": False,
     }
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = False
 
     @property
     def explains_again(self) -> int:
@@ -92,7 +94,7 @@ class Stability(Component, place="judge"):
 
         The change is relative to the norm of the original importance. `relative_stability` divides
         it by the relative change of the image, and skips images whose prediction has changed.
-        ValueError is raised if every player's importance is 0, or if all images are skipped.
+        ValueError is raised if all images are skipped.
         """
         if attribution.method is None or game.view is None:
             raise UsageError(
@@ -105,15 +107,10 @@ class Stability(Component, place="judge"):
         perturbations = yield from play_once(game.view, cache_key, explain_again)
 
         original_N = compute_player_importance(attribution, game.n_players)
-        if not original_N.any():
-            raise ValueError(
-                f"The {self.measure} is undefined, because every player's importance is 0. Check "
-                "that the method works with this model."
-            )
         ratios = []
         for distance, prediction, explanation in perturbations:
             perturbed_N = compute_player_importance(explanation[objective], game.n_players)
-            change = float((perturbed_N - original_N).norm() / original_N.norm())
+            change = _compute_relative_change(original_N, perturbed_N)
             if self.measure == "max_sensitivity":
                 ratios.append(change)
             elif prediction == _get_prediction(game):
@@ -153,6 +150,13 @@ def add_noise(noise_CHW: Tensor, view: View) -> Tensor:
 def denormalize_image(view: View) -> Tensor:
     """Return the pixels (C, H, W) of an image, where 0 is black and 1 is white."""
     return view.image_CHW * _get_channel_values(view, "std") + _get_channel_values(view, "mean")
+
+
+def _compute_relative_change(original_N: Tensor, perturbed_N: Tensor) -> float:
+    """Return |e - e'| / |e|. Leaving an explanation of zeros counts as 1, as reaching it does."""
+    if not original_N.any():
+        return float(perturbed_N.any())
+    return float((perturbed_N - original_N).norm() / original_N.norm())
 
 
 def _predict_and_explain(

@@ -15,9 +15,6 @@ MAX_STORED_CELLS_PER_SIDE = 56
 def downsample_heatmap(heat_HW: Tensor) -> Tensor:
     """Reduce a heatmap to the resolution and precision in which it is stored.
 
-    Metrics only ever see this form. A row is therefore the same whether its heatmap was just
-    computed or was read from a file.
-
     A cell is a rectangle of pixels that becomes one value of the result.
 
     Returns:

@@ -190,7 +190,7 @@ def test_players_are_ranked_by_mean_heatmap_value():
     assert attribution.scores_N.tolist() == [0, 9, 5, 5]
 
 
-@pytest.mark.parametrize("heat_HW", [torch.ones(4, 4), torch.full((4, 4), torch.nan)])
-def test_constant_or_nan_heatmap_is_refused(heat_HW):
+@pytest.mark.parametrize("heat_HW", [torch.eye(4).log(), torch.full((4, 4), torch.nan)])
+def test_infinite_or_nan_heatmap_is_refused(heat_HW):
     with pytest.raises(ValueError, match="heatmap"):
         rank_players_by_heatmap(heat_HW, PatchGrid(grid=2).cut(4, 4), evaluations=1)

@@ -92,7 +92,7 @@ class ConstantModel(nn.Module):
 
 
 @pytest.mark.parametrize("name", [n for n in NAMES if n not in (*ATTENTION_METHODS, *CONTROLS)])
-def test_constant_model_raises_constant_heatmap_error(name):
+def test_constant_model_gives_an_empty_heatmap(name):
     if name in ("rise", "scorecam", "eigencam"):
         pytest.skip("A sum of masks or of channels is never constant.")
     with torch.random.fork_rng():
@@ -114,5 +114,5 @@ def test_constant_model_raises_constant_heatmap_error(name):
         outputs = request.program.launch(model, [request.rows], lambda forwards: None)
         return request.program.answer(outputs, [request.rows])[0]
 
-    with pytest.raises(ValueError, match="heatmap is constant"):
-        drive_coroutine(build_method(name).explain(game), answer)
+    explanation = drive_coroutine(build_method(name).explain(game), answer)
+    assert explanation["insertion"].details == {"empty_heatmap": True}

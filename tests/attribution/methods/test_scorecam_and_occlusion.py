@@ -117,8 +117,10 @@ def test_score_cam_skips_constant_channels_and_prefers_high_variance(channel_mod
         0, 0
     ]
     assert_close(heat_HW, expected)
-    with pytest.raises(ValueError, match="Every channel of the feature map is constant"):
-        compute_heatmaps_in_engine(channel_model, ScoreCam(), [torch.zeros(3, 16, 16)], [0])
+    (empty_HW,), _ = compute_heatmaps_in_engine(
+        channel_model, ScoreCam(), [torch.zeros(3, 16, 16)], [0]
+    )
+    assert torch.equal(empty_HW, torch.zeros(16, 16))
 
 
 def test_score_cam_weights_follow_read_setting(channel_model):

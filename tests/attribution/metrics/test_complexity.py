@@ -45,8 +45,7 @@ def test_entropy_is_computed_from_normalised_absolute_scores():
     expected = -(0.25 * np.log(0.25) + 0.75 * np.log(0.75))
     assert measure_complexity([1, -3], "entropy") == pytest.approx(expected)
     assert compute_entropy(np.array([1.0, 3.0])) == pytest.approx(expected)
-    with pytest.raises(ValueError, match="every player's score is 0"):
-        measure_complexity([0, 0], "entropy")
+    assert measure_complexity([0, 0], "entropy") == pytest.approx(np.log(2))
 
 
 def test_higher_sparseness_and_lower_entropy_are_better():

@@ -144,8 +144,9 @@ def test_mu_fidelity_of_an_additive_game_is_one():
         replace(metric, correlation="pearson"), build_attribution(scores_N=WEIGHTS), value=value
     )
     assert 0.999 < pearson["value"] <= 1
-    with pytest.raises(ValueError, match="has the same importance"):
-        run_metric(metric, build_attribution(scores_N=torch.ones(4)))
+    assert run_metric(metric, build_attribution(scores_N=torch.ones(4)))["value"] == 0
+    with pytest.raises(ValueError, match="the same effect"):
+        run_metric(metric, build_attribution(scores_N=WEIGHTS), value=lambda c: torch.ones(len(c)))
 
 
 def test_mas_penalises_only_magnitudes_that_differ_from_response():
@@ -188,7 +189,7 @@ def test_importance_comes_from_heatmap_scores_or_ranks(tiny_model):
     game = replace(game, regions_HW=regions_HW)
     heat_HW = torch.arange(64.0).view(8, 8)
     importance_HW = compute_pixel_importance(rank_players_by_heatmap(heat_HW, regions_HW, 1), game)
-    torch.testing.assert_close(importance_HW, heat_HW / 63, rtol=0, atol=1e-3)
+    assert torch.equal(importance_HW, heat_HW)
     assert compute_pixel_importance(
         build_attribution(scores_N=WEIGHTS), game
     ).unique().tolist() == sorted(WEIGHTS.tolist())

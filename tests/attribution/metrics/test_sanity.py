@@ -32,12 +32,11 @@ class Scripted(Random):
         ([[4.0, 3, 2, 1], [4.0, 3, 2, 1]], 1.0, None),
         ([[4.0, 3, 2, 1], [1.0, 1, 1, 1]], 0.0, None),
         ([[4.0, 3, 2, 1], ValueError("It holds NaN.")], None, "shuffled model: It holds NaN."),
-        ([[1.0, 1, 1, 1], [4.0, 3, 2, 1]], None, "nothing to compare"),
+        ([[1.0, 1, 1, 1], [4.0, 3, 2, 1]], 0.0, None),
+        ([[1.0, 1, 1, 1], [0.0, 0, 0, 0]], 1.0, None),
     ],
 )
-def test_only_a_flat_explanation_of_the_shuffled_model_counts_as_zero(
-    tiny_model, results, value, error
-):
+def test_flat_explanations_have_a_value_and_failures_have_none(tiny_model, results, value, error):
     methods = {"scripted": Scripted(results=list(results))}
     rows, _ = compute_image_rows(
         build_curves_work(tiny_model, methods=methods, judge=Sanity()), make_image_sample()

@@ -1,0 +1,66 @@
+"""The average drop and the increase in confidence (Chattopadhay et al., WACV 2018).
+
+Let p be the target's probability, and q its probability when the normalised image is multiplied by
+the heatmap, scaled to the range 0 to 1. The drop is max(0, p - q) / p. The increase is 1 if q > p,
+and otherwise 0. Papers report both means as percentages.
+"""
+
+from collections.abc import Generator, Mapping
+from dataclasses import dataclass
+from typing import Any, ClassVar, Literal
+
+from torch import Tensor
+from torch.nn.functional import logsigmoid
+
+from ...core.components.limits import Component
+from ...errors import UsageError
+from ...inference.game import Game, Objective, Query, VariantGameQuery
+from ...inference.masking.zero import Zero
+from ..methods import Attribution
+from .importance import compute_pixel_importance, scale_heatmap
+from .protocol import Verdict
+
+
+@dataclass(frozen=True, kw_only=True)
+class Confidence(Component, place="judge"):
+    """Score how the target's probability changes when the image is multiplied by its heatmap."""
+
+    component_id: ClassVar[str] = "pipeline.judges.confidence.Confidence"
+
+    # average_drop: the fraction of the probability that is lost | confidence_increase: whether the
+    # probability rises
+    measure: Literal["average_drop", "confidence_increase"] = "average_drop"
+
+    more_is_better: ClassVar[Mapping[str, bool]] = {
+        "average_drop": False,
+        "confidence_increase": True,
+    }
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = True
+
+    def forwards(self, n_players: int) -> int:
+        """Return 2 forward passes, for the two ends of the multiplied image's game."""
+        return 2
+
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Return the drop or the increase as `value`. A constant heatmap hides the whole image."""
+        if game.ends.is_scalar:
+            raise UsageError(
+                f"judge: The measure {self.measure} needs probabilities, but this model has a "
+                "scalar output. Choose another metric, such as regions."
+            )
+        weight_HW = scale_heatmap(compute_pixel_importance(attribution, game)).float()
+        # Log-odds keep their precision where a probability rounds to 0 or 1.
+        before = game.ends.value_C[1].double()
+        after = yield VariantGameQuery(
+            _read_log_odds, masking=Zero(), image=lambda view: view.image_CHW * weight_HW
+        )
+        if self.measure == "confidence_increase":
+            return {"measure": self.measure, "value": float(after > before)}
+        kept_fraction = (logsigmoid(after) - logsigmoid(before)).exp()
+        return {"measure": self.measure, "value": float((1 - kept_fraction).clamp_min(0))}
+
+
+def _read_log_odds(game: Game) -> Generator[Query, Any, Tensor]:
+    yield from ()
+    return game.ends.value_C[1].double()
