@@ -1,0 +1,205 @@
+"""Name a user's function in settings, store it in the run directory, and load it on a worker.
+
+Settings hold only the hash of a function's snapshot. A process can run a snapshot only after it has
+admitted it: a command admits what its arguments name, and a worker what its driver sends. A command
+that reads stored settings admits nothing, so it can build their components but never runs them.
+"""
+
+import base64
+import dataclasses
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import cached_property, partial
+from typing import Any
+from urllib.parse import quote, unquote
+
+from ....errors import UsageError
+from ...system.error_messages import translate_errors
+from ...system.retry import call_with_retries
+from ..limits import Component
+from ..suggestions import suggest_names
+from .snapshot import Snapshot, capture_object, capture_reference, is_method_object
+from .sources import SourceImporter
+
+CODE_FOLDER = "code"
+INLINE_PREFIX = "inline-"
+"""The start of a value of `snapshot` that holds the whole snapshot, for a submitted job."""
+Directory = Any
+"""A `Storage`, which belongs to a higher layer."""
+_REFERENCE = re.compile(r"(?:.+\.py|[\w.]+):[\w.]+")
+_STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/([0-9a-f]{{16}})\.zip:([\w%.~-]+)")
+_ADMITTED: dict[str, Snapshot] = {}
+_CAPTURED: dict[str, Snapshot] = {}
+"""The snapshot of each reference in this command, so that all cells of a sweep get the same."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class UserFunction(Component):
+    """The base class of components that run a user's function. Building one runs no code."""
+
+    # The function, as file.py:name or package.module:name. In Python, it can be the object itself.
+    function: Any = field(hash=False)
+    name: str = ""  # The name in the results.
+    arguments: dict[str, Any] = field(default_factory=dict, hash=False)  # Its keyword arguments.
+    # The rows are kept for as long as this text stays the same. null is a hash of the code.
+    code_version: str | None = None
+    snapshot: str | None = None  # The command sets this to the name of its copy of the code.
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        """What enters the fingerprint. A subclass adds its own settings."""
+        return {"code": self.code_version or self.snapshot, "arguments": self.arguments}
+
+    @property
+    def is_admitted(self) -> bool:
+        """Whether this process may run the function."""
+        return not isinstance(self.function, str) or self.snapshot in _ADMITTED
+
+    @contextmanager
+    def open(self, device: Any = "cpu") -> Iterator[Any]:
+        """Yield the user's object with `arguments` applied. Its imports work inside the block.
+
+        A class is instantiated. Tensors that the caller had on a GPU are on `device`.
+        """
+        if str(device) not in self._loaded:
+            self._loaded[str(device)] = self._load(str(device))
+        value, importer = self._loaded[str(device)]
+        with importer.activate():
+            yield value
+
+    @cached_property
+    def _loaded(self) -> dict[str, tuple[Any, SourceImporter]]:
+        return {}
+
+    def _load(self, device: str) -> tuple[Any, SourceImporter]:
+        value, importer = self.function, SourceImporter({})
+        if isinstance(value, str):
+            value, importer = get_snapshot(vars(self)).load(self.name, device)
+        if isinstance(value, type):
+            with importer.activate():
+                return value(**self.arguments), importer
+        apply: Any = dataclasses.replace if is_method_object(value) else partial
+        return apply(value, **self.arguments) if self.arguments else value, importer
+
+
+def is_reference(text: str) -> bool:
+    """Check whether a text names a user's function instead of a preset."""
+    return bool(_REFERENCE.fullmatch(text)) or is_stored_reference(text)
+
+
+def is_stored_reference(text: str) -> bool:
+    """Check whether a text is a result of `store_function`."""
+    return bool(_STORED_REFERENCE.fullmatch(text))
+
+
+def get_function_name(value: Any) -> str:
+    """Return the name of a function, of the function in a `partial`, or of an object's class."""
+    while isinstance(value, partial) and not hasattr(value, "__name__"):
+        value = value.func
+    return str(getattr(value, "__name__", type(value).__name__)).strip("<>")
+
+
+def store_function(value: Any, directory: Directory, name: str = "") -> str:
+    """Write an object of the caller to a run directory, and return its reference for a command."""
+    name = name or get_function_name(value)
+    snapshot = capture_object(value, name)
+    _write_snapshot(snapshot, directory)
+    return f"{CODE_FOLDER}/{snapshot.digest}.zip:{quote(name, safe='')}"
+
+
+def build_function_settings(target: str, reference: str, name: str = "") -> dict[str, Any]:
+    """Return the settings of the subclass `target` of `UserFunction`, for `admit_functions`."""
+    return {
+        "_target_": target,
+        "function": reference,
+        "name": name or unquote(reference.rpartition(":")[2]),
+        "arguments": {},
+        "code_version": None,
+        "snapshot": None,
+    }
+
+
+def iter_function_settings(tree: Any, key: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
+    """Yield the dotted key and the settings of each user's function in nested settings."""
+    if isinstance(tree, dict) and {"_target_", "function", "snapshot"} <= tree.keys():
+        yield key, tree
+    elif isinstance(tree, Mapping | list):
+        for name, value in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
+            yield from iter_function_settings(value, f"{key}.{name}".lstrip("."))
+
+
+def admit_functions(settings: Any, directory: Directory) -> None:
+    """Take the snapshots of the functions that a command names, and complete their settings.
+
+    An argument that a function does not name moves to the component's setting of that name.
+    """
+    for key, node in iter_function_settings(settings):
+        snapshot = _take_snapshot(node, directory)
+        _ADMITTED[snapshot.digest] = snapshot
+        for name in [name for name in node["arguments"] if name not in snapshot.parameters]:
+            if name in node:
+                node[name] = node["arguments"].pop(name)
+            elif "**" not in snapshot.parameters:
+                suggestion = suggest_names(name, snapshot.parameters)
+                raise UsageError(f"{key}.{name}: {node['name']} has no such argument. {suggestion}")
+        version = node["code_version"]
+        node["code_version"] = snapshot.declared_version if version is None else str(version)
+        node["snapshot"] = snapshot.digest
+
+
+def admit_stored_functions(settings: Any, directory: Directory) -> None:
+    """Let this process run the snapshots in a run directory that trusted settings name."""
+    for _, node in iter_function_settings(settings):
+        _ADMITTED[node["snapshot"]] = _read_snapshot(node["snapshot"], directory)
+
+
+def save_functions(settings: Any, directory: Directory) -> None:
+    """Write the admitted snapshots of some settings to a run directory, for its workers."""
+    for _, node in iter_function_settings(settings):
+        _write_snapshot(get_snapshot(node), directory)
+
+
+def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
+    """Return the snapshot that a function's settings name, which must have been admitted."""
+    if node["snapshot"] not in _ADMITTED:
+        raise UsageError(
+            f"{node['name']}: This command does not run the functions that a run directory stores. "
+            "Repeat the command that names the function."
+        )
+    return _ADMITTED[node["snapshot"]]
+
+
+def format_inline_snapshot(node: Mapping[str, Any]) -> str:
+    """Return a value of the setting `snapshot` with which a command needs none of the files."""
+    return INLINE_PREFIX + base64.b32encode(get_snapshot(node).encode()).decode().replace("=", "0")
+
+
+def forget_captured_functions() -> None:
+    """Let the next command in this process read the user's files again."""
+    _CAPTURED.clear()
+
+
+def _take_snapshot(node: Mapping[str, Any], directory: Directory) -> Snapshot:
+    reference = node["function"]
+    if (text := str(node["snapshot"])).startswith(INLINE_PREFIX):
+        return Snapshot.decode(base64.b32decode(text.removeprefix(INLINE_PREFIX).replace("0", "=")))
+    if stored := _STORED_REFERENCE.fullmatch(reference):
+        return _read_snapshot(stored[1], directory)
+    if reference not in _CAPTURED:
+        _CAPTURED[reference] = capture_reference(reference)
+    return _CAPTURED[reference]
+
+
+def _read_snapshot(digest: str, directory: Directory) -> Snapshot:
+    path = directory.path(CODE_FOLDER, f"{digest}.zip")
+    with translate_errors(
+        f"The stored function {path} cannot be read", "Repeat the call that has stored it."
+    ):
+        return Snapshot.decode(call_with_retries(lambda: directory.fs.cat_file(path)))
+
+
+def _write_snapshot(snapshot: Snapshot, directory: Directory) -> None:
+    path = directory.path(CODE_FOLDER, f"{snapshot.digest}.zip")
+    call_with_retries(lambda: directory.write(path, snapshot.encode()))

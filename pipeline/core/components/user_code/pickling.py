@@ -1,0 +1,106 @@
+"""Pickle an object together with the user's code and values, as they are in the caller's memory.
+
+This module imports PyTorch, so commands must import it lazily.
+"""
+
+import io
+import sys
+import threading
+from collections.abc import Callable, Collection, Mapping
+from contextlib import ExitStack
+from functools import lru_cache
+from types import ModuleType, SimpleNamespace
+from typing import Any
+
+import cloudpickle
+import torch
+
+from .description import is_importable
+
+_MODULE_ATTRIBUTES = ("__package__", "__file__")
+_CACHED_FUNCTION = type(lru_cache(print))
+_LOCK_FACTORIES = {type(create()): create for create in (threading.Lock, threading.RLock)}
+
+
+def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -> bytes:
+    """Pickle an object with copies of the listed attributes of the user's modules.
+
+    The classes of layers are stored by name if possible, as they are in a saved network. Otherwise
+    `isinstance` would not recognise that network's layers.
+    """
+    modules = {module: names for module, names in modules.items() if module.__name__ != "__main__"}
+
+    class Pickler(cloudpickle.Pickler):
+        def __init__(self, *args: Any, **kwargs: Any):
+            super().__init__(*args, **kwargs)
+            # A function must see what other code assigns to the attributes of its module.
+            self.globals_ref.update({id(vars(module)): _GlobalsOf(module) for module in modules})
+
+        def reducer_override(self, obj: Any) -> Any:
+            if isinstance(obj, ModuleType) and obj in modules:
+                attributes = {name: vars(obj).get(name) for name in _MODULE_ATTRIBUTES}
+                if "__path__" in vars(obj):
+                    attributes["__path__"] = list(obj.__path__)
+                return _create_module, (obj.__name__, attributes)
+            if type(obj) is _CACHED_FUNCTION and obj.__module__ in own_names:
+                return _cache_function, (obj.__wrapped__, obj.cache_parameters())
+            if type(obj) in _LOCK_FACTORIES:
+                return _LOCK_FACTORIES[type(obj)], ()
+            if _is_importable_layer(obj) and obj not in type(value).__mro__:
+                return NotImplemented
+            return super().reducer_override(obj)
+
+    own_names = {"__main__", *(module.__name__ for module in modules)}
+    attributes = {
+        module: {name: vars(module)[name] for name in names if name in vars(module)}
+        for module, names in modules.items()
+    }
+    buffer = io.BytesIO()
+    with ExitStack() as stack:
+        for module in modules:
+            is_imported = sys.modules.get(module.__name__) is module
+            if is_imported and module.__name__ not in cloudpickle.list_registry_pickle_by_value():
+                cloudpickle.register_pickle_by_value(module)
+                stack.callback(cloudpickle.unregister_pickle_by_value, module)
+        pickle_module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=Pickler)
+        torch.save((value, attributes), buffer, pickle_module=pickle_module)
+    return buffer.getvalue()
+
+
+def unpickle(content: bytes, device: str) -> tuple[Any, dict[str, ModuleType]]:
+    """Return the object and the copies of its modules. Tensors of any GPU move to `device`."""
+
+    def move(storage: Any, location: str) -> Any:
+        target = "cpu" if location == "cpu" else device
+        return torch.serialization.default_restore_location(storage, target)
+
+    value, attributes = torch.load(io.BytesIO(content), map_location=move, weights_only=False)
+    for module, values in attributes.items():
+        vars(module).update(values)
+    return value, {module.__name__: module for module in attributes}
+
+
+class _GlobalsOf:
+    """Is unpickled as the globals of a module's copy."""
+
+    def __init__(self, module: ModuleType):
+        self._module = module
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return vars, (self._module,)
+
+
+def _is_importable_layer(value: Any) -> bool:
+    return isinstance(value, type) and issubclass(value, torch.nn.Module) and is_importable(value)
+
+
+def _create_module(name: str, attributes: Mapping[str, Any]) -> ModuleType:
+    """Create an empty module. Stored functions refer to this function."""
+    module = ModuleType(name)
+    vars(module).update(attributes)
+    return module
+
+
+def _cache_function(function: Callable[..., Any], parameters: Mapping[str, Any]) -> Any:
+    """Give a function an empty cache. Stored functions refer to this function."""
+    return lru_cache(**parameters)(function)

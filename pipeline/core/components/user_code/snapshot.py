@@ -1,0 +1,223 @@
+"""A user's function with all of the user's code that it needs, as one file for the workers."""
+
+import inspect
+import io
+import json
+import sys
+import sysconfig
+import traceback
+import zipfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
+from importlib import import_module, invalidate_caches
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from ....errors import UsageError
+from ...system.error_messages import end_sentence, format_one_line, translate_errors
+from ..fingerprints import compute_fingerprint
+from ..names import get_component_name
+from ..suggestions import suggest_names
+from .description import VERSION_ATTRIBUTE, CodeDescription, describe_code
+from .ownership import find_import_root, is_own_namespace
+from .sources import Source, SourceImporter
+
+METHOD_TRAITS = ("searches", "scored", "has_separate_orders", "uses_run_masking", "is_stored")
+"""The attributes of a method that reports read."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Snapshot:
+    """A function from a file is imported again from `sources`. An object in memory is pickled.
+
+    Attributes:
+        parts: Those of the function's `CodeDescription`.
+        declared_version: The function's attribute `code_version`.
+        parameters: The names of its parameters. `**` stands for any name.
+        traits: The attributes of a plugin's method that reports read. It is None for a function.
+        entry: The `module:attribute` of a function from a file.
+        python: The version of Python whose bytecode `pickled` holds.
+    """
+
+    parts: dict[str, str]
+    declared_version: str | None
+    parameters: list[str]
+    traits: dict[str, Any] | None
+    sources: dict[str, Source] = field(repr=False)
+    entry: str = ""
+    python: str = ""
+    pickled: bytes = field(default=b"", repr=False)
+
+    @property
+    def digest(self) -> str:
+        """The hash of the code and its values."""
+        return compute_fingerprint(self.parts)
+
+    def encode(self) -> bytes:
+        """Return a zip file, whose bytes do not depend on the time."""
+        manifest = json.dumps(asdict(self) | {"pickled": None})
+        buffer = io.BytesIO()
+        with zipfile.ZipFile(buffer, "w") as archive:
+            archive.writestr(zipfile.ZipInfo("manifest.json"), manifest, zipfile.ZIP_DEFLATED)
+            archive.writestr(zipfile.ZipInfo("object.pickle"), self.pickled)
+        return buffer.getvalue()
+
+    @classmethod
+    def decode(cls, content: bytes) -> "Snapshot":
+        """Read a result of `encode`, without running any of its code."""
+        with zipfile.ZipFile(io.BytesIO(content)) as archive:
+            manifest = json.loads(archive.read("manifest.json"))
+            sources = {name: Source(*source) for name, source in manifest["sources"].items()}
+            return cls(**manifest | {"sources": sources, "pickled": archive.read("object.pickle")})
+
+    def load(self, name: str, device: str) -> tuple[Any, SourceImporter]:
+        """Run the code, and return the object with the importer that its calls need."""
+        from .pickling import unpickle
+
+        if self.pickled and self.python != sysconfig.get_python_version():
+            raise UsageError(
+                f"{name}: This function was saved by Python {self.python}, and cannot run in "
+                "another version. Use that version, or pass the function again."
+            )
+        importer = SourceImporter(self.sources)
+        with _run_user_modules(name), importer.activate():
+            if self.entry:
+                return _import_entry(self.entry, name), importer
+            value, modules = unpickle(self.pickled, device)
+        importer.modules |= modules
+        return value, importer
+
+
+def capture_reference(reference: str) -> Snapshot:
+    """Import `file.py:name` or `package.module:name`, and take its snapshot."""
+    module_name, _, attribute = reference.rpartition(":")
+    importer, folders = SourceImporter({}, records=True), []
+    invalidate_caches()
+    if module_name.endswith(".py"):
+        file = Path(module_name).expanduser().resolve()
+        if not file.is_file():
+            raise UsageError(f"{reference}: There is no file {file}. Check the path.")
+        root = find_import_root(file)
+        folders = list(dict.fromkeys([str(root), str(file.parent)]))
+        module_name = _choose_module_name(file, root)
+        importer.sources[module_name] = Source.read(file)
+    entry = f"{module_name}:{attribute}"
+    with _run_user_modules(reference), importer.activate(*folders):
+        value = _import_entry(entry, reference)
+        description = describe_code(value, packages=[module_name.partition(".")[0]])
+        return replace(_build_snapshot(value, description, importer), entry=entry)
+
+
+def capture_object(value: Any, name: str) -> Snapshot:
+    """Take the snapshot of an object in memory. Errors start with `name`."""
+    from .pickling import pickle_by_value
+
+    description = describe_code(value)
+    with translate_errors(
+        f"{name} cannot be sent to the workers",
+        "Create that value inside the function, or name the function as 'file.py:function'.",
+    ):
+        pickled = pickle_by_value(value, description.modules)
+    snapshot = _build_snapshot(value, description, SourceImporter({}))
+    return replace(snapshot, pickled=pickled, python=sysconfig.get_python_version())
+
+
+def is_method_object(value: Any) -> bool:
+    """Check whether a class or an instance follows the protocol of methods, unlike a function."""
+    explain = getattr(value, "explain", None)
+    has_protocol = hasattr(value, "most_forwards") or inspect.isgeneratorfunction(explain)
+    return explain is not None and (has_protocol or not callable(value))
+
+
+def locate_own_line(error: BaseException) -> str | None:
+    """Return the innermost line of the user's code in a traceback, as `<file>, line <number>`."""
+    for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
+        if is_own_namespace(frame.f_globals):
+            return f"{frame.f_code.co_filename}, line {line}"
+    return None
+
+
+def _build_snapshot(value: Any, description: CodeDescription, importer: SourceImporter) -> Snapshot:
+    for module in description.modules:
+        importer.add_imported(module.__name__)
+    is_method = is_method_object(value)
+    parameters = ["**"]
+    with suppress(TypeError, ValueError):  # Some compiled functions have no signature.
+        is_instance = is_method and not isinstance(value, type)
+        signature = inspect.signature(type(value) if is_instance else value)
+        parameters = [
+            "**" if parameter.kind is parameter.VAR_KEYWORD else name
+            for name, parameter in signature.parameters.items()
+        ]
+    version = getattr(value, VERSION_ATTRIBUTE, None)
+    if isinstance(value, partial) and hasattr(value.func, VERSION_ATTRIBUTE) and version is None:
+        declared = getattr(value.func, VERSION_ATTRIBUTE)
+        version = describe_code([declared, value.args, value.keywords]).digest
+    return Snapshot(
+        parts=dict(description.parts),
+        declared_version=None if version is None else str(version),
+        parameters=parameters,
+        traits=_read_traits(value) if is_method else None,
+        sources=importer.sources,
+    )
+
+
+def _read_traits(method: Any) -> dict[str, Any]:
+    traits: dict[str, Any] = {
+        name: value for name in METHOD_TRAITS if type(value := getattr(method, name, None)) is bool
+    }
+    if isinstance(maskings := getattr(method, "other_maskings", None), tuple | list):
+        traits["other_maskings"] = list(map(get_component_name, maskings))
+    return traits
+
+
+def _choose_module_name(file: Path, root: Path) -> str:
+    """Return the name under which a file is imported, unless another module has taken it."""
+    if file.parent != root:
+        return ".".join(file.relative_to(root).with_suffix("").parts).removesuffix(".__init__")
+    name = file.stem.replace(".", "_")
+    spec = getattr(sys.modules[name], "__spec__", None) if name in sys.modules else find_spec(name)
+    is_free = spec is None and name not in sys.modules
+    is_same = spec is not None and Path(spec.origin or "").resolve() == file
+    return name if is_free or is_same else f"{name}_py"
+
+
+def _import_entry(entry: str, name: str) -> Any:
+    module_name, _, path = entry.partition(":")
+    value: Any = import_module(module_name)
+    for attribute in path.split("."):
+        if not hasattr(value, attribute):
+            public = [key for key in dir(value) if key[0] != "_" and callable(getattr(value, key))]
+            raise UsageError(
+                f"{name}: There is no function {attribute}. {suggest_names(attribute, public)}"
+            )
+        value = getattr(value, attribute)
+    if not callable(value) and not is_method_object(value):
+        raise UsageError(f"{name}: This is of type {type(value).__name__}. Name a function.")
+    return value
+
+
+@contextmanager
+def _run_user_modules(name: str) -> Iterator[None]:
+    """Give modules the same random constants in each process, and name the line of an error."""
+    from ...system.random_state import seed_global_generators
+
+    try:
+        with seed_global_generators(0):
+            yield
+    except UsageError:
+        raise
+    except SystemExit:
+        raise UsageError(
+            f"{name}: The file ends the program when it is imported. Put its script below "
+            '`if __name__ == "__main__":`.'
+        ) from None
+    except Exception as error:
+        location = f" in {line}" if (line := locate_own_line(error)) else ""
+        cause = end_sentence(format_one_line(error))
+        raise UsageError(
+            f"{name}: Loading the code raised {type(error).__name__}{location}: {cause}"
+        ) from error
