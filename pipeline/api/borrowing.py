@@ -8,7 +8,12 @@ from typing import Any
 import torch
 from torch import nn
 
-from ..core.system.torch_state import SharedSetting, set_default_dtype, set_float32_precision
+from ..core.system.torch_state import (
+    SharedSetting,
+    avoid_cudnn_attention,
+    set_default_dtype,
+    set_float32_precision,
+)
 from ..inference.engine.memory import keep_freed_memory
 from ..models.layers import get_module_device, get_module_dtype, override_attribute
 from ..models.loading import set_training_mode
@@ -23,6 +28,7 @@ _RELEASED = Condition()
 _DEFAULT_DTYPE = SharedSetting(set_default_dtype)
 _CUDA_TF32 = SharedSetting[bool](lambda allow: set_float32_precision("cuda", allow_tf32=allow))
 _HOST_PRECISION = SharedSetting(set_float32_precision)
+_ATTENTION = SharedSetting[bool](lambda _: avoid_cudnn_attention())
 _ALLOCATOR = SharedSetting[bool](lambda _: keep_freed_memory())
 
 
@@ -73,6 +79,8 @@ def borrow_module(module: nn.Module, *, allow_tf32: bool = False) -> Iterator[No
         stack.enter_context(use_full_precision(device_type, allow_tf32=allow_tf32))
         if device_type == "cpu":  # An engine tunes the allocator, and this undoes it afterwards.
             stack.enter_context(_ALLOCATOR.override(True))
+        if device_type == "cuda":
+            stack.enter_context(_ATTENTION.override(True))
         compiled = [layer for layer in submodules if getattr(layer, "_compiled_call_impl", None)]
         stack.enter_context(override_attribute(compiled, "_compiled_call_impl", None))
         stack.enter_context(override_attribute(weights, "requires_grad", False))

@@ -21,6 +21,7 @@ class Counters:
         finished: The number of forward passes that the finished images took.
         requests: The number of answered requests.
         waited_seconds: The time for which the host has waited for the device.
+        shrunk_batches: How often a lack of memory has left less than half the initial batch size.
     """
 
     forwards: int = 0
@@ -32,6 +33,7 @@ class Counters:
     finished: int = 0
     requests: int = 0
     waited_seconds: float = 0.0
+    shrunk_batches: int = 0
 
     def __add__(self, other: "Counters") -> "Counters":
         return Counters(*map(operator.add, vars(self).values(), vars(other).values()))

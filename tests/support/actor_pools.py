@@ -6,8 +6,6 @@ from unittest.mock import Mock
 from pipeline.runtime.run.actors import ActorPool, PoolActor, PoolJob
 from pipeline.runtime.run.placement import ActorGroup, ActorLayout
 
-GROUP = ActorGroup(actors=2, resources={})
-
 
 class FakeActorPool:
     """Replaces `ActorPool`. Its actors record their calls and never answer by themselves.
@@ -21,9 +19,11 @@ class FakeActorPool:
         drained: The names of the actors that were asked to drain.
     """
 
-    def __init__(self, actors: int = 1):
-        group = ActorGroup(actors=actors, resources={})
-        self.layout = ActorLayout(groups=(group,), threads=1)
+    def __init__(self, actors: int = 1, shared_gpus: int = 0):
+        resources = {"num_gpus": shared_gpus / actors} if shared_gpus else {}
+        group = ActorGroup(actors=actors, resources=resources)
+        self.layout = ActorLayout(groups=(group,), threads=1, divides_gpus=shared_gpus > 0)
+        self.idle: list = []
         self.members: dict[str, PoolActor] = {}
         self.inbox: queue.SimpleQueue = queue.SimpleQueue()
         self.job = PoolJob(Mock(), {})
@@ -37,7 +37,7 @@ class FakeActorPool:
 
     def add_members(self, count, now):
         for name in [next(self._names) for _ in range(count)]:
-            self.members[name] = PoolActor(name, Mock(), GROUP, now)
+            self.members[name] = PoolActor(name, Mock(), self.layout.groups[0], now)
             self.assigned_positions[name] = []
 
     def call_actor(self, member, method, leases=(), low_watermark=0, timeout_s=0.0):
@@ -47,6 +47,8 @@ class FakeActorPool:
         return object()
 
     record_report = ActorPool.record_report
+    change_layout = ActorPool.change_layout
+    stop_sharing_gpus = ActorPool.stop_sharing_gpus
 
     def kill_member(self, member):
         del self.members[member.name]

@@ -54,12 +54,30 @@ def describe_device(kind: str) -> str:
     return kind
 
 
-def read_smallest_cuda_memory() -> int:
-    """Return the bytes of the smallest CUDA device, or 0 if there is none."""
-    with suppress(AssertionError, RuntimeError, ValueError):
-        cards = map(torch.cuda.get_device_properties, range(torch.cuda.device_count()))
-        return min(card.total_memory for card in cards)
-    return 0
+def measure_free_cuda_memory() -> int:
+    """Return the free bytes of the CUDA device that has the fewest, or 0 if there is no device.
+
+    Unlike `torch.cuda.mem_get_info`, this creates no context, which would take memory, and the only
+    place on a card in exclusive mode. A device that cannot tell its use counts as empty.
+    """
+    free_bytes = []
+    with suppress(AssertionError, RuntimeError):
+        for index in range(torch.cuda.device_count()):
+            free_bytes.append(torch.cuda.get_device_properties(index).total_memory)
+            with suppress(Exception):  # Each vendor's library has exception classes of its own.
+                free_bytes[-1] -= torch.cuda.device_memory_used(index)
+    return max(0, min(free_bytes, default=0))
+
+
+def read_busy_fraction(device: torch.device) -> float | None:
+    """Return the part of the last moments in which a card ran a kernel of any process.
+
+    The result is None for a device without such a counter, such as a MIG slice.
+    """
+    if device.type == "cuda":
+        with suppress(Exception):  # Each vendor's library has exception classes of its own.
+            return torch.cuda.utilization(device) / 100
+    return None
 
 
 def to_device(tensor: Tensor, device: torch.device) -> Tensor:

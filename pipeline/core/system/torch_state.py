@@ -104,6 +104,18 @@ def set_float32_precision(device_type: str, *, allow_tf32: bool = False) -> Exit
     return undo
 
 
+def avoid_cudnn_attention() -> ExitStack:
+    """Switch off cuDNN's attention in the whole process, until the returned stack is closed.
+
+    It builds a plan for each new shape, and nearly every batch of a search has a new shape.
+    """
+    cuda, undo = torch.backends.cuda, ExitStack()
+    if cuda.math_sdp_enabled():  # Otherwise no kernel might be left.
+        undo.callback(cuda.enable_cudnn_sdp, cuda.cudnn_sdp_enabled())
+        cuda.enable_cudnn_sdp(False)
+    return undo
+
+
 def uses_tf32(device: torch.device) -> bool:
     """Check whether a device multiplies float32 matrices in TF32 at present."""
     matmul: Any = torch.backends.cuda.matmul

@@ -358,6 +358,7 @@ class Engine:
         n_rows = sum(len(entry.indices) for entry in entries)
         if n_rows > 1 and is_out_of_memory(error):
             key[0].budget.halve(count_tokens(entries))
+            self.counters.shrunk_batches += key[0].budget.tokens < self.tokens_per_batch // 2
             release_cached_memory(self.model.device)
             self._pools[key].put_back(entries)
             return

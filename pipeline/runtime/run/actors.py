@@ -18,20 +18,24 @@ from ...core.counters import Counters
 from ...core.storage import RunDir
 from ...core.storage.writer import RowIdentity, register_writer, remove_writer, take_over_writer
 from ...core.system.error_messages import format_one_line
+from ...core.system.reference_location import REFERENCE_VARIABLE
 from ...data.decoding.dicom_columns import SALT_VARIABLE
 from ...errors import UsageError
 from .embedded_ray import PREPARED_RESOURCE
 from .errors import translate_write_errors
-from .placement import ActorGroup, ActorLayout
+from .placement import ActorGroup, ActorLayout, plan_actor_layout
 from .schedule import ActorReport, Image
 from .settings import WORKER_ENVIRONMENT
 from .worker import Worker
+from .workload import Workload
 
 logger = logging.getLogger(__name__)
 
 CLOSE_TIMEOUT_S = 60.0
 """The longest wait for actors to seal their rows."""
 REGISTRATION_THREADS = 16
+INHERITED_VARIABLES = (SALT_VARIABLE, REFERENCE_VARIABLE)
+"""The driver's environment variables that the workers of a joined cluster need too."""
 GPU_ERROR_PATTERN = re.compile(r"\b(CUDA|HIP|cuDNN) error: ")
 """Finds the cause of a GPU's error in a traceback that Ray has turned into text."""
 
@@ -111,6 +115,7 @@ class ActorPool:
         members: The actors that work on the current run, by name.
         inbox: Receives (actor name, method name, future) whenever a call has finished.
         gpu_problems: The reasons why actors cannot use their GPUs, as far as the user was told.
+        has_sharing_failed: Whether actors could not share a GPU, so that no later run tries it.
         job: The current run. The driver sets it.
     """
 
@@ -120,7 +125,25 @@ class ActorPool:
     members: dict[str, PoolActor] = field(default_factory=dict)
     inbox: queue.SimpleQueue[tuple[str, str, Future]] = field(default_factory=queue.SimpleQueue)
     gpu_problems: set[str] = field(default_factory=set)
+    has_sharing_failed: bool = False
     job: PoolJob = field(init=False)
+
+    def fit_layout(self, workload: Workload) -> None:
+        """Plan the actors again, now that the size of the next run is known."""
+        if self.has_sharing_failed:
+            return
+        layout = plan_actor_layout(
+            self.settings["cluster"],
+            model=self.settings["model"],
+            workload=workload,
+            free_gpu_bytes=self.layout.free_gpu_bytes,
+        )
+        self.change_layout(layout)
+
+    def stop_sharing_gpus(self) -> None:
+        """Give a whole GPU to each GPU actor that starts from now on."""
+        self.has_sharing_failed = True
+        self.change_layout(self.layout.with_whole_gpus())
 
     def change_layout(self, layout: ActorLayout) -> None:
         """Use another layout for the next run, and end the idle actors that do not fit it."""
@@ -145,8 +168,10 @@ class ActorPool:
         group = max(self.layout.groups, key=lambda group: group.actors - n_actors[id(group)])
         options: dict[str, Any] = dict(group.resources)
         if PREPARED_RESOURCE not in ray.cluster_resources():
-            salt = {name: os.environ[name] for name in [SALT_VARIABLE] if name in os.environ}
-            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT | salt}
+            inherited = {
+                name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ
+            }
+            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT | inherited}
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )
@@ -299,4 +324,6 @@ def describe_actor_error(error: BaseException) -> str:
     # Ray ends its messages with the cause. PyTorch begins with it, and appends advice on debugging.
     if not isinstance(cause, RayError):
         return format_one_line(cause) if isinstance(cause, UsageError) else lines[0]
-    return next((line for line in lines if GPU_ERROR_PATTERN.search(line)), lines[-1])
+    _, is_usage_error, message = " ".join(lines).rpartition("UsageError: ")
+    gpu_errors = (line for line in lines if GPU_ERROR_PATTERN.search(line))
+    return next(gpu_errors, message if is_usage_error else lines[-1])

@@ -17,7 +17,9 @@ from ray.exceptions import RayError, RayTaskError
 from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.storage.writer import RowIdentity, register_writer
+from ...core.system.devices import reports_out_of_memory
 from ...core.system.error_messages import end_sentence
+from ...data import StorageUnavailableError
 from ...errors import RunError, StorageError, UsageError
 from ...studies.base.work import build_provenance
 from .actors import ActorPool, PoolActor, PoolJob, describe_actor_error
@@ -39,6 +41,8 @@ EXPECTED_STARTUP_S = 60.0
 """For this long after an actor is started, the schedule saves a share of the images for it."""
 MISSED_REPORTS_UNTIL_SILENT = 5
 """The number of report intervals without a report after which an actor is shown as silent."""
+OCCUPIED_GPU_PHRASE = "busy or unavailable"
+"""CUDA refuses a second process on a card in exclusive-process mode with these words."""
 
 
 @dataclass(frozen=True)
@@ -86,7 +90,6 @@ class Driver:
         suspects = CrashBisection(self.limits.tries)
         self.schedule = Schedule(suspects, self.limits.image_deadline_s)
         self.crash_history = CrashHistory(self.run, suspects, worklist)
-        self._n_slots = sum(group.actors for group in pool.layout.groups)
         self._n_abandoned_slots = 0  # Slots that stay empty, because their actors cannot start.
         self._n_consecutive_startup_deaths = 0
         self._has_had_ready_actor = any(member.is_ready for member in pool.members.values())
@@ -99,6 +102,10 @@ class Driver:
     def is_finished(self) -> bool:
         """Whether all shards were scanned without an error and every image is done or given up."""
         return self.worklist.is_complete and not self.worklist.spans and self.schedule.is_finished
+
+    @property
+    def _n_slots(self) -> int:
+        return sum(group.actors for group in self.pool.layout.groups)
 
     def evaluate(self) -> Status:
         """Run until all rows are committed, or until the grace period after a stop has ended.
@@ -345,7 +352,8 @@ class Driver:
         try:
             result = future.result()
         except RayTaskError as error:
-            self._handle_worker_error(member, error.cause or error, was_ready=method != "begin")
+            handle = self._handle_begin_error if method == "begin" else self._handle_worker_error
+            handle(member, error.cause or error)
             return
         except RayError as error:  # The process has ended, for example for lack of memory.
             node_has_died = "its node" in str(error)
@@ -409,35 +417,35 @@ class Driver:
         else:
             self._send_images(member)
 
-    def _handle_worker_error(
-        self, member: PoolActor, error: BaseException, *, was_ready: bool = True
-    ) -> None:
-        """Handle an actor that is alive but could not start or could not commit its rows.
+    def _handle_begin_error(self, member: PoolActor, error: BaseException) -> None:
+        """Replace an actor that lacked memory or its input, and end the run for any other error.
 
-        Invalid settings and errors during start-up end the run. An unreadable input or a failed
-        commit may be a passing problem of the store or of one node, so the actor is replaced.
-        An unreadable input ends the run only if no other actor is left. Failed commits end it after
-        `cluster.tries` of them per slot, and only if every node with an actor has had one.
-
-        To end the run, this raises `UsageError` for invalid settings and `RunError` otherwise.
+        An input that the store has refused ends the run too if no other actor is left.
         """
         reason = end_sentence(describe_actor_error(error))
-        if isinstance(error, StorageError) and not was_ready and len(self.pool.members) > 1:
+        is_refused = isinstance(error, StorageError) and len(self.pool.members) > 1
+        is_input_missing = is_refused or isinstance(error, StorageUnavailableError)
+        if is_input_missing:
             logger.warning("A worker could not read its input: %s", reason)
-            self.pool.kill_member(member)
-            self._handle_startup_death(reason, others_may_start=True)
-            return
-        if isinstance(error, UsageError):
-            raise UsageError(f"A worker cannot continue: {reason}") from None
+        elif not reports_out_of_memory(reason):
+            raise _build_fatal_error(error) from None
+        self.pool.kill_member(member)
+        self._handle_startup_death(reason, is_input_missing=is_input_missing)
+
+    def _handle_worker_error(self, member: PoolActor, error: BaseException) -> None:
+        """Replace an actor that is alive but could not commit its rows.
+
+        That may be a passing problem of the store or of one node. It ends the run after
+        `cluster.tries` failures per slot, and only if every node with an actor has had one.
+        Invalid settings end the run at once.
+        """
         self._commit_errors_by_node[member.node] += 1
         is_persistent = self._commit_errors_by_node.total() >= self.limits.tries * self._n_slots
         active_nodes = {actor.node for actor in self.pool.members.values() if actor.is_ready}
         healthy_nodes = active_nodes - self._commit_errors_by_node.keys()
-        if not was_ready or (is_persistent and not healthy_nodes):
-            raise RunError(
-                f"A worker cannot continue: {reason} The finished rows are kept. Fix the cause and "
-                "run the same command again."
-            ) from None
+        if isinstance(error, UsageError) or (is_persistent and not healthy_nodes):
+            raise _build_fatal_error(error) from None
+        reason = end_sentence(describe_actor_error(error))
         logger.warning("A worker could not commit its rows and is replaced: %s", reason)
         self._handle_death(member, reason, blame_images=False)
 
@@ -456,8 +464,7 @@ class Driver:
         """
         recovered_rows = self.pool.kill_member(member)
         if member.name not in self.schedule.states:
-            # A GPU in exclusive mode admits only one of its actors, which may still be starting.
-            self._handle_startup_death(reason, others_may_start=self.pool.layout.divides_gpus)
+            self._handle_startup_death(reason)
             return
         logger.info("A worker died: %s", reason)
         durable = self._record_recovered_rows(member.name, recovered_rows)
@@ -468,21 +475,30 @@ class Driver:
             self._give_up_image(culprit, reason)
         self.crash_history.save()
 
-    def _handle_startup_death(self, reason: str, *, others_may_start: bool) -> None:
+    def _handle_startup_death(self, reason: str, *, is_input_missing: bool = False) -> None:
         """Count an actor that died before it was ready.
 
         After `cluster.tries` such deaths in a row, the run continues with one actor fewer. If no
-        actor is ready, `RunError` is raised instead. With `others_may_start`, an actor that is
-        still starting is enough to continue.
+        actor is ready, `RunError` is raised instead. If the cause may be that of one host or one
+        card, an actor that is still starting is enough to continue. Actors that cannot share their
+        GPUs first get whole GPUs.
         """
         self._n_consecutive_startup_deaths += 1
-        if self._n_consecutive_startup_deaths < self.limits.tries:
-            return
+        has_tries_left = self._n_consecutive_startup_deaths < self.limits.tries
         n_ready = sum(member.is_ready for member in self.pool.members.values())
+        is_occupied = OCCUPIED_GPU_PHRASE in reason
+        lacks_memory = reports_out_of_memory(reason) or _has_ended_without_error(reason)
+        cannot_share = is_occupied or (lacks_memory and not has_tries_left and not n_ready)
+        if self.pool.layout.divides_gpus and cannot_share:
+            self._fall_back_to_whole_gpus(reason)
+            return
+        if has_tries_left:
+            return
+        others_may_start = is_input_missing or is_occupied or reports_out_of_memory(reason)
         if not n_ready and not (others_may_start and self.pool.members):
             raise RunError(
-                f"The workers cannot start: {end_sentence(reason)} A common cause is that the "
-                "model does not fit into memory. Fix the cause, then run the same command again."
+                f"The workers cannot start: {_explain_failed_start(reason)} Fix the cause, then "
+                "run the same command again."
             )
         self._n_abandoned_slots += 1
         logger.warning(
@@ -490,6 +506,18 @@ class Driver:
             end_sentence(reason),
             n_ready or len(self.pool.members),
         )
+
+    def _fall_back_to_whole_gpus(self, reason: str) -> None:
+        """End the actors that share GPUs. The next tick starts one actor for each GPU."""
+        logger.warning(
+            "The workers cannot share a GPU: %s Continuing with one worker for each GPU, as with "
+            "cluster.gpus_per_actor=1.",
+            _explain_failed_start(reason),
+        )
+        members = self.pool.members.values()
+        self._close_members([member for member in members if "GPU" in member.group.demand])
+        self.pool.stop_sharing_gpus()
+        self._n_abandoned_slots = self._n_consecutive_startup_deaths = 0
 
     def _record_recovered_rows(self, actor: str, rows: Collection[RowIdentity]) -> set[Image]:
         """Count the rows recovered from an ended actor, and return its images that are complete."""
@@ -530,3 +558,28 @@ class Driver:
                 self.schedule.record_report(name, done, time.monotonic())
                 durable = self._record_recovered_rows(name, recovered_rows)
                 self.schedule.remove_actor(name, durable, blame_images=False)
+
+
+def _build_fatal_error(error: BaseException) -> UsageError | RunError:
+    """Return the error with which a worker's error ends the run."""
+    message = f"A worker cannot continue: {end_sentence(describe_actor_error(error))}"
+    if isinstance(error, UsageError):
+        return UsageError(message)
+    return RunError(
+        f"{message} The finished rows are kept. Fix the cause and run the same command again."
+    )
+
+
+def _has_ended_without_error(reason: str) -> bool:
+    """Return whether Ray knows only that a process has ended, as after a kill by the kernel."""
+    return "SYSTEM_ERROR" in reason or "never ran" in reason
+
+
+def _explain_failed_start(reason: str) -> str:
+    """Add the likely cause to a reason that does not name it."""
+    reason = end_sentence(reason)
+    if OCCUPIED_GPU_PHRASE in reason:
+        return f"{reason} A card in exclusive-process mode admits only one process."
+    if _has_ended_without_error(reason):
+        return f"{reason} A common cause is that the model does not fit into memory."
+    return reason

@@ -67,7 +67,8 @@ class ImagePipeline:
         max_images: If it is given, the number of images in the engine follows their requests, up
             to this limit.
         gpu: The name of the worker's GPU in its reports.
-        on_out_of_memory: Called before an image starts again with fewer images in flight.
+        on_out_of_memory: Called when an image has run out of memory. It returns True if it has
+            made more memory available, so that even an image that was alone starts again.
 
     Attributes:
         window: The largest number of images in flight. It grows only with a report, so that the
@@ -87,7 +88,7 @@ class ImagePipeline:
         cores: int = 1,
         max_images: int | None = None,
         gpu: str = "",
-        on_out_of_memory: Callable[[], None] = lambda: None,
+        on_out_of_memory: Callable[[], bool] = lambda: False,
     ):
         host_threads = max(MIN_HOST_THREADS, min(MAX_HOST_THREADS, cores))
         if work.has_heavy_host_steps and images_in_engine > 1:
@@ -298,9 +299,9 @@ class ImagePipeline:
         """
         errors = (str(row["error"]) for row in rows if row["status"] != "ok")
         with self._changed:
-            if n_allowed > 1 and any(map(reports_out_of_memory, errors)):
+            lacks_memory = any(map(reports_out_of_memory, errors))
+            if lacks_memory and (self.on_out_of_memory() or n_allowed > 1):
                 self.limit.record_out_of_memory(n_allowed)
-                self.on_out_of_memory()
                 self._in_flight_since[lease.image] = time.monotonic()
                 if not self._is_closed:
                     self._host_pool.submit(self._decode, lease)

@@ -49,7 +49,10 @@ class ActorLayout:
         threads: The number of PyTorch threads in each actor.
         gpu_name: The kind and name of the GPUs, if they are on this machine.
         gpu_problem: The reason why GPUs are not used, if PyTorch or the model cannot use them.
-        divides_gpus: Whether the actors share GPUs although no setting has asked for that.
+        divides_gpus: Whether each GPU actor has only a part of a GPU.
+        free_gpu_bytes: The free memory of the fullest GPU before the first actor started, if the
+            GPUs are on this machine.
+        fitting_workers_per_gpu: The actors for which each GPU is known to have cores and memory.
     """
 
     groups: tuple[ActorGroup, ...]
@@ -57,6 +60,15 @@ class ActorLayout:
     gpu_name: str = ""
     gpu_problem: str = ""
     divides_gpus: bool = False
+    free_gpu_bytes: int | None = None
+    fitting_workers_per_gpu: int = 1
+
+    def with_whole_gpus(self) -> "ActorLayout":
+        """Return the layout with one actor on each of the GPUs that its actors share."""
+        shared, *others = self.groups
+        n_gpus = math.ceil(shared.actors / _count_actors_per_gpu(shared.resources["num_gpus"]))
+        whole = ActorGroup(actors=n_gpus, resources={**shared.resources, "num_gpus": 1.0})
+        return replace(self, groups=(whole, *others), divides_gpus=False, fitting_workers_per_gpu=1)
 
     def describe(self) -> str:
         """Return the line that tells the user on which devices the run computes."""
@@ -80,6 +92,7 @@ def plan_actor_layout(
     *,
     model: Mapping[str, Any] | None = None,
     workload: Workload | None = None,
+    free_gpu_bytes: int | None = None,
 ) -> ActorLayout:
     """Give each actor a GPU or a fraction of a GPU if the cluster has any, and otherwise CPU cores.
 
@@ -96,6 +109,8 @@ def plan_actor_layout(
         model: The settings of the model, if they are known.
         workload: The size of the run. It chooses `threads` and `gpus_per_actor` where they are
             null, unless the settings give a number of actors.
+        free_gpu_bytes: The free memory of a GPU without our own actors. By default, it is measured
+            for an embedded Ray, and assumed for a cluster.
 
     Returns:
         The actors to start.
@@ -124,21 +139,23 @@ def plan_actor_layout(
         layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem="An ONNX file runs only on CPUs, so no GPU is reserved.")
     if cluster["address"] is not None or PREPARED_RESOURCE not in total:  # It is not embedded.
-        return _plan_with_gpus(cluster, total, nodes, workload, ASSUMED_GPU_BYTES)
+        return _plan_with_gpus(cluster, total, nodes, workload, free_gpu_bytes or ASSUMED_GPU_BYTES)
     # Ray counts GPUs without asking PyTorch, which is imported only now because that is slow.
     from ...core.system.devices import (
         choose_device,
         describe_device,
         describe_missing_gpu,
-        read_smallest_cuda_memory,
+        measure_free_cuda_memory,
     )
 
     device = choose_device()
     if device == "cpu":
         layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem=describe_missing_gpu())
-    layout = _plan_with_gpus(cluster, total, nodes, workload, read_smallest_cuda_memory())
-    return replace(layout, gpu_name=describe_device(device))
+    if free_gpu_bytes is None:
+        free_gpu_bytes = measure_free_cuda_memory()
+    layout = _plan_with_gpus(cluster, total, nodes, workload, free_gpu_bytes)
+    return replace(layout, gpu_name=describe_device(device), free_gpu_bytes=free_gpu_bytes)
 
 
 def list_intended_nodes(cluster: ClusterSettings, present: Sequence[Resources]) -> list[Resources]:
@@ -187,6 +204,8 @@ def _plan_with_gpus(
     n_sharing = 1
     if workload and cluster["gpus_per_actor"] is None:
         n_sharing = workload.count_workers_per_gpu(nodes, gpu_bytes)
+    elif cluster["actors"] and cluster["gpus_per_actor"] is None and cluster["address"] is None:
+        n_sharing = math.ceil(cluster["actors"] / total["GPU"])  # A cluster may grow instead.
     gpus_per_actor = cluster["gpus_per_actor"] or _round_down(1 / n_sharing)
     threads = cluster["threads"] or (1 if n_sharing > 1 else DEFAULT_THREADS)
     n_cpu_actors = cluster["cpu_actors"]
@@ -203,7 +222,12 @@ def _plan_with_gpus(
         groups.append(ActorGroup(actors=n_cpu_actors, resources={"num_cpus": float(threads)}))
     for group in groups:
         _check_one_actor_fits(group, total, cluster)
-    return ActorLayout(groups=tuple(groups), threads=threads, divides_gpus=n_sharing > 1)
+    return ActorLayout(
+        groups=tuple(groups),
+        threads=threads,
+        divides_gpus=gpus_per_actor < 1,
+        fitting_workers_per_gpu=workload.count_fitting_workers(nodes, gpu_bytes) if workload else 1,
+    )
 
 
 def _plan_without_gpus(
@@ -243,11 +267,15 @@ def _count_gpu_slots(
         if gpus_per_actor >= 1:
             node_slots = int(gpus / gpus_per_actor)
         else:
-            node_slots = int(gpus) * int(1 / gpus_per_actor + 1e-9)
+            node_slots = int(gpus) * _count_actors_per_gpu(gpus_per_actor)
         if node_slots and cpus:
             n_slots += node_slots
             cores = min(cores, cpus * free_cpu_fraction / node_slots)
     return n_slots, _round_down(cores)
+
+
+def _count_actors_per_gpu(fraction: float) -> int:
+    return int(1 / fraction + 1e-9)
 
 
 def _round_down(amount: float) -> float:

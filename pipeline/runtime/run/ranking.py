@@ -52,6 +52,24 @@ def settle_ranking(
     Returns:
         The choice. Its message is empty if there is nothing to tell.
     """
+    choice = _choose_ranking(run, settings, work, get_layout, n_images)
+    requested = get_requested_precision(settings["engine"])
+    has_no_use = work.kind.study == "evaluate" and not work.compares_many_candidates
+    if requested in FAST_PRECISIONS and has_no_use:
+        return choice._replace(
+            message=f"warning: engine.ranking={requested} saves little or no time, because these "
+            "methods need nearly all their values exact. It suits searches such as moxi_insertion."
+        )
+    return choice
+
+
+def _choose_ranking(
+    run: RunDir,
+    settings: Settings,
+    work: "Work",
+    get_layout: "Callable[[], ActorLayout]",
+    n_images: int,
+) -> Choice:
     requested = get_requested_precision(settings["engine"])
     if requested == "fp32":
         return Choice("fp32", "")

@@ -90,6 +90,7 @@ class ActorReport:
         commit_error: The error with which the store refused rows, if any.
         window: The number of images that can be in flight until the next report, if it is known.
         gpu: A name of the worker's GPU that is unique in the cluster, or "" on a CPU.
+        gpu_busy: In the last report, the busy share of that GPU by its own counter, if it has one.
     """
 
     done: list[Image]
@@ -105,6 +106,7 @@ class ActorReport:
     commit_error: Exception | None = None
     window: int | None = None
     gpu: str = ""
+    gpu_busy: float | None = None
 
 
 @dataclass

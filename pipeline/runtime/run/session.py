@@ -227,7 +227,8 @@ class RunSession(ExitStack):
         selections = select_samples(work, settings["dataset"])
         self.model.check_files(work)
         self.model.check_labels(settings, work)
-        self.lock_run_directory(run.settings)
+        for part in work.parts:
+            self.lock_run_directory(part.select_settings(run.settings))
         self._locked.announce_dataset(run.settings, work.data, is_helper=not self.record_scope)
         run, work = self._settle_ranking(run, work)
         outcome = self._complete_work(run, work, selections)
@@ -434,7 +435,12 @@ class RunSession(ExitStack):
             # The scan writes stamps, which it must not do once the next run has released this lock.
             worklist.is_cancelled = True
             scanned = [(shard.index, shard.positions) for shard in worklist.shards]
-            scope = self._remember_request(run, _describe_work(work), scanned)
+            scope = RowScope()
+            for part in work.parts:
+                part_run = run._replace(settings=part.select_settings(run.settings))
+                scope |= self._remember_request(
+                    part_run, _describe_work(part), scanned, part.own_provenance
+                )
         with translate_write_errors(run.directory.out):
             stamps.save()
         return self._conclude(run, worklist, replace(computed, scope=scope), early_stopping)
@@ -459,7 +465,6 @@ class RunSession(ExitStack):
         from ...inference.engine.memory import release_freed_memory
         from .driver import Driver
         from .gpu_usage import describe_gpu_usage
-        from .placement import plan_actor_layout
         from .workload import describe_workload
 
         started_at = time.monotonic()
@@ -474,8 +479,7 @@ class RunSession(ExitStack):
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
         if workload := describe_workload(worklist, self.images):
-            cluster, model = pool.settings["cluster"], pool.settings["model"]
-            pool.change_layout(plan_actor_layout(cluster, model=model, workload=workload))
+            pool.fit_layout(workload)
         self._display.open_progress(run.options.out, self.study, pool.layout.describe())
 
         stop = early_stopping or self.stop
@@ -492,7 +496,7 @@ class RunSession(ExitStack):
             run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
         )
         driver.evaluate()
-        usage = describe_gpu_usage(pool.job.closing_reports, run.settings["engine"]["precision"])
+        usage = describe_gpu_usage(pool.job.closing_reports, pool.layout.fitting_workers_per_gpu)
 
         error = None
         if not driver.is_finished:
@@ -575,15 +579,22 @@ class RunSession(ExitStack):
     def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
         """Remove the stored rows that this run's rows replace, and print their number if not 0."""
         cache = self.model.recomputed_fingerprints
-        if n_dropped := drop_outdated_rows(run.directory, run.settings, work, cache):
+        n_dropped = sum(
+            drop_outdated_rows(run.directory, run.settings, part, cache) for part in work.parts
+        )
+        if n_dropped:
             _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
 
     def _remember_request(
-        self, run: _Run, work: CachedFingerprints, selections: list[ShardSelection]
+        self,
+        run: _Run,
+        work: CachedFingerprints,
+        selections: list[ShardSelection],
+        own_provenance: Mapping[str, Any] | None = None,
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
         self._requests_by_out.setdefault(run.directory.out, []).append((work, selections))
-        scope = self._locked.add_request(work, selections)
+        scope = self._locked.add_request(work, selections, run.settings, own_provenance)
         if self.on_scope:
             self.on_scope(scope)
         return scope

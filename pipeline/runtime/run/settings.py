@@ -35,6 +35,8 @@ WORKER_ENVIRONMENT = {
     "OPENCV_FOR_THREADS_NUM": "1",
     # An operation that Apple's GPUs lack runs on the CPU instead of failing the image.
     "PYTORCH_ENABLE_MPS_FALLBACK": "1",
+    # In 16 bits, an H100 would build a plan of cuDNN's attention for each new shape of a batch.
+    "TORCH_CUDNN_SDPA_DEPRIORITIZED": "1",
     # These have the effect of `keep_freed_memory`, but for all threads.
     "MALLOC_ARENA_MAX": "1",
     "MALLOC_MMAP_MAX_": "0",

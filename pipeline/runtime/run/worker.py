@@ -10,7 +10,8 @@ import socket
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 import ray
@@ -19,6 +20,7 @@ from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
+from .gpu_usage import BusyMeter
 from .placement import ActorLayout
 from .schedule import ActorReport, Image, Lease
 from .settings import ClusterSettings
@@ -74,6 +76,7 @@ class Worker:
         device = choose_device() if has_gpu else "cpu"
         self.gpu_problem = describe_missing_gpu() if has_gpu and device == "cpu" else ""
         torch.set_num_threads(threads)
+        self._has_memory_limit = False
         self._lifetime = ExitStack()  # It ends with this process, which serves one command.
         self._lifetime.enter_context(share_listings())
         self.model = load_configured_model(settings, device).with_packed_convolutions()
@@ -96,6 +99,7 @@ class Worker:
             the number of workers for which this host has memory, or None for any number.
         """
         from ...core.system.allocation import measure_free_memory
+        from ...core.system.devices import read_busy_fraction
         from ...inference.engine.image_limit import count_fitting_images, measure_usable_memory
         from ...inference.engine.memory import release_freed_memory
         from ...studies.base import registry
@@ -112,8 +116,8 @@ class Worker:
             self.model.fast_copy.load()
         if not on_cpu:  # The driver has run the same check on a CPU.
             work.check_settings()
-        if layout.divides_gpus:
-            self._limit_gpu_memory(TENSOR_MEMORY_FRACTION * gpu_share)
+        if gpu_share < 1 and self.model.device.type == "cuda":
+            self._limit_gpu_memory(gpu_share, layout.free_gpu_bytes)
         writer = Writer(
             RunDir(options.out, work.kind), writer_name, build_provenance(settings, work)
         )
@@ -143,6 +147,7 @@ class Worker:
         release_freed_memory()
         n_bytes = work.estimate_worker_bytes()
         max_workers = max(1, measure_free_memory() // n_bytes) if n_bytes else None
+        self._busy_meter = BusyMeter(partial(read_busy_fraction, self.model.device))
         return self.pipeline.window, node, socket.gethostname(), self.gpu_problem, max_workers
 
     async def exchange(
@@ -177,25 +182,36 @@ class Worker:
         """
         from ...core.system.devices import release_cached_memory
 
+        gpu_busy = self._busy_meter.stop()
         report = await asyncio.to_thread(self.pipeline.close)
         if self.model.device.type != "cpu":  # The next run's batches need the memory.
             self.pipeline.work.release_device_memory()
             self.engine.forget_programs_with_networks()
             self._lift_memory_limits()
             release_cached_memory(self.model.device)
-        return report
+        return replace(report, gpu_busy=gpu_busy)
 
-    def _limit_gpu_memory(self, fraction: float) -> None:
-        """Keep this worker's batches from taking the memory of the other workers of its GPU."""
+    def _limit_gpu_memory(self, share: float, free_bytes: int | None) -> None:
+        """Keep this worker to a share of the memory that was free, or else of its whole GPU."""
         import torch
 
-        if self.model.device.type == "cuda":
-            torch.cuda.set_per_process_memory_fraction(fraction)
+        total_bytes = torch.cuda.get_device_properties(self.model.device).total_memory
+        free_fraction = (free_bytes or total_bytes) / total_bytes
+        torch.cuda.set_per_process_memory_fraction(TENSOR_MEMORY_FRACTION * share * free_fraction)
+        self._has_memory_limit = True
 
-    def _lift_memory_limits(self) -> None:
-        """Allow whole batches and the whole GPU again, so that no row fails for our own limits."""
+    def _lift_memory_limits(self) -> bool:
+        """Allow whole batches and the whole GPU again, so that no row fails for our own limits.
+
+        The result says whether this worker was limited to a part of its GPU.
+        """
+        import torch
+
         self.engine.restore_budgets()
-        self._limit_gpu_memory(1.0)
+        had_limit, self._has_memory_limit = self._has_memory_limit, False
+        if had_limit:
+            torch.cuda.set_per_process_memory_fraction(1.0)
+        return had_limit
 
 
 def _measure_node_share(resource: str) -> tuple[float, float]:

@@ -7,9 +7,11 @@ thread are faster than one worker of two. But each worker takes memory, and seco
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from statistics import fmean
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from ...studies.base.work import Work
     from .worklist import Worklist
 
 Resources = Mapping[str, float]
@@ -34,7 +36,7 @@ class Workload:
     """What a run asks of its workers.
 
     Attributes:
-        images: The number of images to compute. It may be infinite until the shards are scanned.
+        images: The number of images to compute. It is an estimate until the shards are scanned.
         forwards: Their estimated forward passes.
         worker_bytes: The estimated memory of a worker.
         can_share_gpu: Whether a part of a GPU's memory is known to be enough for a worker.
@@ -55,15 +57,19 @@ class Workload:
         )
 
     def count_workers_per_gpu(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
-        """Count the workers for which each GPU has cores, images, and memory on host and card."""
+        """Count the workers that fit on each GPU, and that have enough images."""
+        n_gpus = sum(node.get("GPU", 0) for node in nodes)
+        n_with_images = self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER)
+        return max(1, int(min(n_with_images, self.count_fitting_workers(nodes, gpu_bytes))))
+
+    def count_fitting_workers(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
+        """Count the workers for which each GPU has cores, and free memory on host and card."""
         if not self.can_share_gpu:
             return 1
         gpu_nodes = [node for node in nodes if node.get("GPU")]
-        n_gpus = sum(node["GPU"] for node in gpu_nodes)
         worker_bytes = self.worker_bytes + GPU_CONTEXT_BYTES
         n_workers = min(
             MAX_WORKERS_PER_GPU,
-            self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER),
             gpu_bytes / worker_bytes,
             *(node.get("CPU", 0) / node["GPU"] for node in gpu_nodes),
             *(_get_memory(node) / worker_bytes / node["GPU"] for node in gpu_nodes),
@@ -79,18 +85,31 @@ def describe_workload(worklist: "Worklist", min_images: int = 0) -> Workload | N
     work, counts = worklist.work, worklist.counts
     if not work.adapts_to_load:
         return None
-    n_images = max(counts.missing_images, min_images)
-    if not worklist.is_scanned:
-        n_images = work.data.limit or math.inf
+    n_images = max(counts.missing_images + _estimate_unscanned_images(worklist), min_images)
+    return build_workload(work, n_images, counts.forwards / counts.missing_images)
+
+
+def build_workload(work: "Work", n_images: float, forwards_per_image: float) -> Workload:
+    """Return the workload of some images, with the memory that the work's model needs."""
     weight_bytes = sum(weight.nbytes for weight in work.model.module.parameters())
     input_bytes = 4 * math.prod(work.model.preprocessing["input_size"])
     model_bytes = COPIES_OF_WEIGHTS * weight_bytes + ACTIVATIONS_PER_INPUT_BYTE * input_bytes
     return Workload(
         images=n_images,
-        forwards=n_images * counts.forwards / counts.missing_images,
+        forwards=n_images * forwards_per_image,
         worker_bytes=MIN_WORKER_BYTES + model_bytes,
         can_share_gpu=work.can_share_gpu,
     )
+
+
+def _estimate_unscanned_images(worklist: "Worklist") -> float:
+    """Extrapolate from the scanned shards that have requested images to the remaining shards."""
+    if worklist.is_scanned:
+        return 0
+    data = worklist.work.data
+    sizes = [len(shard.positions) for shard in worklist.shards]
+    n_images = (len(data.shard_names()) - len(sizes)) * fmean(filter(None, sizes))
+    return min(n_images, (data.limit or math.inf) - sum(sizes))
 
 
 def _get_memory(node: Resources) -> float:

@@ -13,6 +13,13 @@ def test_an_embedded_ray_gets_only_the_allocated_cores_and_a_small_store(monkeyp
     assert options["num_cpus"] == 1 and options["object_store_memory"] < 2**31 / 4
 
 
+def test_each_visible_mig_slice_counts_as_a_gpu(monkeypatch):
+    monkeypatch.setattr(os, "environ", {"CUDA_VISIBLE_DEVICES": "MIG-1a,MIG-2b,MIG-3c"})
+    assert embedded_ray.prepare_embedded_ray()["num_gpus"] == 3
+    os.environ["CUDA_VISIBLE_DEVICES"] = "0,1"
+    assert "num_gpus" not in embedded_ray.prepare_embedded_ray()
+
+
 def test_a_memory_limit_lowers_only_the_default_number_of_local_workers(monkeypatch):
     def count_workers(limit: int | None, **settings) -> int:
         monkeypatch.setattr(placement, "read_memory_limit", lambda: limit)

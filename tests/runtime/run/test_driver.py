@@ -14,6 +14,7 @@ from pipeline.core.components.options import read_options
 from pipeline.core.storage import CommittedIndex, RunDir
 from pipeline.core.system import retry
 from pipeline.curves.rows import CURVES
+from pipeline.data import StorageUnavailableError
 from pipeline.data.locations import translate_storage_errors
 from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
@@ -54,7 +55,9 @@ def make_driver(monkeypatch, tmp_path):
     monkeypatch.setattr(retry, "RETRY_DELAYS_S", (0.0,) * 4)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
 
-    def build(images: int, actors: int = 1, window: int = 64, ready: bool = True) -> Driver:
+    def build(
+        images: int, actors: int = 1, window: int = 64, ready: bool = True, shared_gpus: int = 0
+    ) -> Driver:
         tar = write_tar(tmp_path / "s.tar", {f"{i:03}.jpg": b"x" for i in range(images)})
         work = ToyWork(data=Shards(name="toy", shards=str(tar)))
         worklist = Worklist(work, CommittedIndex(1, {}), work.data.select_samples())  # type: ignore[arg-type]
@@ -62,7 +65,7 @@ def make_driver(monkeypatch, tmp_path):
         cluster = {"tries": 3, "image_deadline_s": 60, "grace_s": 5, "placement_timeout_s": 60}
         settings = {"out": str(tmp_path / "run"), "cluster": cluster}
         stop = SimpleNamespace(reason=None)
-        pool = FakeActorPool(actors)
+        pool = FakeActorPool(actors, shared_gpus)
         driver = Driver(settings, worklist, pool, Mock(), Mock(), stop)  # type: ignore[arg-type]
         driver.health = SimpleNamespace(check=lambda: frozenset(), stop=Mock())  # type: ignore
         driver._tick()
@@ -316,6 +319,59 @@ def test_input_that_no_worker_can_read_ends_the_run(make_driver, refused_listing
         driver._tick()
     with pytest.raises(UsageError, match=r"A worker cannot continue: .*RequestTimeTooSkewed"):
         deliver_result(driver, "d", "begin", refused_listing)
+
+
+UNAVAILABLE_STORE = make_task_error(StorageUnavailableError("x.tar cannot be read now"))
+FULL_CARD = make_task_error(RuntimeError("CUDA out of memory. Tried to allocate 2.00 MiB."))
+EXCLUSIVE_CARD = RayActorError(
+    error_msg="CUDA error: CUDA-capable device(s) is/are busy or unavailable\nTo debug it, ..."
+)
+
+
+def fail_starts(driver: Driver, names: str, error: Exception) -> None:
+    for name in names:
+        deliver_result(driver, name, "begin", error)
+        driver._tick()
+
+
+def test_the_only_worker_starts_again_while_the_store_is_unavailable(make_driver):
+    driver = make_driver(images=4, ready=False)
+    fail_starts(driver, "ab", UNAVAILABLE_STORE)
+    mark_ready(driver, "c", 4)
+    assert get_assignments(driver) == {"c": [0, 1, 2, 3]}
+    with pytest.raises(RunError, match=r"cannot start: x\.tar cannot be read now\. Fix"):
+        fail_starts(make_driver(images=4, ready=False), "abc", UNAVAILABLE_STORE)
+
+
+def test_exclusive_cards_get_one_worker_each_after_the_first_refusal(make_driver, caplog):
+    driver = make_driver(images=16, actors=8, shared_gpus=2, ready=False)
+    mark_ready(driver, "a", 8)
+    fail_starts(driver, "b", EXCLUSIVE_CARD)
+    assert [member.group.demand for member in driver.pool.members.values()] == [{"GPU": 1}] * 2
+    assert driver.schedule.waiting == 16 and not driver.schedule.suspects.groups
+    (warning,) = caplog.messages
+    assert "exclusive-process mode" in warning and "cluster.gpus_per_actor=1" in warning
+
+
+def test_a_worker_without_memory_is_dropped_beside_a_healthy_worker(make_driver):
+    driver = make_driver(images=90, actors=2, shared_gpus=1, ready=False)
+    mark_ready(driver, "a", 1)
+    fail_starts(driver, "bcd", FULL_CARD)
+    assert list(driver.pool.members) == ["a"]
+
+
+def test_a_card_that_is_too_full_to_share_is_tried_whole(make_driver):
+    driver = make_driver(images=90, actors=2, shared_gpus=1, ready=False)
+    fail_starts(driver, "abc", FULL_CARD)
+    assert driver.pool.members["e"].group.demand == {"GPU": 1}
+    with pytest.raises(RunError, match="cannot start: CUDA out of memory"):
+        fail_starts(driver, "efg", FULL_CARD)
+
+
+def test_a_usage_error_of_the_constructor_is_reported_whole_and_without_a_guess(make_driver):
+    death = RayActorError(error_msg="Traceback\nerrors.UsageError: It differs.\nSave it again.")
+    with pytest.raises(RunError, match=r"cannot start: It differs\. Save it again\. Fix"):
+        fail_starts(make_driver(images=9, actors=2, shared_gpus=1, ready=False), "abc", death)
 
 
 def test_unresponsive_actor_is_killed_after_deadline(make_driver, monkeypatch):

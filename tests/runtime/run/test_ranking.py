@@ -96,10 +96,13 @@ def test_the_default_methods_of_run_get_no_copy_unless_one_is_named(
             with_engine(settings, ranking=precision),
             replace(work, methods={"method": method}),
             lambda: CPUS,
-        ).precision
+        )
 
-    assert settle_for(Fast(), "auto") == "fp32"
-    assert settle_for(Fast(), "fp16") == settle_for(Fast(quality="exact"), "auto") == "fp16"
+    assert settle_for(Fast(), "auto") == ("fp32", "")
+    for requested in ("auto", "fp16"):
+        assert settle_for(Fast(quality="exact"), requested) == ("fp16", "")
+    precision, message = settle_for(Fast(), "fp16")
+    assert precision == "fp16" and message.startswith("warning: engine.ranking=fp16 saves little")
 
 
 def test_a_network_that_shares_its_passes_gets_no_copy_unless_one_is_named(settle, monkeypatch):
