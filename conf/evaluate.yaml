@@ -18,6 +18,9 @@ defaults:
 
 out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such as s3://bucket/run.
 target: prediction  # The class to explain: prediction | label | a class index or name
+masks:  # Masks of the objects, for metrics such as mask_iou. The value 0 is the background.
+  member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.
+  folder: null  # A directory that holds a mask for each image, such as <key>.png or <key>_mask.jpg.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.

@@ -1,6 +1,6 @@
-# The settings of `pixel-quorum plan`. It also accepts all settings of `pixel-quorum evaluate`.
+# The settings of `pixel-quorum plan`. It also accepts all settings of `pixel-quorum run`.
 defaults:
-  - evaluate
+  - run
   - _self_
   - override schema: plan
 

@@ -5,7 +5,8 @@ The command writes no files. It prints:
 - how confident the softmax is, and whether the labels fit the model's classes;
 - how much of the prediction remains when each masking hides the whole image;
 - whether the model does better with another class order, channel order, normalisation or crop;
-- whether the heatmaps of each method find an image that is pasted onto a grey background.
+- whether the heatmaps of each method find an image that is pasted onto a grey background;
+- which of the `metrics` do not apply to which methods.
 
 With `answer=`, the checks apply to that answer instead of a class. Warnings do not change the exit
 status. It is 2 if the check against the labels would stop a run.
@@ -20,12 +21,12 @@ from typing import Any
 from pixel_quorum.core.components.limits import at_least, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
-from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 
 @dataclass
-class CheckConfig(EvaluateConfig):
-    """The settings of `pixel-quorum evaluate`, plus the number of images to check."""
+class CheckConfig(RunConfig):
+    """The settings of `pixel-quorum run`, plus the number of images to check."""
 
     images: int = setting(16, at_least(1))
 
@@ -33,8 +34,10 @@ class CheckConfig(EvaluateConfig):
 @entry_point("check", CheckConfig, positional_setting="dataset")
 def main(settings: dict[str, Any]) -> None:
     """Load the model and the dataset, run the checks, and print the report."""
-    from pixel_quorum.core.components import build_from_settings
+    from pixel_quorum.core.components import build_component, build_from_settings
     from pixel_quorum.core.system.devices import choose_device
+    from pixel_quorum.curves.build import build_parts
+    from pixel_quorum.curves.run import list_evaluations, load_maskings
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.inference.answers import check_answer_fits_model
@@ -44,6 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.studies.base.work import build_methods, fit_class_level, load_configured_model
 
     config = read_options(CheckConfig, settings)
+    further_maskings = load_maskings(config.curve_maskings, settings)
     device = choose_device()
     model = load_configured_model(settings, device)
     data = build_dataset(settings)
@@ -55,6 +59,7 @@ def main(settings: dict[str, Any]) -> None:
     # A run that reuses stored orders runs no method, so it needs only the masking of the curves.
     masking_keys = ("curve_masking",) if config.orders else ("masking", "curve_masking")
     distinct_maskings = dict.fromkeys(build_from_settings(settings, key) for key in masking_keys)
+    distinct_maskings |= dict.fromkeys(map(build_component, further_maskings))
     refs = data.index()
     if answer is None and next(refs, None):
         refs = (image.ref for image in draw_from_all_classes(data, model.n_classes))
@@ -68,6 +73,11 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
+    for work in build_parts(list_evaluations(settings)[:1], model) if config.metrics else ():
+        assert work.metric_list is not None
+        work.check_metric(f"metrics.{work.metric_list.name}")
+        gaps = work.metric_list.describe_gaps()
+        report.warnings += [gap for gap in gaps if gap not in report.warnings]
     result = check_labels(settings, model, data)
     report.facts |= result.report.facts
     report.warnings += result.report.warnings

@@ -1,4 +1,4 @@
-"""Estimate the cost of running `pixel-quorum evaluate` with the same settings.
+"""Estimate the cost of running `pixel-quorum run` with the same settings.
 
 The command times a few images on this machine and writes no files. For each method it prints the
 forward passes, the device hours, the memory that the largest batch needs in addition to the model,
@@ -18,7 +18,7 @@ from pixel_quorum.core.system.counts import format_count
 from pixel_quorum.core.system.error_messages import end_sentence
 from pixel_quorum.core.system.failures import format_failure_reasons
 from pixel_quorum.runtime.config import entry_point
-from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 if TYPE_CHECKING:
     from pixel_quorum.curves.plan import MethodCost
@@ -28,8 +28,8 @@ TIMING_BUDGET_S = 30
 
 
 @dataclass
-class PlanConfig(EvaluateConfig):
-    """The settings of `pixel-quorum evaluate`, plus the number of images to time."""
+class PlanConfig(RunConfig):
+    """The settings of `pixel-quorum run`, plus the number of images to time."""
 
     timed_images: int = setting(4, at_least(1))
 
@@ -38,20 +38,23 @@ class PlanConfig(EvaluateConfig):
 def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine, and print the estimated cost of each method."""
     from pixel_quorum.core.system.devices import choose_device
-    from pixel_quorum.curves.build import build_curves_work
-    from pixel_quorum.curves.plan import estimate_costs
-    from pixel_quorum.curves.stored_orders import resolve_stored_orders
+    from pixel_quorum.curves.build import build_parts
+    from pixel_quorum.curves.plan import estimate_joint_costs
+    from pixel_quorum.curves.run import list_evaluations
     from pixel_quorum.data.summary import summarize_dataset
+    from pixel_quorum.studies.base.work import load_configured_model
 
     config = read_options(PlanConfig, settings)
+    evaluations = list_evaluations(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    work = build_curves_work(resolve_stored_orders(settings), device)
+    works = build_parts(evaluations, load_configured_model(settings, device))
+    work = works[0]
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)
     refs = list(work.data.index())
-    costs = estimate_costs(
-        work,
+    costs = estimate_joint_costs(
+        works,
         refs,
         timed_images=config.timed_images,
         seconds=TIMING_BUDGET_S,
@@ -62,6 +65,8 @@ def main(settings: dict[str, Any]) -> None:
     print(f"{dataset_name}: {images}. The times are for one {device} of this machine.")
     _print_cost_table(costs)
     _print_caveats(costs)
+    for line in work.metric_list.describe_gaps() if work.metric_list else ():
+        print(line)
 
 
 def _print_progress(step: str) -> None:

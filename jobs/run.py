@@ -1,35 +1,29 @@
-"""Compare attribution methods on a data set: insertion and deletion curves, AUCs and interactions.
+"""Compare attribution methods on a data set, in one table of methods by metrics.
 
-The command checks a few images for common mistakes, and runs MoXI, Grad-CAM and a random order on
-all images with Ray. It stores the rows as Parquet, prints the AUCs, writes an HTML report and logs
-to W&B offline. For long runs on a folder it first writes a preview from a few images. After Ctrl-C,
-the report covers the finished images, and the same command continues the run. The report covers
-this command's model, settings and images, whatever else the run directory holds.
+    pixel-quorum run photos/ model=resnet50
 
-The images can be WebDataset tars, a folder, a pattern or a list of files. The model can be a name
-from timm, torchvision or the Hugging Face hub, or a checkpoint.
+  <data>     A folder, a pattern, a list of files or WebDataset tars. dataset.limit=100 takes fewer.
+  model=     A name from timm, torchvision or the Hugging Face hub, or a checkpoint.
+  methods=   A list of names, or of your functions. The default is [moxi_fast,gradcam,random_0].
+  metrics=   A list of names, or of your functions. The default is [regions]: insertion, deletion.
+  cluster=   local starts Ray on this machine, and ray joins the cluster at cluster.address.
 
-    pixel-quorum run 'data/imagenet/*.tar' model=resnet50 dataset.limit=100
+The command checks a few images for common mistakes, and computes all images with Ray. It stores the
+rows as Parquet, prints the table, writes an HTML report and LaTeX, and logs to W&B offline. After
+Ctrl-C, the report covers the finished images, and the same command continues the run.
+
+    pixel-quorum run 'data/imagenet/*.tar' model=resnet50 'metrics=[regions,pointing,sanity]'
     pixel-quorum run photos/ model=vit_tiny_patch16_224 masking=token_drop
     pixel-quorum run photos/ model=resnet18 model.weights=mine.pth players.grid=14
     pixel-quorum run photos/ model=resnet50 'methods=[moxi_fast,captum.DeepLift]' tracking=online
     pixel-quorum run -m photos/ model=resnet18,resnet50    # a sweep, with one report
 """
 
-from dataclasses import dataclass, field
 from typing import Any
 
 from pixel_quorum.runtime.config import entry_point
-from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
+from pixel_quorum.runtime.config.job_schemas import RunConfig
 from pixel_quorum.runtime.sweep import Sweep
-
-
-@dataclass
-class RunConfig(EvaluateConfig):
-    """The settings of `run`, which conf/run.yaml adds to those of `evaluate`."""
-
-    curve_maskings: list[str] = field(default_factory=list)
-    display_names: dict[str, Any] = field(default_factory=dict)
 
 
 def run_sweep(sweep: Sweep) -> int:

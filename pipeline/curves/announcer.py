@@ -64,7 +64,7 @@ class RunAnnouncer:
         from ..attribution.methods.fast import FLAT_MASKINGS
         from ..inference.masking.token_drop import can_drop_tokens
 
-        work: Any = worklist.work
+        work: Any = getattr(worklist.work, "explaining", worklist.work)
         counts = worklist.counts
         n_images = self.total_images or counts.images
         images = (

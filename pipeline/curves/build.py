@@ -5,12 +5,16 @@ order: the model, the data, the players, the masking and the method. The row fin
 metric and the evaluation masking. A run with a new metric can therefore reuse stored orders.
 """
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from collections.abc import Callable, Container, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from ..attribution.metrics import Judge
+from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
+from ..attribution.metrics.regions import Regions
 from ..core.components import (
+    build_component,
     build_from_settings,
     compute_fingerprint,
     describe_component,
@@ -22,13 +26,14 @@ from ..inference.answers import check_answer_fits_model
 from ..models import Model
 from ..studies.base.work import build_methods, load_configured_model, open_dataset_for_model
 from ..studies.base.work.donor_pool import build_donor_pool, describe_donors
+from .joint_work import JointWork
 from .stored_orders import resolve_stored_orders
 from .transfer import (
     TransferWork,
     build_placeholder_methods,
     check_players_transferable,
 )
-from .work import CurvesWork
+from .work import CurvesWork, MetricList
 
 NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
 """The keys of the shared identity that do not describe the model."""
@@ -45,6 +50,51 @@ class _CurvesOptions:
     table: Mapping[str, Any] | None = None
 
 
+def build(
+    settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+) -> CurvesWork | JointWork:
+    """Build the work of the setting `metrics`, or else that of `judge`. The registry calls this."""
+    if not settings.get("metrics"):
+        return build_curves_work(settings, device, model)
+    judges = build_metrics(settings)
+    build_for_metric = _prepare_builder(settings, device, model)
+    explaining = build_for_metric(Regions(), ())
+    inapplicable = {
+        name: explaining.find_inapplicable_methods(judge) for name, judge in judges.items()
+    }
+    by_metric = {
+        name: replace(
+            build_for_metric(judge, inapplicable[name]),
+            metric_list=MetricList(name, list(judges), inapplicable),
+        )
+        for name, judge in judges.items()
+        if len(inapplicable[name]) < len(explaining.methods)
+    }
+    if not by_metric:
+        reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
+        raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
+    return JointWork.join(explaining, by_metric)
+
+
+def build_parts(evaluations: Sequence[Mapping[str, Any]], model: Model) -> list[CurvesWork]:
+    """Build the work of each metric of some evaluations, for a command that stores no rows."""
+    works = [build(settings, model=model) for settings in evaluations]
+    return [part for work in works for part in work.parts if isinstance(part, CurvesWork)]
+
+
+def build_metrics(settings: Mapping[str, Any]) -> dict[str, Judge]:
+    """Build the components of the setting `metrics`, which must all differ."""
+    judges = {
+        name: build_component(node, f"metrics.{name}", allowed=settings.get("plugins", ()))
+        for name, node in settings["metrics"].items()
+    }
+    identities = {
+        name: compute_fingerprint(describe_component(judge)) for name, judge in judges.items()
+    }
+    _check_all_differ("metrics", identities)
+    return judges
+
+
 def build_curves_work(
     settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
 ) -> CurvesWork:
@@ -52,6 +102,17 @@ def build_curves_work(
 
     If the setting `orders` names another run, the result is a `TransferWork`. `device` is used only
     if no loaded `model` is given.
+    """
+    build_for_metric = _prepare_builder(settings, device, model)
+    return build_for_metric(build_from_settings(settings, "judge"), ())
+
+
+def _prepare_builder(
+    settings: Mapping[str, Any], device: str, model: Model | None
+) -> Callable[[Judge, Container[str]], CurvesWork]:
+    """Build all components but the metric.
+
+    The result builds a work from a metric and from the names of the methods to leave out.
     """
     options = read_options(_CurvesOptions, settings)
     _check_paper_settings(options)
@@ -65,10 +126,9 @@ def build_curves_work(
     players = build_from_settings(settings, "players")
     masking = build_from_settings(settings, "masking")
     curve_masking = build_from_settings(settings, "curve_masking")
-    judge = build_from_settings(settings, "judge")
     methods = build_methods(settings)
     search_components = {"players": players, "masking": masking}
-    metric_components = {"judge": judge, "curve_masking": curve_masking}
+    metric_components = {"curve_masking": curve_masking}
 
     donor_pool = build_donor_pool([masking, curve_masking], model, data, classes)
     order_fingerprints = compute_order_fingerprints(
@@ -99,30 +159,35 @@ def build_curves_work(
         masking = curve_masking
         methods = build_placeholder_methods(methods)
 
-    fingerprints = compute_row_fingerprints(metric_identity, order_fingerprints)
-    _check_methods_differ(fingerprints)
-    work_class = TransferWork if source else CurvesWork
-    return work_class(
-        data=data,
-        model=model,
-        players=players,
-        masking=masking,
-        curve_masking=curve_masking,
-        judge=judge,
-        methods=methods,
-        names=names,
-        fingerprints=fingerprints,
-        order_fingerprints=order_fingerprints,
-        target=identity["target"],
-        classes=classes,
-        answer=answer,
-        donor_pool=donor_pool,
-        source_run=source["run"] if source else "",
-    )
+    _check_all_differ("methods", order_fingerprints)
 
+    def build_for_metric(judge: Judge, left_out: Container[str]) -> CurvesWork:
+        own_methods = {name: method for name, method in methods.items() if name not in left_out}
+        own_identity = metric_identity | {"judge": describe_component(judge)}
+        fingerprints = {}
+        for name, method in own_methods.items():
+            reading = describe_heatmap_reading(judge, method, model.input_hw)
+            order = {name: order_fingerprints[name]}
+            fingerprints |= compute_row_fingerprints(own_identity | reading, order)
+        return (TransferWork if source else CurvesWork)(
+            data=data,
+            model=model,
+            players=players,
+            masking=masking,
+            curve_masking=curve_masking,
+            judge=judge,
+            methods=own_methods,
+            names=names | {"judge": get_component_name(judge)},
+            fingerprints=fingerprints,
+            order_fingerprints={name: order_fingerprints[name] for name in own_methods},
+            target=identity["target"],
+            classes=classes,
+            answer=answer,
+            donor_pool=donor_pool,
+            source_run=source["run"] if source else "",
+        )
 
-build = build_curves_work
-"""The name under which the registry of studies calls the builder of each study."""
+    return build_for_metric
 
 
 def compute_order_fingerprints(
@@ -183,12 +248,13 @@ def _check_orders_are_from_other_model(
         )
 
 
-def _check_methods_differ(fingerprints: Mapping[str, str]) -> None:
-    """Raise UsageError if two methods have the same fingerprint, and so the same rows."""
+def _check_all_differ(setting: str, fingerprints: Mapping[str, str]) -> None:
+    """Raise UsageError if two methods or metrics have the same fingerprint, and so the same rows."""
     name_by_fingerprint: dict[str, str] = {}
     for name, fingerprint in fingerprints.items():
         first_name = name_by_fingerprint.setdefault(fingerprint, name)
         if first_name != name:
             raise UsageError(
-                f"methods: The methods {first_name} and {name} are the same. Remove one of them."
+                f"{setting}: The {setting} {first_name} and {name} are the same. Remove one of "
+                "them."
             )

@@ -84,12 +84,14 @@ def run_dry_run(
     judge: Judge,
     target: str | int,
     prior: Any = None,
+    only_metric: str = "",
 ) -> None:
     """Try each component of an evaluation on a synthetic image.
 
     `maskings` is indexed by the names of the settings, and the methods use its first masking. The
     metric is tried only with the first method and its first objective, so neither mapping may be
     empty. `prior` is the heatmap method from which the players are derived, if there is one.
+    `only_metric` skips the methods, and is the setting by which errors name the metric.
 
     Raises:
         UsageError: If a component would fail on every image. The message starts with its setting.
@@ -112,7 +114,7 @@ def run_dry_run(
     start = partial(_answer_first_requests, session, masking)
     if prior is not None:
         _run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
-    for name, method in methods.items():
+    for name, method in () if only_metric else methods.items():
         try:
             _run_for_setting(f"methods.{name}", engine, start(method.explain, game))
         except UsageError as error:
@@ -123,7 +125,8 @@ def run_dry_run(
     first_method = next(iter(methods.values()))
     attribution = _build_example_attribution(first_method, game.n_players)
     objective = next(iter(first_method.objectives))
-    _run_for_setting("judge", engine, start(judge.judge, attribution, objective, game))
+    scoring = start(judge.judge, attribution, objective, game)
+    _run_for_setting(only_metric or "judge", engine, scoring)
 
 
 def _build_example_attribution(method: Method, n_players: int) -> Attribution:

@@ -7,7 +7,7 @@ the engine instead of calling the model.
 
 import json
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import Any, NamedTuple
 
@@ -20,7 +20,9 @@ from ..attribution.methods.base import use_for_all_objectives
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
 from ..attribution.metrics import Judge
 from ..attribution.metrics.curves import play_curve
+from ..attribution.metrics.full_heatmaps import lacks_heatmap, select_heatmap
 from ..attribution.metrics.regions import Regions
+from ..attribution.metrics.traits import has_curve
 from ..core.components import get_component_name
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
@@ -46,6 +48,20 @@ class OrderResult(NamedTuple):
     def is_scored(self) -> bool:
         """Whether `columns` is a whole stored row, to which only interactions have to be added."""
         return "status" in self.columns
+
+
+@dataclass
+class MethodResults:
+    """What is known about one method on one image, so that a further metric repeats none of it.
+
+    Attributes:
+        orders: The method's result or its error, once it has run.
+        interactions: The columns `own_value` and `interaction` of each order that has them.
+    """
+
+    orders: dict[Objective, OrderResult] | Exception | None = None
+    singles: SinglePlayerValues | None = None
+    interactions: dict[Objective, Row] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,40 +98,74 @@ class Explainer:
         method: Method,
         objectives: Sequence[Objective],
         known: Mapping[Objective, OrderResult] = MappingProxyType({}),
+        shared: MethodResults | None = None,
     ) -> EngineCoroutine[dict[Objective, OrderResult | Exception]]:
         """Run one method on an image, and score its order for each objective.
 
         The session's target must be selected. `games` holds the game under `curve_masking`, and
         under `masking` if the method runs or a known order lacks its interactions. The method runs
-        only if an objective has no order in `known`.
+        only if an objective has no order in `known`, or if the metric needs more than its stored
+        heatmap. Calls with the same `shared` run the method at most once between them.
 
         Returns:
             A coroutine that returns the scored order of each objective. If the method or the metric
             raises an exception, that exception takes the place of the order.
         """
+        shared = shared or MethodResults()
+        shared.singles = shared.singles or SinglePlayerValues(len(session.share_N))
         results: dict[Objective, OrderResult | Exception] = {}
-        orders = dict(known)
-        singles = SinglePlayerValues(len(session.share_N))
-        if len(orders) < len(objectives):
-            try:
-                game = games[self.masking]
-                new_orders = yield from self._run_method(session, game, method, singles)
-                orders = new_orders | orders
-            except Exception as error:
-                results = {objective: error for objective in objectives if objective not in orders}
+        orders = {
+            objective: order
+            for objective, order in known.items()
+            if not lacks_heatmap(self.judge, order.attribution, self.model.input_hw)
+        }
+        if missing := [objective for objective in objectives if objective not in orders]:
+            if shared.orders is None:
+                try:
+                    game = games.get(self.masking) or (yield from session.open_game(self.masking))
+                    shared.orders = yield from self._run_method(
+                        session, game, method, shared.singles
+                    )
+                except Exception as error:
+                    shared.orders = error
+            if isinstance(shared.orders, Exception):
+                results = dict.fromkeys(missing, shared.orders)
+            else:
+                orders = shared.orders | orders
 
+        last_scored: OrderResult | None = None
+        scores: Row = {}
         for objective, order in orders.items():
             if objective not in objectives:
                 continue
             try:
                 if not order.is_scored:
-                    order = yield from self._score_order(session, games, method, objective, order)
-                results[objective] = yield from self._add_interactions(
-                    session, games, method, objective, order, singles
+                    if last_scored is None or not self._is_scored_alike(order, last_scored):
+                        scores = yield from self._score_order(
+                            session, games, method, objective, order.attribution
+                        )
+                        last_scored = order
+                    columns = order.columns | shared.interactions.get(objective, {}) | scores
+                    order = OrderResult(replace(order.attribution, full_heat_HW=None), columns)
+                results[objective] = order = yield from self._add_interactions(
+                    session, games, method, objective, order, shared.singles
                 )
+                if order.columns["own_value"] is not None:
+                    shared.interactions[objective] = {
+                        name: order.columns[name] for name in ("own_value", "interaction")
+                    }
             except Exception as error:
                 results[objective] = error
         return results
+
+    def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:
+        """Check whether the metric must give the orders of two objectives the same value."""
+        if has_curve(self.judge) or getattr(self.judge, "explains_again", 0):
+            return False
+        return first.attribution.full_heat_HW is second.attribution.full_heat_HW and all(
+            np.array_equal(first.columns[name], second.columns[name])
+            for name in ("order", "scores", "heat")
+        )
 
     def _run_method(
         self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
@@ -154,12 +204,11 @@ class Explainer:
         games: Mapping[Masking, Game],
         method: Method,
         objective: Objective,
-        order: OrderResult,
-    ) -> EngineCoroutine[OrderResult]:
-        """Run the metric on an order, and return the order with the metric's columns added."""
-        attribution = order.attribution
+        attribution: Attribution,
+    ) -> EngineCoroutine[Row]:
+        """Run the metric on an order, and return the metric's columns."""
         metric_input = replace(
-            attribution,
+            select_heatmap(self.judge, attribution),
             # The outputs that the search saw along its order are only valid under its own masking.
             path=attribution.path if self.uses_one_masking else None,
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
@@ -170,7 +219,7 @@ class Explainer:
         if isinstance(self.judge, Regions):  # Other metrics may draw coalitions, or run a method.
             scoring = session.curve_caches[self.curve_masking].serve(scoring)
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
-        return OrderResult(attribution, order.columns | metric_columns)
+        return metric_columns
 
     def _add_interactions(
         self,

@@ -10,7 +10,7 @@ at the speed that was observed until then.
 import math
 import time
 from collections import Counter
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Container, Generator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -87,11 +87,13 @@ def estimate_costs(
     timed_images: int,
     seconds: float = math.inf,
     report_progress: Callable[[str], None] = lambda text: None,
+    explained: Container[str] = (),
 ) -> list[MethodCost]:
     """Estimate each method's cost on a dataset from a trial run on the first readable images.
 
     `seconds` is the approximate time limit of the whole estimate. The first entry of the result is
-    the cost of the empty and full coalitions, which all methods share.
+    the cost of the empty and full coalitions, which all methods share. For the `explained` methods,
+    only the metric counts.
     """
     start = time.monotonic()
     deadline = start + seconds
@@ -111,8 +113,34 @@ def estimate_costs(
         report_progress(f"Timing {name} ({i + 1} of {len(work.methods)})")
         now = time.monotonic()
         method_deadline = now + max(0.0, deadline - now) / (len(work.methods) - i)
-        costs.append(_estimate_method_cost(work, name, timing_set, timings, method_deadline))
+        costs.append(
+            _estimate_method_cost(
+                work, name, timing_set, timings, method_deadline, name in explained
+            )
+        )
     return costs
+
+
+def estimate_joint_costs(
+    works: Sequence[CurvesWork], refs: Sequence[SampleRef], *, seconds: float, **options: Any
+) -> list[MethodCost]:
+    """Add up `estimate_costs` for works that score the same orders, counting each method once."""
+    totals: dict[str, MethodCost] = {}
+    for work in works:
+        budget_s = seconds / (len(works) - 1) if totals else seconds
+        for cost in estimate_costs(work, refs, seconds=budget_s, explained=totals, **options):
+            total = totals.setdefault(cost.method, cost)
+            if total is not cost and cost.method in work.methods:
+                totals[cost.method] = replace(
+                    total,
+                    forwards=total.forwards + cost.forwards,
+                    device_hours=total.device_hours + cost.device_hours,
+                    bytes=total.bytes + cost.bytes,
+                    peak_bytes=max(total.peak_bytes, cost.peak_bytes),
+                    failures=Counter(total.failures) | Counter(cost.failures),
+                    is_upper_bound=total.is_upper_bound or cost.is_upper_bound,
+                )
+    return list(totals.values())
 
 
 class _TimedImage(NamedTuple):
@@ -188,6 +216,7 @@ class _RehearsalTotals:
         method_coalitions: The number of the method's coalitions, by their visible fraction.
         metric_coalitions: The same counts for the metric.
         seconds: The device time of the requests that were really computed.
+        method_seconds: The part of `seconds` that the method has needed.
         row_bytes: The size of the result rows.
         failures: The number of failed images, by error message.
     """
@@ -195,6 +224,7 @@ class _RehearsalTotals:
     method_coalitions: Counter[float] = field(default_factory=Counter)
     metric_coalitions: Counter[float] = field(default_factory=Counter)
     seconds: float = 0.0
+    method_seconds: float = 0.0
     row_bytes: int = 0
     failures: Counter[str] = field(default_factory=Counter)
 
@@ -347,6 +377,7 @@ def _estimate_method_cost(
     timing_set: _TimingSet,
     timings: Mapping[Masking, _MaskingTiming],
     deadline: float,
+    is_explained: bool,
 ) -> MethodCost:
     """Rehearse one method until the deadline, and extrapolate its cost to the whole dataset."""
     method_timing = timings[work.masking]
@@ -369,11 +400,17 @@ def _estimate_method_cost(
         forwards = n_coalitions + engine.counters.forwards
         seconds = totals.seconds + method_timing.estimate_seconds(totals.method_coalitions)
         seconds += metric_timing.estimate_seconds(totals.metric_coalitions)
+        if is_explained:
+            seconds -= totals.method_seconds
+            seconds -= method_timing.estimate_seconds(totals.method_coalitions)
+            # The engine cannot tell the method's own passes from those of the metric.
+            most_forwards = len(timing_set.images) * work.estimate_metric_forwards(name)
+            forwards = min(forwards - totals.method_coalitions.total(), most_forwards)
         row_bytes = totals.row_bytes
     else:
         scale = timing_set.n_explainable_images
         forwards, seconds, row_bytes = _bound_image_cost(
-            work, name, engine.counters, method_timing, metric_timing
+            work, name, engine.counters, method_timing, metric_timing, is_explained
         )
     return MethodCost(
         method=name,
@@ -404,9 +441,10 @@ def _bound_image_cost(
     observed: Counters,
     method_timing: _MaskingTiming,
     metric_timing: _MaskingTiming,
+    is_explained: bool,
 ) -> tuple[int, float, int]:
     """Return the most forward passes, seconds and row bytes that a method needs for one image."""
-    method_forwards = work.methods[name].most_forwards(work.n_players)
+    method_forwards = 0 if is_explained else work.methods[name].most_forwards(work.n_players)
     metric_forwards = work.estimate_metric_forwards(name)
     if observed.forwards:
         seconds = method_forwards * observed.seconds / observed.forwards
@@ -442,6 +480,7 @@ def _rehearse(
     session.program_factory = partial(random_outputs, visible_fractions=totals.method_coalitions)
     explanation, cost = yield from session.play(method.explain(game), work.masking)
     totals.seconds += cost.seconds
+    totals.method_seconds += cost.seconds
 
     session.program_factory = partial(random_outputs, visible_fractions=totals.metric_coalitions)
     for objective, attribution in explanation.items():
@@ -450,7 +489,9 @@ def _rehearse(
         metric = work.judge.judge(replace(attribution, path=path, method=method), objective, game)
         columns, cost = yield from session.play(metric, work.masking)
         totals.seconds += cost.seconds
-        totals.row_bytes += _estimate_row_bytes(columns | vars(attribution))
+        totals.row_bytes += _estimate_row_bytes(
+            columns | vars(attribution) | {"full_heat_HW": None}
+        )
 
 
 def _estimate_row_bytes(columns: Mapping[str, Any]) -> int:

@@ -59,3 +59,14 @@ ORDER_COLUMNS = (
     "heat",
 )
 """The columns that come from the method. They are reused when another metric scores the order."""
+
+
+def join_row_name(metric: str, method: str) -> str:
+    """Return the name under which a run with several metrics lists the rows of a method."""
+    return f"{metric}/{method}"
+
+
+def split_row_name(name: str) -> tuple[str, str]:
+    """Return the metric and the method of such a name. A method alone gives an empty metric."""
+    metric, slash, method = name.partition("/")
+    return (metric, method) if slash else ("", name)

@@ -1,7 +1,7 @@
 """The sequence of the main job, from shards through workers and rows to curves and W&B.
 
 1. `build_dataset` lists and indexes the shards.
-2. `compute_missing_rows` hands the images without rows to Ray workers. There, `work.py` turns each
+2. `RunSession.complete` hands the images without rows to Ray workers. There, `work.py` turns each
    image into rows, with the orders and interactions of `explainer.py`, and they become Parquet.
 3. `write_report` lets `study.py` aggregate the rows to curves, which go to the report and to W&B.
 
@@ -9,9 +9,8 @@ PyTorch is imported late, so that Ray can start meanwhile.
 """
 
 import itertools
-import operator
 from collections.abc import Mapping, Sequence
-from functools import reduce
+from dataclasses import replace
 from typing import Any
 
 from ..core.compat.old_settings import upgrade_settings
@@ -19,11 +18,14 @@ from ..core.components import suggest_names
 from ..core.storage import RowScope, RunDir
 from ..data import build_dataset
 from ..errors import RunError, UnusableMethodError, UsageError
-from ..runtime.completion import complete_study, compute_missing_rows, print_failed_rows
-from ..runtime.config import history
+from ..runtime import tracking
+from ..runtime.completion import complete_study, print_failed_rows, print_summary
+from ..runtime.config import history, record_command
 from ..runtime.config.composition import list_presets, load_preset
 from ..runtime.run.outcome import Outcome
-from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
+from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, select_preview
+from ..runtime.run.session import RunSession
+from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from .announcer import RunAnnouncer
@@ -31,7 +33,7 @@ from .rows import CURVES
 
 PREVIEW_THRESHOLD_S = 120.0
 """A preview report is written only if the whole run is expected to take longer than this."""
-OWN_SETTINGS = ("curve_maskings", "display_names")
+OWN_SETTINGS = ("metrics", "curve_maskings", "display_names")
 """The settings that are not stored with the rows, because `evaluate` lacks them."""
 OPTIONAL_METHOD = "gradcam"
 """The default method that does not suit every model. It is left out unless the user asks for it."""
@@ -59,27 +61,40 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
     n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
     print("Checking a few images ...", flush=True)
     announcer = RunAnnouncer(data, is_local=settings["cluster"]["address"] is None)
-    scopes: list[RowScope] = []
-
-    def write_preview_report() -> None:
-        """Write a report of the preview images if the whole run is long."""
-        if announcer.estimated_s > PREVIEW_THRESHOLD_S:
-            write_report(settings, PARTIAL_REPORT_PREFIX, scopes[-1], is_tracked=False)
-
-    preview = None
     is_new = not RunDir(settings["out"], CURVES).list_parts()
-    if is_new and (preview_settings := build_preview_settings(evaluation, n_images)):
-        preview = Preview(preview_settings, n_images, write_preview_report)
-        announcer.total_images = n_images
+    preview = build_preview_settings(evaluation, n_images) if is_new else None
+    announcer.total_images = n_images if preview else 0
 
     # 2. The workers compute and store the rows.
+    session = None
     try:
-        outcome = compute_missing_rows(
-            "evaluate", evaluation, announcer, preview, scopes.append, further_runs
-        )
+        with tracking.track_evaluation(evaluation) as log_outcome:
+            with (
+                listen_for_stop(evaluation) as stop,
+                RunSession(
+                    "evaluate",
+                    stop,
+                    record=record_command,
+                    on_worklist=announcer,
+                    images=announcer.total_images,
+                ) as session,
+            ):
+                if preview:
+                    scope = _raise_early_end(session.complete(preview)).scope
+                    if announcer.estimated_s > PREVIEW_THRESHOLD_S:
+                        write_report(settings, PARTIAL_REPORT_PREFIX, scope, is_tracked=False)
+                outcome = _raise_early_end(session.complete(evaluation))
+                scope = outcome.scope
+                for further_run in further_runs:
+                    scope |= _raise_early_end(session.complete(further_run)).scope
+                if preview or further_runs:
+                    total = session.compute_total_outcome()
+                    outcome = replace(total, max_failed=outcome.max_failed, scope=scope)
+            print_summary(outcome)
+            log_outcome(outcome)
     except RunError:
-        scope = reduce(operator.or_, scopes) if scopes else None
-        if scope and scope.open(settings["out"], CURVES).count_rows():
+        scope = session.scope if session else RowScope()
+        if scope.entries and scope.open(settings["out"], CURVES).count_rows():
             write_report(settings, PARTIAL_REPORT_PREFIX, scope)
         raise
     if outcome.failure is None:
@@ -91,6 +106,13 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
         write_report(settings, scope=outcome.scope)
     if outcome.failure is not None:
         raise outcome.failure
+
+
+def _raise_early_end(outcome: Outcome) -> Outcome:
+    """Return the outcome of a run that has stored all its rows, and otherwise raise its error."""
+    if outcome.error is not None:
+        raise outcome.error
+    return outcome
 
 
 def write_report(
@@ -128,7 +150,36 @@ def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
     evaluation = resolve_orders(
         {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
     )
-    return [evaluation, *(evaluation | {"curve_masking": masking} for masking in maskings)]
+    if not settings.get("metrics"):
+        return [evaluation, *(evaluation | {"curve_masking": masking} for masking in maskings)]
+    if settings["until"]["method"]:
+        raise UsageError(
+            "until: Early stopping decides by one metric. Name it with judge= instead of metrics=."
+        )
+    masked_metrics = _select_masked_metrics(settings) if maskings else {}
+    return [
+        evaluation | {"metrics": settings["metrics"]},
+        *(evaluation | {"metrics": masked_metrics, "curve_masking": fill} for fill in maskings),
+    ]
+
+
+def _select_masked_metrics(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the entries of `metrics` that draw their curves under `curve_masking`."""
+    from ..attribution.metrics.traits import has_curve
+    from .build import build_metrics
+
+    selected = {
+        name: settings["metrics"][name]
+        for name, judge in build_metrics(settings).items()
+        if has_curve(judge)
+        and not any(getattr(judge, own, None) for own in ("masking", "insertion_masking"))
+    }
+    if not selected:
+        raise UsageError(
+            "curve_maskings: None of the metrics has a curve whose masking can be chosen. Add "
+            "regions to metrics, or remove curve_maskings."
+        )
+    return selected
 
 
 def resolve_orders(settings: Mapping[str, Any]) -> dict[str, Any]:

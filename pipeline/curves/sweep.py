@@ -10,7 +10,7 @@ from typing import Any
 from ..core.components import build_component
 from ..core.storage import RowScope, Storage
 from ..core.system.error_messages import format_one_line
-from ..errors import UnusableMethodError
+from ..errors import UnusableMethodError, UsageError
 from ..runtime.completion import compute_sweep, print_failed_rows
 from ..runtime.run.outcome import Outcome
 from ..runtime.run.session import RunSession
@@ -30,7 +30,7 @@ def sweep_main_job(sweep: Sweep) -> int:
         run_in_turn(sweep, run_main_job)
         return 0
     results = compute_sweep(
-        "evaluate", CURVES, sweep, _prepare_cell, partial(_complete_cell, sweep)
+        "evaluate", CURVES, sweep, partial(_prepare_cell, sweep), partial(_complete_cell, sweep)
     )
     print_failed_rows(results.total)
     failures = [
@@ -51,8 +51,12 @@ def sweep_main_job(sweep: Sweep) -> int:
     return results.exit_status
 
 
-def _prepare_cell(settings: Mapping[str, Any]) -> dict[str, Any]:
+def _prepare_cell(sweep: Sweep, settings: Mapping[str, Any]) -> dict[str, Any]:
     """Check a cell before any cell runs, and return the settings that its rows will store."""
+    if settings.get("metrics") and build_component(sweep.strategy, "sweep").adaptive:
+        raise UsageError(
+            "sweep: A search optimises one metric. Name it with judge= instead of metrics=."
+        )
     return list_evaluations(settings)[0]
 
 
@@ -64,7 +68,7 @@ def _complete_cell(sweep: Sweep, session: RunSession, cell: Combination) -> Outc
         outcome = session.complete(cell.settings, cell.name)
     except UnusableMethodError as error:
         settings = drop_optional_method(settings, error)
-        outcome = session.complete(_prepare_cell(settings), cell.name)
+        outcome = session.complete(_prepare_cell(sweep, settings), cell.name)
     for number, evaluation in enumerate(list_evaluations(settings)[1:], start=2):
         if outcome.error is None:
             further = complete_or_fail(

@@ -16,6 +16,7 @@ from ..attribution.methods import (
     ScoringMethod,
     use_for_all_objectives,
 )
+from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
 from ..inference.engine import Task
@@ -43,12 +44,14 @@ GEOMETRY_KEYS = ("interpolation", *CROP_KEYS)
 class PlaceholderMethod(ScoringMethod):
     """Takes the place of a method whose orders are already stored. It needs no forward pass.
 
-    `objectives` and `scored` are copied from the real method.
+    Its fields are copied from the real method.
     """
 
     forwards = 0
+    is_placeholder = True
     objectives: tuple[Objective, ...]
     scored: bool = True
+    has_pooled_heatmap: bool = False
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by index. Only the dry run and `pixel-quorum plan` call this."""
@@ -106,6 +109,8 @@ class TransferWork(CurvesWork):
                 "model of these orders can do. Set judge to another metric, such as judge=moxi, "
                 "or remove the setting orders."
             )
+        for reason in self.find_inapplicable_methods(self.judge).values():
+            raise UsageError(f"orders={self.source_run}: {reason}")
         run_dry_run(
             self.model,
             self.blank_regions_HW,
@@ -185,7 +190,9 @@ def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, Placeh
     """Replace methods by placeholders, because their orders are read from another run."""
     return {
         name: PlaceholderMethod(
-            objectives=tuple(method.objectives), scored=getattr(method, "scored", True)
+            objectives=tuple(method.objectives),
+            scored=getattr(method, "scored", True),
+            has_pooled_heatmap=has_pooled_heatmap(method),
         )
         for name, method in methods.items()
     }

@@ -15,8 +15,9 @@ requests to the engine, which batches the requests of many images and sends the 
 Step 3 is defined in the base class, in `explainer.py`.
 """
 
+from collections import defaultdict
 from collections.abc import Container, Mapping
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, is_dataclass, replace
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
 
@@ -25,7 +26,9 @@ from torch import Tensor
 
 from ..attribution.methods import Method
 from ..attribution.methods.captum import Captum
+from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions
+from ..attribution.metrics.traits import explain_inapplicable, has_curve, is_over_players
 from ..core.components.plugin_errors import is_plugin
 from ..core.storage import RowKind
 from ..data import Sample, SampleRef
@@ -51,7 +54,14 @@ from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
 from .dry_run import run_dry_run
-from .explainer import Explainer, OrderResult, has_interactions, restore_order, segment_by_heatmap
+from .explainer import (
+    Explainer,
+    MethodResults,
+    OrderResult,
+    has_interactions,
+    restore_order,
+    segment_by_heatmap,
+)
 from .heatmap_inputs import HeatmapInputs
 from .rows import CURVES
 
@@ -59,6 +69,37 @@ END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""
 VERIFIED_PER_STEP = 3
 """About this many candidates of a step are verified if a fast copy ranks them."""
+
+
+class _OpenedImage(NamedTuple):
+    """An image whose target is selected, with the results of each method so far."""
+
+    session: ImageSession
+    games: dict[Masking, Game]
+    columns: Row
+    results: defaultdict[str, MethodResults]
+
+
+class MetricList(NamedTuple):
+    """The place of a work's metric in the setting `metrics`.
+
+    Attributes:
+        name: The name of this metric.
+        names: The names of all metrics.
+        inapplicable: Why a metric cannot score a method, by the names of both.
+    """
+
+    name: str
+    names: list[str]
+    inapplicable: Mapping[str, Mapping[str, str]]
+
+    def describe_gaps(self) -> list[str]:
+        """Return a line for each method that a metric cannot score."""
+        return [
+            f"{metric} does not apply to {method}. {reason}"
+            for metric, reasons in self.inapplicable.items()
+            for method, reason in reasons.items()
+        ]
 
 
 class PreparedImage(NamedTuple):
@@ -69,12 +110,14 @@ class PreparedImage(NamedTuple):
             which needs the model.
         masking_states: The maskings that this image needs, each with the data that it precomputed,
             such as a blurred copy of the image. The data is None while `regions_HW` is None.
+        shared: If several metrics score the image, what they have computed for each `target`.
     """
 
     sample: Sample
     view: View
     regions_HW: Tensor | None
     masking_states: dict[Masking, Any]
+    shared: dict[str | int, _OpenedImage] | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,6 +126,7 @@ class CurvesWork(Explainer, Work):
 
     Attributes:
         methods: The explanation methods, by their names in the settings.
+        metric_list: It is given if this work is a part of a `JointWork`.
     """
 
     kind: ClassVar[RowKind] = CURVES
@@ -90,6 +134,7 @@ class CurvesWork(Explainer, Work):
     has_large_steps: ClassVar[bool] = True
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
+    metric_list: MetricList | None = None
 
     # The steps for one image, in the order in which they run.
 
@@ -113,6 +158,8 @@ class CurvesWork(Explainer, Work):
             if box_field and has_interpreted_boxes(sample, box_field):
                 sample = add_inputs(sample, {name: self._class_names_hash.encode()})
         sample = self._heatmaps.attach(sample)
+        if self._mask_folder:
+            sample = self._mask_folder.add_to_content(sample)
         read_external_file = getattr(self.players, "read_external_file", None)
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
@@ -126,11 +173,21 @@ class CurvesWork(Explainer, Work):
             *super()._describe_reading(),
             stamp_external_files and stamp_external_files(),
             *self._heatmaps.stamps.values(),
+            *([self._mask_folder.compute_stamp()] if self._mask_folder else []),
         ]
 
     @cached_property
     def _heatmaps(self) -> HeatmapInputs:
         return HeatmapInputs(self.methods, self.data, self.model)
+
+    @cached_property
+    def _mask_folder(self) -> Any:
+        return getattr(self.judge, "mask_folder", None)
+
+    @property
+    def reads_annotations(self) -> bool:
+        """Whether the metric needs more of a sample than the methods do."""
+        return any(getattr(self.judge, name, None) for name in ("members", "field", "folder"))
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -190,17 +247,19 @@ class CurvesWork(Explainer, Work):
         """Select the target, open one game per masking, and compute the rows of every method."""
         sample = image.sample
         image_columns = get_sample_columns(sample)
+        shared = {} if image.shared is None else image.shared
         try:
-            session = yield from self.predict_and_select_target(image, image_columns)
-            if must_store_regions(self.players):
-                image_columns["regions"] = encode_regions(session.regions_HW)
-            games: dict[Masking, Game] = {}
-            for masking in image.masking_states:
-                games[masking] = yield from session.open_game(masking)
+            if self.target not in shared:
+                shared[self.target] = yield from self._open_image(image, image_columns)
         except Exception as error:
             return self.build_failed_rows(
                 sample.shard, sample.key, requested, error, **image_columns
             )
+        session, games, image_columns, method_results = shared[self.target]
+        image_columns = image_columns | {"content": sample.content}
+        if sample is not image.view.sample:  # It has the annotations of this work's metric.
+            view = replace(image.view, sample=sample)
+            games = {masking: replace(game, view=view) for masking, game in games.items()}
 
         rows: list[Row] = []
         for method_name, objectives in _group_by_method(requested).items():
@@ -209,14 +268,25 @@ class CurvesWork(Explainer, Work):
                 for objective in objectives
                 if (method_name, objective) in known
             }
+            method = self.methods[method_name]
             results = yield from self.explain_and_score(
-                session, games, self.methods[method_name], objectives, known_orders
+                session, games, method, objectives, known_orders, method_results[method_name]
             )
             rows += [
                 self._build_result_row(sample, method_name, objective, results.get(objective))
                 for objective in objectives
             ]
         return [self._heatmaps.keep_own_inputs(row | image_columns) for row in rows]
+
+    def _open_image(self, image: PreparedImage, columns: Row) -> EngineCoroutine[_OpenedImage]:
+        """Select the target and open the games. `columns` keeps its new values after an error."""
+        session = yield from self.predict_and_select_target(image, columns)
+        if must_store_regions(self.players):
+            columns["regions"] = encode_regions(session.regions_HW)
+        games: dict[Masking, Game] = {}
+        for masking in image.masking_states:
+            games[masking] = yield from session.open_game(masking)
+        return _OpenedImage(session, games, columns, defaultdict(MethodResults))
 
     def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
         """Check whether an earlier release has stored a search's order without its own values."""
@@ -330,6 +400,25 @@ class CurvesWork(Explainer, Work):
         return get_declared_directions(self.judge)
 
     @property
+    def own_provenance(self) -> dict[str, Any]:
+        """What a table must know about the metric, so that reading the rows needs no plugin."""
+        traits = {
+            "has_curve": has_curve(self.judge),
+            "is_over_players": is_over_players(self.judge),
+        }
+        metric_list = self.metric_list and self.metric_list._asdict()
+        return {"metric_traits": traits, "metric_list": metric_list}
+
+    def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the settings of a run that has this work's metric as its `judge`."""
+        if self.metric_list is None:
+            return settings
+        return {name: value for name, value in settings.items() if name != "metrics"} | {
+            "judge": settings["metrics"][self.metric_list.name],
+            "methods": {name: settings["methods"][name] for name in self.methods},
+        }
+
+    @property
     def search_masking(self) -> Masking | None:
         """The masking of the methods, or None if none of them is a search."""
         return self.masking if any(method.searches for method in self.methods.values()) else None
@@ -373,6 +462,26 @@ class CurvesWork(Explainer, Work):
             judge=self.judge,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
+        )
+
+    def find_inapplicable_methods(self, judge: Judge) -> dict[str, str]:
+        """Return the reason for each method that a metric cannot score."""
+        reasons = {
+            name: explain_inapplicable(judge, name, method, self.n_players, self.model.input_hw)
+            for name, method in self.methods.items()
+        }
+        return {name: reason for name, reason in reasons.items() if reason}
+
+    def check_metric(self, setting: str) -> None:
+        """Try only the metric on a synthetic image. An error names it by `setting`."""
+        run_dry_run(
+            self.model,
+            self.blank_regions_HW,
+            maskings={"masking": self.masking},
+            methods=self.methods,
+            judge=self.judge,
+            target="prediction",
+            only_metric=setting,
         )
 
     @property

@@ -65,12 +65,17 @@ def compute_missing_rows(
             on_scope=on_scope,
             further_runs=further_runs,
         )
-        if outcome.computed_images:
-            print(outcome.format_summary())
-        elif outcome.remarks:
-            print(*outcome.remarks, sep="\n")
+        print_summary(outcome)
         log_outcome(outcome)
     return outcome
+
+
+def print_summary(outcome: Outcome) -> None:
+    """Print how many images were computed, and any remarks."""
+    if outcome.computed_images:
+        print(outcome.format_summary())
+    elif outcome.remarks:
+        print(*outcome.remarks, sep="\n")
 
 
 def report_row_counts(outcome: Outcome) -> None:

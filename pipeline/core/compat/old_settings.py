@@ -85,6 +85,8 @@ studies and W&B runs. A class must therefore keep one spelling, wherever its sou
 
 LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "checks": [[]],
+    "masks": [{"member": None, "folder": None}],
+    "metrics": [{}],
     "dataset.all_images": [False],
     "dataset.allow_pipe": [False, True],  # A permission changes no row.
     "dataset.box_fit": [None],

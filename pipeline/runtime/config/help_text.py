@@ -70,12 +70,15 @@ def _collect_composed_files(job: str, choices: Sequence[str]) -> _ComposedFiles:
         group, _, preset = default.config_path.rpartition("/")
         parent = default.parent or ""
         if not group:
-            # A job's settings replace, and are listed before, those of the job that it extends.
+            # A job's settings update, and are listed before, those of the job that it extends.
             blocks = _group_lines_by_key(_read_preset(default.config_path)[1])
             inherited = {
                 key: block for key, block in files.job_settings.items() if key not in blocks
             }
-            files.job_settings = blocks | inherited
+            files.job_settings = {
+                key: _merge_lines(files.job_settings.get(key, []), block)
+                for key, block in blocks.items()
+            } | inherited
         elif parent.rpartition("/")[0] == group:
             files.base_presets[parent] = default.config_path
         else:
@@ -137,10 +140,16 @@ def _read_preset_with_base(
     comments, lines = _read_preset(config_path)
     if config_path not in base_presets:
         return comments, lines
-    replacements = {line.partition(":")[0]: line for line in lines}
     _, base_lines = _read_preset_with_base(base_presets[config_path], base_presets)
-    merged = [replacements.pop(line.partition(":")[0], line) for line in base_lines]
-    return comments, [*merged, *replacements.values()]
+    return comments, _merge_lines(base_lines, lines)
+
+
+def _merge_lines(base_lines: Sequence[str], lines: Sequence[str]) -> list[str]:
+    """Replace the YAML lines whose keys occur in `lines`, and append the lines with new keys."""
+    replacements = {line.partition(":")[0]: line for line in lines}
+    base_keys = [line.partition(":")[0] for line in base_lines]
+    merged = [replacements.get(key, line) for key, line in zip(base_keys, base_lines, strict=True)]
+    return [*merged, *(line for line in lines if line.partition(":")[0] not in base_keys)]
 
 
 def _read_preset(config_path: str) -> tuple[list[str], list[str]]:

@@ -35,6 +35,14 @@ FRACTION_OR_AUTO = Limit(
 
 
 @dataclass
+class MetricMasksConfig:
+    """Where the metrics for masks find them. Their presets refer to these settings."""
+
+    member: str | None = None
+    folder: str | None = None
+
+
+@dataclass
 class EvaluateConfig:
     """The settings of `evaluate` and `run`, which conf/evaluate.yaml explains."""
 
@@ -47,6 +55,7 @@ class EvaluateConfig:
     curve_masking: Any = MISSING
     judge: Any = MISSING
     methods: dict[str, Any] = field(default_factory=dict)
+    masks: MetricMasksConfig = field(default_factory=MetricMasksConfig)
     orders: Any = None
     target: str = "prediction"
     engine: EngineConfig = field(default_factory=EngineConfig)
@@ -65,6 +74,15 @@ class EvaluateConfig:
 
 # conf/evaluate.yaml names this schema, also where the file of another command includes it.
 ConfigStore.instance().store("evaluate", EvaluateConfig, group="schema", package="_global_")
+
+
+@dataclass
+class RunConfig(EvaluateConfig):
+    """The settings of `run`, which conf/run.yaml adds to those of `evaluate`."""
+
+    metrics: dict[str, Any] = field(default_factory=dict)
+    curve_maskings: list[str] = field(default_factory=list)
+    display_names: dict[str, Any] = field(default_factory=dict)
 
 
 @dataclass

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from ...core.storage import Storage
+from ...core.system.reference_location import get_reference_location
 from ...core.system.training_files import read_options_beside
 from ...data import build_dataset
 
@@ -130,6 +131,8 @@ def save_cached_fingerprints(
 
 def _is_cacheable(settings: Mapping[str, Any]) -> bool:
     """Return whether the run uses only features, models and datasets that the key can cover."""
+    if get_reference_location():
+        return False  # The model must be compared with the caller's before any row is reused.
     stops_early = (settings.get("until") or {}).get("method")
     if stops_early or any(map(settings.get, UNCACHEABLE_SETTINGS)):
         return False
