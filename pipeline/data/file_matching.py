@@ -1,5 +1,6 @@
 """Decide which of some stored files belongs to each image of a dataset.
 
+These rules serve heatmaps, label maps and masks.
 A file belongs to an image if it has the image's key, in a tar or folder with the name of its shard
 where keys repeat. Failing that, it may have the image's name, if that fits no other image.
 """
@@ -8,7 +9,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import islice
 
 from ..core.system.counts import format_count
@@ -28,6 +29,10 @@ ImageId = tuple[str, str]
 """The shard and the key of an image."""
 
 
+class NoFilesError(UsageError):
+    """No image of the dataset has a file."""
+
+
 class FileMatcher:
     """Finds the file of an image. Any thread may call `read`.
 
@@ -43,8 +48,7 @@ class FileMatcher:
         """Return the content of an image's file, or raise ValueError. `check` must have passed."""
         content = self._files.read_from_folder(key)
         if content is None:
-            with self._lock:  # Otherwise each thread would build the indexes.
-                file = self._find(shard, key)
+            file = self.find(shard, key)
             content = file.read() if file else None
         if content is None:
             raise ValueError(
@@ -52,6 +56,11 @@ class FileMatcher:
                 "image. Add it, or correct the path."
             )
         return content
+
+    def find(self, shard: str, key: str) -> KeyedFile | None:
+        """Return an image's file if it has one, or raise UsageError if the match is ambiguous."""
+        with self._lock:  # Otherwise each thread would build the indexes.
+            return self._find(shard, key)
 
     def check(self) -> str:
         """Match all selected images, and return a sentence on how their files were found.
@@ -62,26 +71,42 @@ class FileMatcher:
         # A slice, such as a preview, is only a part of the run.
         data = replace(self._data, slice=None) if self._data.slice else self._data
         selected = list(_iter_images(data.select_samples()))
+        matches = {image: file for image in selected if (file := self._find(*image))}
+        unmatched = [image for image in selected if image not in matches]
+        # A listing lacks the files behind a link to a folder, and on some web servers all files.
+        unlisted: dict[str, KeyedFile] = {}
+        if unmatched and self._files.read_from_folder(unmatched[0][1]) is not None:
+            unlisted = self._find_unlisted({key for _, key in unmatched})
+            matches |= {image: unlisted[image[1]] for image in unmatched if image[1] in unlisted}
+        if not matches:
+            raise NoFilesError(self._describe_mismatch(selected[0][1]))
         owners: dict[KeyedFile, ImageId] = {}
-        for image in selected:
-            if (file := self._find(*image)) and owners.setdefault(file, image) != image:
-                raise self._build_shared_file_error(file, owners[file], image)
-        if not owners:
-            raise UsageError(self._describe_mismatch(selected[0][1]))
+        for image, file in matches.items():
+            for part in file.parts or (file,):
+                if owners.setdefault(part, image) != image:
+                    raise self._build_shared_file_error(part, owners[part], image)
         unbound = {
-            key: file
-            for file, (shard, key) in owners.items()
-            if _join(file.tar, file.stem) != _join(shard, key)
+            image[1]: image
+            for image, file in matches.items()
+            if _join(file.tar, file.stem) != _join(*image)
         }
         first_shards = islice(self._whole_data.select_samples(), N_COMPARED_SHARDS)
         for image in _iter_images(first_shards if unbound else ()):
-            file = unbound.get(image[1])
-            if file and owners[file] != image and self._find(*image) is file:
-                raise self._build_shared_file_error(file, owners[file], image)
-        return self._describe_matches(owners, len(selected))
+            owner = unbound.get(image[1], image)
+            if owner != image and (image[1] in unlisted or self._find(*image) is matches[owner]):
+                raise self._build_shared_file_error(matches[owner], owner, image)
+        return self._describe_matches(matches, len(selected))
+
+    def _find_unlisted(self, keys: Iterable[str]) -> dict[str, KeyedFile]:
+        """Return the files that can be read under these keys."""
+        read = self._files.read_from_folder
+        return {
+            key: KeyedFile("", key, self._files.extension, partial(read, key))
+            for key in keys
+            if read(key) is not None
+        }
 
     def _find(self, shard: str, key: str) -> KeyedFile | None:
-        """Return an image's file if it has one, or raise UsageError if the match is ambiguous."""
         with_key = self._by_stem.get(key, [])
         if with_key and not with_key[0].tar:
             return with_key[0]
@@ -146,14 +171,14 @@ class FileMatcher:
         return (
             f"{self._files.location} has no file for any image, such as "
             f"'{key}.{self._files.extension}'. It holds {', '.join(names) or 'nothing'}. Save a "
-            "file under the name of each image, or correct the settings path and extension."
+            f"file under the name of each image, or correct {self._files.settings_to_correct}."
         )
 
-    def _describe_matches(self, owners: dict[KeyedFile, ImageId], n_images: int) -> str:
+    def _describe_matches(self, matches: dict[ImageId, KeyedFile], n_images: int) -> str:
         """Count the matches of each kind, and give an example of each."""
         counts: Counter[str] = Counter()
         examples: dict[str, str] = {}
-        for file, (shard, key) in owners.items():
+        for (shard, key), file in matches.items():
             way = "key" if file.stem == key else "name"
             if file.tar and file.tar != shard:
                 way += " in a tar that is not named after the shard"
@@ -161,7 +186,7 @@ class FileMatcher:
             examples.setdefault(way, f"{file} for {f'{shard}/' if file.tar else ''}{key}")
         ways = ", and ".join(f"{n:,} by {way} ({examples[way]})" for way, n in counts.items())
         return (
-            f"{self._files.location} has a file for {len(owners):,} of "
+            f"{self._files.location} has a file for {len(matches):,} of "
             f"{format_count(n_images, 'images')}: {ways}."
         )
 
@@ -179,7 +204,19 @@ class FileMatcher:
 
     @cached_property
     def _have_equal_depth(self) -> bool:
-        return len({file.stem.count("/") for file in self._files.listing}) == 1
+        """Whether the files have equally many folders, or equally many more than their images."""
+        if len({file.stem.count("/") for file in self._files.listing}) == 1:
+            return True
+        n_further_folders = {
+            file.stem.count("/") - self._images[numbers[0]][1].count("/")
+            for file in self._files.listing
+            for name in [_normalize(file.stem)]
+            if (
+                numbers := self._image_names.find_ends_of(name)
+                or self._image_names.find_ending_in(name)
+            )
+        }
+        return len(n_further_folders) == 1
 
     @cached_property
     def _whole_data(self) -> Shards:

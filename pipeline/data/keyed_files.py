@@ -29,14 +29,21 @@ FileReader = Callable[[], bytes | None]
 
 @dataclass(frozen=True, eq=False, slots=True)
 class KeyedFile:
-    """One file. `stem` is its path without the extension, and `tar` is empty outside a tar."""
+    """One file, which belongs to the image that `stem` names. `tar` is empty outside a tar.
+
+    `stem` is the path without the extension. Files whose names only contain the stem, such as
+    `7_mask_1.png` and `7_mask_2.png`, are the `parts` of one entry.
+    """
 
     tar: str
     stem: str
     extension: str
     read: FileReader
+    parts: tuple["KeyedFile", ...] = ()
 
     def __str__(self) -> str:
+        if self.parts:
+            return str(self.parts[0])
         return f"{self.tar}/{self.stem}.{self.extension}".lstrip("/")
 
 
@@ -48,6 +55,8 @@ class KeyedFiles:
         location: A path or URL, or tars in any form that `dataset.shards` takes.
         extension: What follows the stem of a file's name. The arrays of an .npz file have `npy`.
     """
+
+    settings_to_correct = "the settings path and extension"
 
     def __init__(self, setting: str, location: str, extension: str):
         self._setting = setting
@@ -85,13 +94,16 @@ class KeyedFiles:
         """The files with the extension, which are listed once."""
         with self._lock:
             if self._listing is None:
-                ending = f".{self.extension}".lower()
-                self._listing = [
-                    KeyedFile(tar, name[: -len(ending)], self.extension, read)
-                    for tar, name, read in self._iter_files()
-                    if name.lower().endswith(ending)
-                ]
+                self._listing = self._list_files()
             return self._listing
+
+    def _list_files(self) -> list[KeyedFile]:
+        ending = f".{self.extension}".lower()
+        return [
+            KeyedFile(tar, name[: -len(ending)], self.extension, read)
+            for tar, name, read in self._iter_files()
+            if name.lower().endswith(ending)
+        ]
 
     def list_example_names(self) -> list[str]:
         """Return the names of the first files, with any extension."""

@@ -52,6 +52,8 @@ class Sample:
         other_labels: The further class indices of a sample that has several labels.
         box_fit: The setting `dataset.box_fit`.
         class_names: The model's class names, among which the classes of boxes are looked up.
+        dataset: The `Shards` that the sample was read from. Its other images decide whether a file
+            outside the dataset, such as a mask, belongs to this sample alone.
     """
 
     shard: str
@@ -66,6 +68,11 @@ class Sample:
     other_labels: tuple[int, ...] = ()
     box_fit: str | None = None
     class_names: Sequence[str] = field(default=(), repr=False)
+    dataset: Any = field(default=None, repr=False, compare=False)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the dataset, with its indexes and open files, out of pickles and copies."""
+        return vars(self) | {"dataset": None}
 
     def resolve_label(self, prediction: int) -> int | None:
         """Return the label to report, accepting any of the sample's labels as correct.

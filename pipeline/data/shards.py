@@ -141,6 +141,7 @@ class Shards(ShardClasses, ShardSplits):
             window=self.window,
             other_labels=tuple(json.loads(raw_others or "[]")),
             box_fit=self.box_fit,
+            dataset=self,
         )
         sample = self._shift_labels(sample)
         # The label in a tar's own member is an index into `class_names` already.

@@ -7,11 +7,19 @@ from pathlib import Path
 import fsspec
 import numpy as np
 import pytest
+import torch
 
+from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
 from pipeline.data.file_matching import FileMatcher
 from pipeline.data.keyed_files import KeyedFiles
+from pipeline.data.map_folders import MapFolder
+from pipeline.data.mask_files import MaskFolder
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
+from tests.support import pets
+from tests.support.files import encode, write_tar
+from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 NUMBERED = "a.tar/0.png b.tar/0.png"
 NAMESAKES = "a.tar/cat/1.png a.tar/dog/1.png"
@@ -105,3 +113,74 @@ def test_one_file_needs_the_keys_of_the_images(stem):
     assert np.load(io.BytesIO(matcher.read("a.tar", "dog/1"))) == [2]
     with pytest.raises(UsageError, match="for each image"):
         KeyedFiles("path", f"{stem}.npy", "npy").check()
+
+
+def read_maps(folder_type, images, files):
+    write_paths("images", images)
+    write_paths("maps", files)
+    data, folder = Shards(name="images", shards="images"), folder_type("folder", "maps")
+    folder.check_matches(data)
+    return b" ".join(
+        content for ref in data.index() for content in folder.read(data.read(ref)).values()
+    ).decode()
+
+
+@pytest.mark.parametrize(
+    ("folder_type", "images", "files"),
+    [
+        (MapFolder, NUMBERED, "a/0.npz b/0.png"),
+        (MapFolder, NUMBERED, "a.tar/0.npz b.tar/0.npz"),
+        (MapFolder, NAMESAKES, "val/cat/1.png val/dog/1.png.npz"),
+        (MaskFolder, NUMBERED, "a/0_mask.png a/0_mask_2.png b/0.jpg"),
+        (MaskFolder, NUMBERED, "a.tar/0.mask.png b.tar/0.mask.png"),
+        (MaskFolder, "a.tar/1.png a.tar/cat/2.png", "val/1.png val/cat/2.png"),
+    ],
+)
+def test_each_image_gets_its_own_maps(folder_type, images, files):
+    assert read_maps(folder_type, images, files) == files
+
+
+@pytest.mark.parametrize(
+    ("folder_type", "images", "files"),
+    [
+        (MapFolder, NUMBERED, "0.npz"),
+        (MapFolder, NAMESAKES, "1.png"),
+        (MaskFolder, NUMBERED, "0.png"),
+        (MaskFolder, NUMBERED, "0_mask.jpg"),
+        (MaskFolder, NAMESAKES, "1_segmentation.png"),
+        (MaskFolder, "a.tar/x.png a.tar/x_1.png", "x_1.png"),
+    ],
+)
+def test_a_map_that_fits_two_images_is_refused(folder_type, images, files):
+    with pytest.raises(UsageError, match=f"folder: The file {files} in maps fits both"):
+        read_maps(folder_type, images, files)
+
+
+def test_maps_behind_a_link_are_found_and_checked():
+    write_paths("elsewhere", "1.png")
+    Path("maps").mkdir()
+    Path("maps/cat").symlink_to(Path("elsewhere").absolute())
+    assert read_maps(MapFolder, "a.tar/cat/1.png", "") == "1.png"
+    with pytest.raises(UsageError, match="fits both"):
+        read_maps(MapFolder, "b.tar/cat/1.png", "")
+
+
+@pytest.mark.thorough
+def test_a_run_divides_no_image_by_the_label_map_of_another_shard(monkeypatch):
+    use_inline_workers(monkeypatch)
+    torch.save(pets.network(0).state_dict(), "pets.pth")
+    image = pets.draw_pet("dog", np.random.default_rng(0))[0]
+    for shard, n_regions in (("a", 2), ("b", 4)):
+        write_tar(Path(f"{shard}.tar"), {"0.png": encode(image, "PNG")})
+        Path("maps", shard).mkdir(parents=True)
+        np.savez(f"maps/{shard}/0.npz", regions=np.indices(image.size)[0] % n_regions)
+    command = (
+        *("evaluate", "dataset=*.tar", "model.weights=pets.pth", "out=run"),
+        *(setting for setting in pets.SETTINGS if not setting.startswith("players")),
+        *("methods=[random_0]", "players=label_maps", "players.member=null"),
+    )
+    with pytest.raises(UsageError, match=r"fits both '0' of a\.tar and '0' of b\.tar"):
+        run_job_inline(*command, "players.folder=maps/a")
+    assert run_job_inline(*command, "players.folder=maps") == 0
+    rows = RunDir("run", CURVES).read(["shard", "n_players"]).to_pylist()
+    assert {row["shard"]: row["n_players"] for row in rows} == {"a.tar": 2, "b.tar": 4}

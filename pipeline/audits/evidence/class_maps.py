@@ -12,6 +12,7 @@ from ...analysis.report import encoding, figures
 from ...analysis.report.image_reader import RunImageReader
 from ...core.system.name_hashes import hash_name
 from ...inference.players import View
+from ..findings.annotations.check import explain_ambiguous_masks
 from ..findings.annotations.locator import ObjectLocator
 from .fill_results import Controls, FillResult, passes_controls
 
@@ -79,17 +80,25 @@ def compute_class_maps(rows: pa.Table, controls: Controls) -> tuple[list[ClassMa
     return sorted(maps, key=lambda class_map: -class_map.n_found), n_failed
 
 
+def build_object_locator(
+    reader: RunImageReader, findings_settings: Mapping[str, Any]
+) -> ObjectLocator:
+    """Return the reader of an audit's boxes or masks. It finds nothing if masks are ambiguous."""
+    masks = findings_settings.get("masks") or {}
+    folder = masks.get("folder")
+    if reader.open_error or (folder and explain_ambiguous_masks(folder, reader.data)):
+        return ObjectLocator()
+    return ObjectLocator.from_settings(findings_settings.get("boxes") or {}, masks)
+
+
 def draw_class_map(
-    class_map: ClassMap, reader: RunImageReader, findings_settings: Mapping[str, Any]
+    class_map: ClassMap, reader: RunImageReader, objects: ObjectLocator
 ) -> dict[str, Any] | None:
     """Return the map over the mean image, and the shares of the objects where they are annotated.
 
     `inside` is the mean share of the evidence that lies in the object, and `object_share` is the
     mean share of the image that does. The result is None if no image can be read.
     """
-    objects = ObjectLocator.from_settings(
-        findings_settings.get("boxes") or {}, findings_settings.get("masks") or {}
-    )
     pictures, shares = [], []
     regions_HW = None
     for row in class_map.examples.to_pylist():

@@ -15,7 +15,7 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.templates import render_template
 from ...analysis.statistics import IMAGE_COLUMNS, count_images
 from ...core.storage import RunDir
-from .class_maps import ClassMap, draw_class_map
+from .class_maps import ClassMap, build_object_locator, draw_class_map
 from .rows import Outcome
 from .sentences import describe_fill_choice, format_headline, list_results, name_players
 from .statistics import AuditAggregate
@@ -174,11 +174,14 @@ def _draw_class_maps(
     run: RunDir, gallery: Gallery, class_maps: Iterable[ClassMap]
 ) -> Iterator[dict[str, Any]]:
     """Yield the picture and the figures of each map whose images can be read."""
+    locators = {}
     for class_map in class_maps:
         (row,) = class_map.examples.slice(0, 1).to_pylist()
         reader = gallery.get_image_reader(row)
-        findings_settings = run.read_settings(row["fingerprint"]).get("findings") or {}
-        if drawn := draw_class_map(class_map, reader, findings_settings):
+        if (fingerprint := row["fingerprint"]) not in locators:
+            findings_settings = run.read_settings(fingerprint).get("findings") or {}
+            locators[fingerprint] = build_object_locator(reader, findings_settings)
+        if drawn := draw_class_map(class_map, reader, locators[fingerprint]):
             yield drawn | {
                 "class_name": _name_class(reader, class_map.prediction),
                 "n": class_map.n,

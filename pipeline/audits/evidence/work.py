@@ -16,6 +16,7 @@ from ...core.storage import RowKind
 from ...core.system.devices import is_out_of_memory
 from ...core.system.error_messages import format_one_line
 from ...data import Sample, SampleRef
+from ...data.content import PLAYERS_INPUT, add_inputs
 from ...errors import UsageError
 from ...inference.engine import Task
 from ...inference.game import create_sample_rng
@@ -149,7 +150,15 @@ class AuditWork(Work):
 
     def read_sample(self, ref: SampleRef) -> Sample:
         """Read a sample with the additional files that the players need, such as a label map."""
-        return super().read_sample(ref, tuple(getattr(self.players, "members", ())))
+        sample = super().read_sample(ref, tuple(getattr(self.players, "members", ())))
+        read_external_file = getattr(self.players, "read_external_file", None)
+        external_file = read_external_file(sample) if read_external_file else None
+        return add_inputs(sample, {PLAYERS_INPUT: external_file}) if external_file else sample
+
+    def _describe_reading(self) -> list[Any]:
+        """Return the class names, and the stamp of the players' files if there are any."""
+        stamp = getattr(self.players, "stamp_external_files", str)()
+        return [*super()._describe_reading(), *([stamp] if stamp else [])]
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows

@@ -5,7 +5,7 @@ import os
 import zipfile
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from functools import partial
+from functools import cached_property
 from typing import Any, ClassVar
 
 import fsspec
@@ -16,11 +16,11 @@ from torch import Tensor
 
 from ...core.system.error_messages import end_sentence
 from ...data import Sample
-from ...data.byte_ranges import read_with_retries
 from ...data.decoding.image_limits import check_image_size
 from ...data.decoding.images import orient_label_map, read_image_size
-from ...data.keyed_files import read_optional_file, stamp_folder
 from ...data.locations import to_local_path, translate_storage_errors
+from ...data.map_folders import MapFolder
+from ...data.shards import Shards
 from ...errors import UsageError
 from .disjoint_masks import convert_masks_to_regions
 from .label_transform import (
@@ -57,7 +57,8 @@ class LabelMaps:
 
     # The extension of the map in the tar, such as seg.png for <key>.seg.png. null with folder.
     member: str | None = None
-    # A path or fsspec URL of a directory that holds <key>.png or <key>.npz for each image.
+    # A path or fsspec URL of a directory that holds <key>.png or <key>.npz for each image. Where
+    # shards repeat a key, each shard has a folder of its name.
     folder: str | None = None
 
     def __post_init__(self):
@@ -108,7 +109,16 @@ class LabelMaps:
 
     def stamp_external_files(self) -> str:
         """Return a text that changes when a file in `folder` does. It is empty without `folder`."""
-        return "" if self.folder is None else stamp_folder("players.folder", self.folder)
+        return "" if self.folder is None else self._files.compute_stamp()
+
+    def check_external_files(self, data: Shards) -> None:
+        """Raise UsageError if no image has a map in `folder`, or if a map fits two images."""
+        if self.folder is not None:
+            self._files.check_matches(data)
+
+    @cached_property
+    def _files(self) -> MapFolder:
+        return MapFolder("players.folder", str(self.folder))
 
     def read_labels(self, view: View) -> Tensor:
         """Read a sample's map at the input size (H, W), without renumbering. Padding is -1.
@@ -134,16 +144,9 @@ class LabelMaps:
         """Return the name and the content of a sample's label map, or raise ValueError."""
         if self.members:
             (member,) = self.members
-            return member, _get_member(sample, member, "players.member")
-        stem = f"{str(self.folder).rstrip('/')}/{sample.key}"
-        for url in (f"{stem}.png", f"{stem}.npz"):
-            content = read_with_retries(partial(read_optional_file, url), url)
-            if content is not None:
-                return url, content
-        raise ValueError(
-            f"{stem}.npz does not exist, and neither does the .png file. Add a label map for this "
-            "image, or correct players.folder."
-        )
+            return member, get_member(sample, member, "players.member")
+        (file,) = self._files.read(sample).items()
+        return file
 
 
 def read_class_map(member: str, view: View) -> Tensor:
@@ -155,7 +158,7 @@ def read_class_map(member: str, view: View) -> Tensor:
         ValueError: If the map is missing, damaged or of the wrong size.
     """
     assert view.sample is not None
-    classes_HW = parse_label_map(member, _get_member(view.sample, member, "answer.member"))
+    classes_HW = parse_label_map(member, get_member(view.sample, member, "answer.member"))
     return align_class_map(member, classes_HW, view)
 
 
@@ -169,7 +172,7 @@ def _transform_classes(classes_HW: Tensor, preprocessing: Mapping[str, Any]) -> 
     return transform_label_map(classes_HW + 1, preprocessing) - 1
 
 
-def _get_member(sample: Sample, member: str, setting: str) -> bytes:
+def get_member(sample: Sample, member: str, setting: str) -> bytes:
     """Return the content of a sample's member, or raise a ValueError that names the setting."""
     if member not in sample.members:
         raise ValueError(

@@ -17,6 +17,8 @@ class Players(Protocol):
     - `members`: The extensions of the tar members that `View.sample` must hold beside the image.
     - `read_external_file(sample)` and `stamp_external_files()`: For players that are read from
       files outside the dataset, as in `LabelMaps`. A row goes stale when its file changes.
+    - `check_external_files(data)`: Raises UsageError before a run if those files do not fit the
+      dataset.
     - `kept`: True if the regions must be stored in the result rows, because computing them again
       would need a model.
     - `alike`: True if the regions do not depend on the content of the image. An order then also

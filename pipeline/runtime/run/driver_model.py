@@ -46,6 +46,8 @@ class DriverModel:
 
     def check_files(self, work: "Work") -> None:
         """Say how files such as heatmaps match the images, and if another model has used them."""
+        for part in work.parts:
+            _check_external_files(part)
         for files in work.check_model_files():
             if files.summary not in self._announced_matches:
                 self._announced_matches.add(files.summary)
@@ -75,3 +77,13 @@ class DriverModel:
         warnings = check_before_run(settings, work.model, work.data)
         self._checked_setups.add(setup)
         return warnings
+
+
+def _check_external_files(work: "Work") -> None:
+    """Let the players, also those of a method, and the metric match their files with the images."""
+    methods = getattr(work, "methods", None)
+    owners = [work, *(methods.values() if isinstance(methods, Mapping) else ())]
+    players = [getattr(owner, "players", None) for owner in owners]
+    for component in (*players, getattr(work, "judge", None)):
+        if check := getattr(component, "check_external_files", None):
+            check(work.data)

@@ -28,6 +28,7 @@ from ...data.content import (
     CLASSES_INPUT,
     HEATMAP_INPUT_PREFIX,
     IMAGE_INPUT,
+    MASKS_INPUT,
     METRIC_BOXES_INPUT,
     ORDER_INPUTS,
     add_inputs,
@@ -300,7 +301,7 @@ def _read_without_bytes(read: Callable[[], Sample], members: Iterable[str] = ())
 def _list_members(row: _StoredRow) -> list[str]:
     """Return the extensions of the sample's members that a row's metric has read."""
     names = split_content(row.content)
-    other_inputs = (*ORDER_INPUTS, CLASSES_INPUT, METRIC_BOXES_INPUT)
+    other_inputs = (*ORDER_INPUTS, CLASSES_INPUT, MASKS_INPUT, METRIC_BOXES_INPUT)
     return [
         name
         for name in names

@@ -9,11 +9,11 @@ import torch
 from PIL import Image
 
 from pipeline.audits.findings.annotations.locator import ObjectLocator
-from pipeline.audits.findings.annotations.mask_files import MaskFolder
-from pipeline.data import Sample
+from pipeline.data.mask_files import MaskFolder
+from pipeline.data.shards import Shards
 from pipeline.inference.players import View
 from pipeline.models import build_resize_config
-from tests.support.files import encode
+from tests.support.files import encode, write_tar
 
 SIDE, BOX, INNER = 64, (10, 19, 37, 45), (12, 21, 35, 43)
 PHOTO = encode(Image.new("RGB", (SIDE, SIDE), "green"), "PNG")
@@ -33,9 +33,10 @@ def locate(folder: Path, files: dict[str, bytes]):
     for name, content in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
         (folder / name).write_bytes(content)
-    sample = Sample(shard="x", key="cat/7", encoded=PHOTO, label=0)
+    data = Shards(name="x", shards=str(write_tar(folder / "x.tar", {"cat/7.png": PHOTO})))
+    sample = data.read(next(data.index()))
     view = View(torch.zeros(3, SIDE, SIDE), build_resize_config((3, SIDE, SIDE)), sample)
-    object_HW = ObjectLocator(masks=MaskFolder(str(folder))).locate(view, 0)
+    object_HW = ObjectLocator(masks=MaskFolder("masks.folder", str(folder))).locate(view, 0)
     return Image.fromarray(np.asarray(object_HW)).getbbox()
 
 
@@ -91,3 +92,12 @@ def test_several_masks_beside_their_image_are_combined(tmp_path):
 def test_the_mask_of_a_namesake_is_not_used(tmp_path):
     with pytest.raises(ValueError, match=r"No mask is named after .* such as dog/7\.png"):
         locate(tmp_path, {"dog/7.png": encode(PLAIN, "PNG")})
+
+
+def test_a_scaled_mask_needs_the_proportions_of_its_image(tmp_path):
+    def scale(*size):
+        return {"cat/7.png": encode(PLAIN.resize(size, Image.Resampling.NEAREST), "PNG")}
+
+    assert locate(tmp_path, scale(128, 128)) == BOX
+    with pytest.raises(ValueError, match="has 96x128 pixels"):
+        locate(tmp_path, scale(128, 96))

@@ -1,6 +1,7 @@
 """Wrong annotations give an untested context with its cause, and never a false finding."""
 
 import json
+import re
 
 import numpy as np
 import pytest
@@ -86,7 +87,7 @@ def test_inverted_masks_are_named_as_the_cause(run_search):
 def test_a_mask_that_fits_images_of_two_classes_is_not_trusted(run_search, tmp_path):
     Image.new("1", (SIDE, SIDE), 1).save(tmp_path / "3.png")
     stored = run_search(masks=MaskOptions(folder=str(tmp_path)))
-    assert "The mask 3.png fits both 0/3 and 1/3" in stored.untested_contexts[0]
+    assert re.search(r"3\.png in .* fits both '0/3' .* and '1/3'", stored.untested_contexts[0])
 
 
 @pytest.mark.parametrize("scale", [1, 0.5])

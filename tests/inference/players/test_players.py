@@ -435,7 +435,7 @@ def test_label_maps_are_read_from_a_folder_and_missing_maps_are_named(tmp_path):
         if key != "z":
             assert np.array_equal(players(view), SQUARES_HW)
             continue
-        with pytest.raises(ValueError, match=r"maps/z\.npz does not exist"):
+        with pytest.raises(ValueError, match=r"No label map .* Add z\.png, .* players\.folder"):
             players(view)
         with pytest.raises(ValueError, match=r"z has no member seg\.png\. .* players\.member"):
             LabelMaps(member="seg.png")(view)

@@ -2,6 +2,5 @@
 
 Modules:
     locator: Turns the annotations of one image into a mask of the model's input.
-    mask_files, mask_values: Find the file of a mask, and interpret its values.
     check: Rejects annotations of a wrong scale or convention, over the whole dataset.
 """

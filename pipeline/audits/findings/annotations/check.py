@@ -11,10 +11,13 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from ....data.file_matching import NoFilesError
+from ....data.mask_files import MaskFolder
+from ....data.shards import Shards
+from ....errors import UsageError
 from ..image_rows import mark_sampled
 from ..options import MaskOptions
 from ..rows import ImageRecord
-from .mask_files import MaskFolder
 
 MAX_OVERHANG = 0.05
 """Boxes do not fit an image if they exceed it by more than this fraction of a side."""
@@ -31,28 +34,39 @@ _Rows = Sequence[Mapping[str, Any]]
 _COLUMNS = ("shard", "key", "label", "prediction", "object_share", "object_error", "box_bounds")
 
 
-def check_objects(evidence: pa.Table, masks: MaskOptions, box_fit: str | None) -> dict[str, str]:
+def check_objects(evidence: pa.Table, masks: MaskOptions, data: Shards) -> dict[str, str]:
     """Find the classes whose boxes or masks cannot be trusted, and return the reason for each.
 
-    With `box_fit="clip"`, the user vouches for the scale of the boxes.
+    With `dataset.box_fit="clip"`, the user vouches for the scale of the boxes.
     """
 
     def find_problem(rows: _Rows) -> str | None:
         """Return why the boxes or masks of these images seem systematically wrong, or None."""
         if masks.folder or masks.member:
             return _explain_full_masks(rows)
-        return None if box_fit == "clip" else _explain_misfits(rows) or _explain_corner(rows)
+        return None if data.box_fit == "clip" else _explain_misfits(rows) or _explain_corner(rows)
 
     rows_by_class = group_annotated_rows(evidence)
     all_rows = [row for rows in rows_by_class.values() for row in rows]
     general = find_problem(all_rows)
     if masks.folder and not general:
-        general = MaskFolder(masks.folder).explain_shared_mask(row["key"] for row in all_rows)
+        general = explain_ambiguous_masks(masks.folder, data)
     return {
         str(target): problem
         for target, rows in sorted(rows_by_class.items())
         if (problem := general or find_problem(rows))
     }
+
+
+def explain_ambiguous_masks(folder: str, data: Shards) -> str | None:
+    """Return a message if a mask fits two images, or if two sets of masks fit one image."""
+    try:
+        MaskFolder("masks.folder", folder).check_matches(data)
+    except NoFilesError:  # Each image's row reports its missing mask.
+        return None
+    except UsageError as error:
+        return str(error)
+    return None
 
 
 def drop_objects(images: Sequence[ImageRecord], problems: Mapping[str, str]) -> list[ImageRecord]:

@@ -13,11 +13,11 @@ from torch import Tensor
 from ....attribution.metrics.boxes import Boxes
 from ....data import Sample
 from ....data.decoding.images import read_image_size
+from ....data.mask_files import MaskFolder
 from ....inference.players import View
 from ....inference.players.bounding_boxes import rasterise_boxes, read_labelled_boxes
+from ....inference.players.object_masks import read_object_mask
 from ..rows import format_image_id
-from .mask_files import MaskFolder
-from .mask_values import read_mask
 
 
 @dataclass(frozen=True)
@@ -39,9 +39,10 @@ class ObjectLocator:
     @classmethod
     def from_settings(cls, boxes: Mapping[str, Any], masks: Mapping[str, Any]) -> Self:
         """Build a reader of object boxes or masks from the settings of `pixel-quorum findings`."""
+        folder = masks.get("folder")
         return cls(
             Boxes(**boxes) if boxes.get("field") else None,
-            MaskFolder(masks["folder"]) if masks.get("folder") else masks.get("member"),
+            MaskFolder("masks.folder", folder) if folder else masks.get("member"),
         )
 
     @property
@@ -83,8 +84,7 @@ class ObjectLocator:
         sample = view.sample
         assert sample is not None
         if self.masks:
-            files = _read_mask_files(self.masks, sample)
-            return torch.stack([read_mask(*file, view) for file in files.items()]).any(0)
+            return read_object_mask(self.masks, view)
         if self.boxes is None or not _mentions_boxes(sample, self.boxes.field):
             return None
         label = sample.resolve_label(prediction)
@@ -134,17 +134,6 @@ def fill_from_surroundings(image_CHW: Tensor, object_HW: Tensor) -> Tensor:
     source_2HW = np.where(is_object_HW[tuple(mirrored_2HW)], nearest_2HW, mirrored_2HW)
     rows_HW, columns_HW = torch.from_numpy(source_2HW).long()
     return image_CHW[:, rows_HW, columns_HW]
-
-
-def _read_mask_files(masks: MaskFolder | str, sample: Sample) -> dict[str, bytes]:
-    """Return the content of a sample's masks by their names, or raise ValueError."""
-    if isinstance(masks, MaskFolder):
-        return masks.read(sample)
-    if masks.lower() not in sample.members:
-        raise ValueError(
-            f"{sample.key} has no member {masks}. Add it to the tar, or correct masks.member."
-        )
-    return {masks: sample.members[masks.lower()]}
 
 
 def _mentions_boxes(sample: Sample, name: str) -> bool:

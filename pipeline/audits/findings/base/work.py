@@ -8,13 +8,11 @@ from torch import Tensor
 
 from ....core.storage import RowKind
 from ....data import Sample, SampleRef
-from ....data.content import MASKS_INPUT, add_inputs
-from ....data.keyed_files import stamp_folder
+from ....data.mask_files import MaskFolder
 from ....inference.masking import count_image_tokens
 from ....inference.players import View
 from ....studies.base.work import Row, Work
 from ..annotations.locator import ObjectLocator
-from ..annotations.mask_files import MaskFolder
 from ..editing.cells import pool_to_cells
 from ..editing.edits import AnnotatedImage
 from ..editing.trios import Trio
@@ -50,20 +48,13 @@ class StepWork(Work):
     def read_sample(self, ref: SampleRef, *members: Sequence[str]) -> Sample:
         """Read a sample together with the annotations of its object."""
         sample = super().read_sample(ref, (), self.objects.members)
-        if not isinstance(folder := self.objects.masks, MaskFolder):
-            return sample
-        try:
-            masks = b"".join(folder.read(sample).values())
-        except ValueError:  # `ObjectLocator.locate` reports the cause.
-            masks = b""
-        return add_inputs(sample, {MASKS_INPUT: masks})
+        masks = self.objects.masks
+        return masks.add_to_content(sample) if isinstance(masks, MaskFolder) else sample
 
     def _describe_reading(self) -> list[Any]:
         """List what affects how samples are read: class names and the state of any mask folder."""
         folder = self.objects.masks
-        stamps = (
-            [stamp_folder("masks.folder", folder.url)] if isinstance(folder, MaskFolder) else []
-        )
+        stamps = [folder.compute_stamp()] if isinstance(folder, MaskFolder) else []
         return [*super()._describe_reading(), *stamps]
 
     def describe_region(self, image: View, region_HW: Tensor, prediction: int) -> Row:

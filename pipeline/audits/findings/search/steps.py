@@ -209,8 +209,8 @@ class Search:
         """Validate the dataset's boxes or masks, or detect the objects if no image has any."""
         annotations = (self.evidence[name] for name in ("object_share", "object_error"))
         if any(len(column.drop_null()) for column in annotations):
-            box_fit = self.runner.settings["dataset"].get("box_fit")
-            problems = check_objects(self.evidence, self.options.masks, box_fit)
+            data = build_dataset(self.runner.settings)
+            problems = check_objects(self.evidence, self.options.masks, data)
             self.manifest["object_problems"] = problems
             self.shuffled = drop_objects(self.shuffled, problems)
             return

@@ -6,11 +6,11 @@ from PIL import Image
 from scipy import ndimage
 from torch import Tensor
 
-from ....data.decoding.image_limits import check_image_size
-from ....data.decoding.images import open_image
-from ....inference.players import View
-from ....inference.players.label_maps import align_class_map, parse_label_map
-from ..sampling import MAX_OBJECT_SHARE
+from ...data.decoding.image_limits import check_image_size
+from ...data.decoding.images import open_image, read_image_size
+from ...data.mask_files import MaskFolder
+from .label_maps import align_class_map, get_member, parse_label_map
+from .view import View
 
 VOID = 255
 """The value of unlabelled pixels in a map of class indices, as in Pascal VOC."""
@@ -18,22 +18,56 @@ MAX_GREY_CLASS = 100
 """Beside a higher grey level, 255 is the object of a trimap or a matte instead of `VOID`."""
 MAX_NOISE = 32
 """How far compression moves the values of a black or white area."""
+MIN_BACKGROUND_SPAN = 0.7
+"""A void region is background if its bounding rectangle covers this share of the image."""
 _PET, _PET_BACKGROUND, _PET_BORDER = 1, 2, 3
+
+
+def read_object_mask(masks: MaskFolder | str, view: View, setting: str = "masks.member") -> Tensor:
+    """Return the union (H, W) of an image's masks at the model's input, or raise ValueError.
+
+    `masks` is a directory, or the extension of a member of the sample, which `setting` names.
+    """
+    assert view.sample is not None
+    if isinstance(masks, MaskFolder):
+        files = masks.read(view.sample)
+    else:
+        files = {masks: get_member(view.sample, masks.lower(), setting)}
+    return torch.stack([read_mask(*file, view) for file in files.items()]).any(0)
 
 
 def read_mask(name: str, content: bytes, view: View) -> Tensor:
     """Decode a mask file into a boolean mask of the object, aligned with the model's input.
 
-    A damaged file or a wrong size raises a `ValueError`.
+    A mask has the size of the input, or the proportions of the image. A damaged file or another
+    size raises a `ValueError`.
     """
     if content.startswith(b"PK"):  # An .npz file is a plain label map.
-        return align_class_map(name, parse_label_map(name, content), view) > 0
+        return _align_mask(name, (parse_label_map(name, content) > 0).numpy(), view)
     try:
         with open_image(content) as image:
             check_image_size(*image.size)
             object_HW = find_object_pixels(image)
     except (OSError, ValueError, SyntaxError) as error:
         raise ValueError(f"{name} is not a readable mask: {error}") from None
+    return _align_mask(name, object_HW, view)
+
+
+def _align_mask(name: str, object_HW: np.ndarray, view: View) -> Tensor:
+    """Resize and crop a mask like its image, after undoing any scaling of the mask."""
+    assert view.sample is not None
+    encoded, exif = view.sample.encoded, view.sample.exif
+    sizes = [
+        read_image_size(encoded, exif=is_upright, channels=len(view.image_CHW))
+        for is_upright in ((False, True) if exif is None else (exif,))
+    ]
+    if object_HW.shape not in (*sizes, view.image_CHW.shape[1:]):
+        n_rows, n_columns = object_HW.shape
+        for height, width in sizes:
+            if abs(n_rows * width - n_columns * height) < max(height, width):  # Sides are rounded.
+                mask = Image.fromarray(object_HW).resize((width, height), Image.Resampling.NEAREST)
+                object_HW = np.asarray(mask)
+                break
     return align_class_map(name, torch.from_numpy(object_HW.astype(np.uint8)), view) > 0
 
 
@@ -94,6 +128,6 @@ def _find_surrounding_void(values_HW: np.ndarray) -> np.ndarray:
     spanning = [
         number
         for number, rectangle in enumerate(ndimage.find_objects(parts_HW), 1)
-        if parts_HW[rectangle].size >= MAX_OBJECT_SHARE * parts_HW.size
+        if parts_HW[rectangle].size >= MIN_BACKGROUND_SPAN * parts_HW.size
     ]
     return np.isin(parts_HW, spanning)

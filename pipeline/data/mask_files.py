@@ -1,0 +1,55 @@
+"""Find the mask files of an image in a directory, under the names that data sets give them."""
+
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+
+from .content import MASKS_INPUT, add_inputs
+from .keyed_files import KeyedFile
+from .map_folders import MapFolder
+from .samples import Sample
+
+_MASK_WORD = r"(masks?|seg|segmentation|gt|trimap|label|matte)"
+_AFFIX = re.compile(rf"[-_. ]{_MASK_WORD}([-_ ]?\d+)?$|(?<![^/]){_MASK_WORD}[-_](?!.*/)", re.I)
+
+
+class MaskFolder(MapFolder):
+    """A directory of object masks. An image may have one mask for each of its objects."""
+
+    noun = "mask"
+    extensions = ("png", "npz", "tif", "tiff", "bmp", "gif", "pgm", "webp", "jpg", "jpeg")
+
+    def add_to_content(self, sample: Sample) -> Sample:
+        """Record a sample's masks in its `content`, so that its rows go stale when they change."""
+        try:
+            masks = b"".join(self.read(sample).values())
+        except ValueError:  # The code that needs the masks reports the cause.
+            masks = b""
+        return add_inputs(sample, {MASKS_INPUT: masks})
+
+    def _list_files(self) -> list[KeyedFile]:
+        """List the masks under each name that their image may have."""
+        files = super()._list_files()
+        shared_suffix = _find_shared_suffix([file.stem for file in files])
+        with_affix = defaultdict[tuple[str, str], list[KeyedFile]](list)
+        for file in files:
+            stem = file.stem
+            for subject in {_AFFIX.sub("", stem), stem.removesuffix(shared_suffix)} - {stem}:
+                with_affix[file.tar, subject].append(file)
+        groups = {(file.tar, file.stem): [file] for file in files} | with_affix
+        # The matcher ignores an extension, so 1.jpg.png must not count as both 1.jpg and 1.
+        groups = {
+            (tar, re.sub(r"(?i)\.(jpe?g|png)$", "", stem)): parts
+            for (tar, stem), parts in groups.items()
+        }
+        return [
+            replace(parts[0], stem=stem, parts=tuple(parts)) for (_, stem), parts in groups.items()
+        ]
+
+
+def _find_shared_suffix(stems: Sequence[str]) -> str:
+    """Return the longest ending of all names that starts with a separator, such as `_lesion`."""
+    first = stems[0].rpartition("/")[2] if stems else ""
+    suffixes = (first[match.start() :] for match in re.finditer(r"[-_. ]", first))
+    return next((suffix for suffix in suffixes if all(stem.endswith(suffix) for stem in stems)), "")
