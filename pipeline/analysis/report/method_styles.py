@@ -81,10 +81,12 @@ class MethodStyles:
     Attributes:
         chosen_names: The display names that the user has set.
         colours: The colour of every known method.
+        metric_names: The short names that titles show for some values of the column `judge`.
     """
 
     chosen_names: Mapping[str, str] = field(default_factory=dict)
     colours: Mapping[str, str] = field(default_factory=dict)
+    metric_names: Mapping[str, str] = field(default_factory=dict)
 
     @classmethod
     def load(
@@ -125,7 +127,10 @@ class MethodStyles:
         """Replace the method in a title such as `gradcam, blur` by its display name."""
         stem = _POOL_SUFFIX.sub("", title.partition(", ")[0])
         name = self.chosen_names.get(stem) or DEFAULT_NAMES.get(stem, stem)
-        return name + title.removeprefix(stem)
+        labels = f"{title.removeprefix(stem)}, "
+        for judge, metric in self.metric_names.items():
+            labels = labels.replace(f", {judge}, ", f", {metric}, ", 1)
+        return name + labels.removesuffix(", ")
 
     def assign_line_styles(self, names: Sequence[GroupName]) -> list[dict[str, Any]]:
         """Return the arguments of `Axes.plot` for each group, in the colour of its method."""

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import Any
 
 from ...core.system.csv_text import format_csv
@@ -15,6 +16,9 @@ LATEX_ESCAPES = {
     "^": r"\textasciicircum{}",
     "<": r"\textless{}",
     ">": r"\textgreater{}",
+    "|": r"\textbar{}",
+    "±": r"$\pm$",
+    "†": r"$^\dagger$",
     "↓": r"$\downarrow$",
     "↑": r"$\uparrow$",
     **{character: f"\\{character}" for character in "&%$#_{}"},
@@ -69,13 +73,23 @@ def format_image_count(summary: Mapping[str, Any], failed_unit: str = "") -> str
 
 
 def format_text_table(headers: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Lay out a table for the terminal in left-aligned columns, without a final line break."""
-    widths = [max(len(row[column]) for row in [headers, *rows]) for column in range(len(headers))]
+    """Lay out a table for the terminal in left-aligned columns, without a final line break.
+
+    A cell may have several lines.
+    """
+    head = _split_lines(headers)
+    body = [line for row in rows for line in _split_lines(row)]
+    widths = [max(len(line[column]) for line in [*head, *body]) for column in range(len(headers))]
     rule = ["-" * width for width in widths]
     return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
-        for row in [headers, rule, *rows]
+        "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
+        for line in [*head, rule, *body]
     )
+
+
+def _split_lines(cells: Sequence[str]) -> list[Sequence[str]]:
+    """Turn a row into one row for each line of its tallest cell."""
+    return list(zip_longest(*(cell.split("\n") for cell in cells), fillvalue=""))
 
 
 @dataclass(frozen=True)
@@ -90,6 +104,8 @@ class Table:
             given, the CSV contains them instead of `heads` and `rows`.
         bold_cells: The (row, column) of the cells that Markdown and LaTeX set in bold.
         for_paper: Another layout of the same results, which Markdown and LaTeX use instead.
+        underlined_cells: The cells that Markdown and LaTeX underline.
+        is_wide: Whether LaTeX sets the table in small type, across both columns of a page.
     """
 
     heads: Sequence[str]
@@ -98,6 +114,8 @@ class Table:
     records: Sequence[Mapping[str, Any]] = field(default_factory=tuple)
     bold_cells: Collection[tuple[int, int]] = ()
     for_paper: "Table | None" = None
+    underlined_cells: Collection[tuple[int, int]] = ()
+    is_wide: bool = False
 
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
@@ -113,26 +131,34 @@ class Table:
     def to_markdown(self) -> str:
         """Return the table in GitHub's Markdown, below its title in bold."""
         heads = list(map(escape_markdown, self.heads))
-        rows = [heads, ["---"] * len(heads), *self._mark_up_rows(escape_markdown, "**{}**")]
-        body = "".join(f"| {' | '.join(cells)} |\n" for cells in rows)
+        marked = self._mark_up_rows(escape_markdown, "**{}**", "<ins>{}</ins>")
+        lines = [
+            " | ".join(cells).replace("\n", " ") for cells in [heads, ["---"] * len(heads), *marked]
+        ]
+        body = "".join(f"| {line} |\n" for line in lines)
         return f"**{escape_markdown(self.title)}**\n\n{body}" if self.title else body
 
     def to_latex(self) -> str:
         """Return a LaTeX `table` environment, which needs the booktabs package."""
         alignment = "l" + "c" * (len(self.heads) - 1)
-        caption = [rf"\caption{{{_escape_latex(self.title)}}}"] if self.title else []
+        caption = (
+            [rf"\caption{{{_escape_latex(' '.join(self.title.split()))}}}"] if self.title else []
+        )
+        environment = "table*" if self.is_wide else "table"
+        rows = self._mark_up_rows(_escape_latex, r"\textbf{{{}}}", r"\underline{{{}}}")
         lines = [
-            r"\begin{table}",
+            rf"\begin{{{environment}}}",
             r"\centering",
+            *([r"\footnotesize\setlength{\tabcolsep}{3pt}"] if self.is_wide else []),
             *caption,
             rf"\begin{{tabular}}{{{alignment}}}",
             r"\toprule",
             _format_latex_row(list(map(_escape_latex, self.heads))),
             r"\midrule",
-            *map(_format_latex_row, self._mark_up_rows(_escape_latex, r"\textbf{{{}}}")),
+            *map(_format_latex_row, rows),
             r"\bottomrule",
             r"\end{tabular}",
-            r"\end{table}",
+            rf"\end{{{environment}}}",
         ]
         return "\n".join(lines) + "\n"
 
@@ -145,20 +171,27 @@ class Table:
             "tex": (self.for_paper or self).to_latex(),
         }
 
-    def _mark_up_rows(self, escape: Callable[[str], str], bold_format: str) -> list[list[str]]:
-        """Escape all cells, and put the `bold_cells` into a format string."""
+    def _mark_up_rows(
+        self, escape: Callable[[str], str], bold_format: str, underlined_format: str
+    ) -> list[list[str]]:
+        """Escape all cells, and put the first line of each marked cell into a format string."""
+        formats = dict.fromkeys(self.underlined_cells, underlined_format)
+        formats |= dict.fromkeys(self.bold_cells, bold_format)
+
+        def mark_up(cell: str, position: tuple[int, int]) -> str:
+            first, *others = map(escape, cell.split("\n"))
+            return "\n".join([formats.get(position, "{}").format(first), *others])
+
         return [
-            [
-                bold_format.format(escape(cell)) if (i, j) in self.bold_cells else escape(cell)
-                for j, cell in enumerate(row)
-            ]
-            for i, row in enumerate(self.rows)
+            [mark_up(cell, (i, j)) for j, cell in enumerate(row)] for i, row in enumerate(self.rows)
         ]
 
 
 def _format_latex_row(cells: Sequence[str]) -> str:
-    """Join escaped cells into one row of a LaTeX `tabular` environment."""
-    return " & ".join(cells) + r" \\"
+    """Join escaped cells into a row of a LaTeX `tabular` environment for each of their lines."""
+    lines = [" & ".join(line) + r" \\" for line in _split_lines(cells)]
+    # The end of the previous row would take a leading bracket or star for its own argument.
+    return "\n".join("{}" + line if line.startswith(("[", "*")) else line for line in lines)
 
 
 def _escape_latex(text: str) -> str:

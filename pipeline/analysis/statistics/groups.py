@@ -31,7 +31,8 @@ def group_rows(rows: pa.Table, *facets: str) -> tuple[list[dict[str, Any]], np.n
     """Group rows by their fingerprint and facets.
 
     Rows with one fingerprint stay together even if their labels differ, for example after a method
-    was renamed. The group takes the labels of its first row.
+    was renamed. The group takes the labels of its first successful row, if it has one, because a
+    metric may set a label itself.
 
     Returns:
         The labels, facets and fingerprint of each group in the order of first appearance, and the
@@ -44,6 +45,11 @@ def group_rows(rows: pa.Table, *facets: str) -> tuple[list[dict[str, Any]], np.n
         code_N = code_N * (len(values) + 1) + value_index_N
     _, first_rows, group_N = np.unique(code_N, return_index=True, return_inverse=True)
     by_appearance = first_rows.argsort()
+    if "status" in rows.column_names:
+        is_ok = pc.fill_null(pc.equal(rows["status"].cast(pa.string()), "ok"), False)
+        ok_rows = np.flatnonzero(np.asarray(is_ok))
+        ok_groups, first_ok = np.unique(group_N[ok_rows], return_index=True)
+        first_rows[ok_groups] = ok_rows[first_ok]
     label_columns = [column for column in LABEL_COLUMNS if column in rows.column_names]
     keys = rows.select([*label_columns, *key_columns]).take(pa.array(first_rows[by_appearance]))
     return keys.to_pylist(), by_appearance.argsort()[group_N]

@@ -15,7 +15,15 @@ from ...core.storage import Storage
 from ...core.system.csv_text import format_arrow_csv
 from .groups import LABEL_COLUMNS
 
-TEXT_COLUMNS = {*LABEL_COLUMNS, "question", "measure", "published_source", "against", "other"}
+TEXT_COLUMNS = {
+    *LABEL_COLUMNS,
+    "question",
+    "measure",
+    "published_source",
+    "against",
+    "other",
+    "scored_over",
+}
 """The text columns that may have no value in a whole run."""
 INTEGER_COLUMN_PREFIXES = ("n_", "missed_", "more_images")
 

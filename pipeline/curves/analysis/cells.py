@@ -170,6 +170,10 @@ def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> lis
         if not stored:
             continue
         key = keys[next(iter(stored.values()))]
+        # Of several metrics, the cells are compared by the first.
+        stored = {
+            name: value for name, value in stored.items() if keys[value]["judge"] == key["judge"]
+        }
         labels = {label: key.get(label) for label in GROUP_HEADINGS}
         labels["model"] = scored_rows.names[key["fingerprint"]].model
         options = {name: value for name, value in record.options.items() if name != "methods"}
