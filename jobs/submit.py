@@ -24,9 +24,11 @@ from omegaconf import MISSING
 from pixel_quorum.core.components import build_component, compute_fingerprint, suggest_names
 from pixel_quorum.core.components.limits import above, one_of, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.core.components.user_code.functions import pack_functions
 from pixel_quorum.core.system.credentials import redact_secrets
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
+from pixel_quorum.runtime.config.function_choices import list_file_references
 from pixel_quorum.runtime.config.sweeps import get_first_cell_overrides
 
 from ._groups import remove_group
@@ -42,6 +44,8 @@ FLAG_OVERRIDES = {
     "--stop": "action=stop",
     "--dry-run": "action=dry_run",
 }
+MAX_ARGUMENT_BYTES = 100_000
+"""Linux limits one argument of a program to 128 KiB."""
 LAUNCHER_PREFIXES = ("python", "pixel-quorum", "pixel_quorum", "-m")
 """The beginnings of the words that may precede the job's name in a command."""
 
@@ -173,6 +177,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     if backend.remote:
         _reject_relative_results(settings)
     metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
+    extra_overrides = [*extra_overrides, *_attach_functions(overrides, settings)]
     return Job(
         name=name, overrides=[*overrides, *extra_overrides], settings=settings, metadata=metadata
     )
@@ -204,6 +209,20 @@ def _get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
     without_flag = [word for word in overrides if word not in ("-m", "--multirun")]
     is_sweep = len(without_flag) < len(overrides)
     return get_first_cell_overrides(without_flag) if is_sweep else without_flag
+
+
+def _attach_functions(overrides: Sequence[str], settings: Mapping[str, Any]) -> list[str]:
+    """Return the argument that carries the user's functions to hosts that lack their files."""
+    references = list_file_references(overrides, settings)
+    if not references:
+        return []
+    if len(argument := pack_functions(references)) <= MAX_ARGUMENT_BYTES:
+        return [argument]
+    _log(
+        f"warning: The code of {', '.join(references)} is too large to be sent with the command. "
+        "The job needs its files, in its working directory or its image."
+    )
+    return []
 
 
 def _reject_credentials(overrides: Sequence[str]) -> None:

@@ -5,7 +5,7 @@ import os
 import subprocess
 import sys
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import yaml
@@ -46,16 +46,25 @@ def format_list(name: str, values: Iterable[str]) -> str:
 
 
 def run_command(
-    job: str, arguments: Sequence[str], *, verbose: bool, accepted_statuses: Collection[int] = (0,)
+    job: str,
+    arguments: Sequence[str],
+    *,
+    verbose: bool,
+    accepted_statuses: Collection[int] = (0,),
+    variables: Mapping[str, str] | None = None,
 ) -> str:
     """Run a command with the caller's import path, and return the report that it names, if any.
 
-    Any other exit status than the accepted ones raises the command's error.
+    Any other exit status than the accepted ones raises the command's error. `variables` are added
+    to its environment.
     """
     environment = os.environ | {
         "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
         "PYTHONIOENCODING": "utf8",
+        **(variables or {}),
     }
+    if torch := sys.modules.get("torch"):  # The workers need the memory that a training has cached.
+        torch.cuda.empty_cache()
     last_lines = deque[str](maxlen=20)
     report = ""
     with subprocess.Popen(

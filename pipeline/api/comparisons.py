@@ -1,15 +1,19 @@
 """Run `pixel-quorum run` from Python, as a process of its own, and read its results."""
 
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any
+from urllib.parse import quote
 
 import pyarrow as pa
 from torch import nn
 
 from ..analysis.statistics import build_typed_table
-from ..core.storage import RunDir, open_rows
+from ..core.components.user_code import store_function
+from ..core.components.user_code.snapshot import is_method_object
+from ..core.storage import RunDir, Storage, open_rows
+from ..core.storage.frozen import FrozenRows
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
 from ..curves.report.notebook import render_notebook_html
 from ..curves.report.terminal import format_main_result
@@ -41,18 +45,22 @@ class MethodComparison:
 
     def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
         self._aggregate = aggregate
-        self._run = aggregate.stored_rows.run
+        run = aggregate.stored_rows.run
+        self._rows = FrozenRows(run)
         summaries = [group.summary for group in aggregate.groups]
-        self.out: str = self._run.out
-        self.report: str = self._run.location("report", "index.html")
+        self.out: str = run.out
+        self.report: str = run.location("report", "index.html")
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)
 
     @cached_property
     def rows(self) -> pa.Table:
-        """One row for each image, method and objective. They are read into memory on first use."""
+        """One row for each image, method and objective, whatever later calls do in the directory.
+
+        They are read into memory on first use.
+        """
         columns = ("shard", "key", "model", "method", "objective", "fingerprint")
-        return self._run.read().sort_by([(column, "ascending") for column in columns])
+        return self._rows.read().sort_by([(column, "ascending") for column in columns])
 
     def __repr__(self) -> str:
         return format_main_result(self._aggregate)
@@ -65,27 +73,33 @@ def compare_methods(
     model: str | os.PathLike[str] | nn.Module,
     data: Any,
     *,
-    methods: Sequence[str] | str | None = None,
+    methods: Sequence[Any] | Mapping[str, Any] | str | Callable[..., Any] | None = None,
+    metrics: Sequence[Any] | Mapping[str, Any] | str | Callable[..., Any] | None = None,
     out: str | os.PathLike[str],
     transform: Transform | None = None,
     class_names: Sequence[str] | str | None = None,
+    masks: str | os.PathLike[str] | None = None,
     settings: Sequence[str] = (),
     verbose: bool = True,
 ) -> MethodComparison:
     """Compare attribution methods on a data set with Ray workers, as `pixel-quorum run` does.
 
-    A repeated call computes only what is missing, such as a new method or new images.
+    A repeated call computes only what is missing, such as a new or edited method, or new images.
 
     Args:
         model: Whatever the command takes as `model=`, or a module, which is not changed.
         data: Whatever `audit` takes as its data set: a folder, a pattern of tars, a PyTorch or
             Hugging Face data set, or a loader. Labels are optional.
-        methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`. The
-            default is MoXI, Grad-CAM and a random order.
+        methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`,
+            functions `(model, images, targets) -> heatmaps`, or instances of plugins. The keys of a
+            dictionary name them. The default is MoXI, Grad-CAM and a random order.
+        metrics: Names such as `["regions", "pointing"]`, functions or metrics of Quantus, as a list
+            or a dictionary. The default is insertion and deletion over patches.
         out: The run directory. It must be local if a module or a data set object is passed.
         transform: Any deterministic function from an image to the model's input. A module needs it
             unless it comes from timm or transformers, or the data set returns tensors.
         class_names: The names of the model's outputs in their order, or `imagenet`.
+        masks: A folder with a mask of the object in each image, for the metrics that need one.
         settings: Further arguments of the command, such as `["masking=blur", "players.grid=14"]`.
         verbose: Whether to print the command's output while it runs.
 
@@ -100,7 +114,10 @@ def compare_methods(
         >>> result = compare_methods("resnet18", "photos/", methods=["moxi_fast"], out="runs/mine")
         >>> print(result.aucs.select(["method", "objective", "auc_probability"]))
     """
-    choice = [] if methods is None else [_format_methods(methods)]
+    choice = [] if masks is None else [f"masks.folder={os.fspath(masks)}"]
+    for name, entries in {"methods": methods, "metrics": metrics}.items():
+        if entries is not None:
+            choice.append(_format_choice(name, entries, Storage(os.fspath(out))))
     arguments = prepare_command(model, data, out, transform, class_names, settings)
     run_command("run", [*arguments, *choice], verbose=verbose)
     *_, accepted = read_last_accepted_settings(RunDir(os.fspath(out), CURVES))
@@ -137,12 +154,23 @@ def load_comparison(
     return MethodComparison(aggregate_curves(run, options), options)
 
 
-def _format_methods(methods: Sequence[str] | str) -> str:
-    """Return the argument that chooses the methods."""
-    names = as_list(methods)
-    if isinstance(methods, dict) or not names or not all(isinstance(name, str) for name in names):
+def _format_choice(setting: str, entries: Any, run: Storage) -> str:
+    """Store the caller's functions, and return the argument that chooses the methods or metrics."""
+    if isinstance(entries, Mapping):
+        named = [(str(name), entry) for name, entry in entries.items()]
+    else:
+        named = [("", entry) for entry in ([entries] if callable(entries) else as_list(entries))]
+    if not named or not all(
+        isinstance(entry, str) or callable(entry) or is_method_object(entry) for _, entry in named
+    ):
         raise UsageError(
-            "methods: Pass a list of names, such as ['moxi_fast', 'gradcam'], because the workers "
-            "build the methods. Change a method with settings=['methods.rise.forwards=500']."
+            f"{setting}: Pass a list of names or functions, or a dictionary of them. Change their "
+            f"settings with settings=['{setting}.<name>.<setting>=<value>']."
         )
-    return f"methods=[{','.join(dict.fromkeys(names))}]"
+    words = []
+    for name, entry in named:
+        if isinstance(entry, str):
+            words.append(f"{quote(name, safe='')}={entry}" if name else entry)
+        else:
+            words.append(store_function(entry, run, name))
+    return f"{setting}=[{','.join(dict.fromkeys(words))}]"

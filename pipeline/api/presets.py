@@ -9,6 +9,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any
 
+from ..attribution.methods.function import wrap_function
 from ..core.components import build_component
 from ..errors import UsageError
 from ..inference.answers import Answer, check_answer_fits_model
@@ -43,7 +44,7 @@ def build_preset(group: str, name: str) -> Any:
 def resolve_component(group: str, component_or_name: Any) -> Any:
     """Turn an argument that is either a component or the name of a preset into a component."""
     if not isinstance(component_or_name, str):
-        return component_or_name
+        return wrap_function(component_or_name) if group == "methods" else component_or_name
     component = build_preset(group, component_or_name)
     if component is None:
         from ..runtime.config.composition import list_presets

@@ -11,6 +11,7 @@ from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
 from ..core.components.options import read_options
+from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import RunDir, Storage, open_rows
 from ..curves.report.image_figure import build_panels
 from ..curves.rows import CURVES
@@ -18,6 +19,7 @@ from ..curves.run import compute_curves
 from ..data.moving import relocate_dataset
 from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
+from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
 from ..runtime.config.job_schemas import AUTO, EvaluateConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
@@ -76,6 +78,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
     config = read_options(ReevaluateConfig, settings)
     evaluation = build_evaluation_settings(settings, baseline)
+    _admit_baseline_functions(evaluation, baseline)
     before = Predictions.read(RunDir(baseline.run, CURVES), baseline.fingerprints.values())
     evaluation["model"], notes = match_baseline(
         evaluation, before, config.model, config.label_check
@@ -105,6 +108,17 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
         outcome.scope,
         night,
     )
+
+
+def _admit_baseline_functions(evaluation: Mapping[str, Any], baseline: Baseline) -> None:
+    """Let the evaluation run the baseline's copies of the user's functions, if they are trusted."""
+    names = [node["name"] for _, node in iter_function_settings(evaluation)]
+    if names and PROGRAM_PLUGIN not in evaluation["plugins"]:
+        raise UsageError(
+            f"baseline={baseline.name}: The check has to run the code of {', '.join(names)} that "
+            f"{baseline.run} stores. If you trust it, allow it with plugins=[{PROGRAM_PLUGIN}]."
+        )
+    admit_stored_functions(evaluation, Storage(baseline.run))
 
 
 def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[NightlyResult, bool]:

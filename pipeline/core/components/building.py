@@ -100,6 +100,12 @@ def check_plugins(names: Sequence[str]) -> None:
             )
 
 
+def import_component_class(node: Mapping[str, Any], name: str, allowed: Sequence[str]) -> type:
+    """Check the settings of the component with the dotted key `name`, and import its class."""
+    check_targets(node, allowed, name)
+    return _import_class(node["_target_"], name, allowed)
+
+
 def get_argument_types(node: Mapping[str, Any], allowed: Sequence[str] = ()) -> dict[str, Any]:
     """Import a component's class and return the annotations of its constructor.
 
@@ -138,8 +144,7 @@ def _get_parameters(
     node: Mapping[str, Any], allowed: Sequence[str]
 ) -> Mapping[str, inspect.Parameter]:
     """Check a component's settings, import its class and return the constructor's parameters."""
-    check_targets(node, allowed)
-    return inspect.signature(_import_class(node["_target_"], "", allowed)).parameters
+    return inspect.signature(import_component_class(node, "", allowed)).parameters
 
 
 def _find_unknown_key(

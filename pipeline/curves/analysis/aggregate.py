@@ -44,6 +44,7 @@ from .curve_sums import (
     GroupSums,
     accumulate_sums,
 )
+from .edits import compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
 from .model_differences import ModelComparison, compare_models
@@ -113,6 +114,7 @@ class CurvesAggregate:
         cells: The cells of a sweep, if the rows come from one.
         cell_rankings: The ranking of the methods in those cells, for each objective.
         model_comparisons: The cells that differ only in their model.
+        edits: The differences of edited methods from their previous versions.
         styles: The display name and the colour of each method.
         confidence: The confidence level of all intervals.
     """
@@ -132,6 +134,7 @@ class CurvesAggregate:
     cells: list[Cell]
     cell_rankings: list[Ranking]
     model_comparisons: list[ModelComparison]
+    edits: list[dict[str, Any]]
     styles: MethodStyles
     confidence: float
 
@@ -212,6 +215,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         names=names,
         directions=scored_rows.directions,
         stored_rows=stored_rows,
+        edits=compare_with_previous_versions(scored_rows, options.confidence),
         paper_tables=build_paper_tables(groups, provenance),
         pools={pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools},
         comparisons=comparisons,

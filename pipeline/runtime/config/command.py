@@ -20,6 +20,7 @@ from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
 
+from ...core.components.user_code.functions import unpack_functions
 from ...core.system.allocation import count_usable_cores
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
@@ -78,6 +79,7 @@ class Command:
         With `here=False`, the job runs on another machine, so local paths and addresses are neither
         expanded nor checked.
         """
+        overrides = unpack_functions(overrides)
         _, assignments = split_arguments(overrides, self.name, self.positional_setting)
         settings = self._compose_settings(assignments, here=here)
         settings.pop("sweep", None)  # Only the code that runs a sweep reads this setting.
@@ -117,6 +119,7 @@ class Command:
 
     def _dispatch(self, arguments: Sequence[str]) -> None:
         """Print the help, hand over to Hydra or run the job, as the flags request."""
+        arguments = unpack_functions(arguments)
         flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
         sweep_flag = ["-m"] if "--multirun" in flags else []
         history.CURRENT_COMMAND[:] = ["pixel-quorum", self.name, *sweep_flag, *overrides]

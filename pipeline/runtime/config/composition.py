@@ -35,7 +35,14 @@ from .error_messages import (
     explain_missing_setting,
     explain_unknown_setting,
 )
+from .function_choices import (
+    admit_named_functions,
+    apply_function_choice,
+    is_function_choice,
+    locate_argument,
+)
 from .history import read_command_history
+from .metric_lists import expand_metric_list
 from .override_values import (
     SettingKind,
     explain_multiple_values,
@@ -87,7 +94,8 @@ def compose_config(
 def split_overrides(overrides: Sequence[str], schema: type) -> tuple[list[str], list[str]]:
     """Separate the overrides that choose YAML files from those that set values.
 
-    A shorthand such as `model=resnet50` is expanded into a choice and its values.
+    A shorthand such as `model=resnet50` is expanded into a choice and its values. A choice of a
+    user's function counts as an assignment.
 
     Returns:
         The overrides for Hydra (choices, removals and Hydra's own settings), and the assignments.
@@ -96,6 +104,9 @@ def split_overrides(overrides: Sequence[str], schema: type) -> tuple[list[str], 
     assignments: list[str] = []
     shorthand_assignments: list[str] = []
     annotations = {field.name: field.type for field in dataclasses.fields(schema)}
+    if "metrics" in annotations:
+        overrides = expand_metric_list(overrides)
+    function_choices: dict[str, str] = {}
     for override in overrides:
         key, equals_sign, text = override.partition("=")
         name = key.lstrip("+")
@@ -115,13 +126,19 @@ def split_overrides(overrides: Sequence[str], schema: type) -> tuple[list[str], 
             assignments.append(override)
             continue
         text = re.sub(r"""^(['"])(.*)\1$""", r"\2", text)  # Remove a second layer of quotes.
+        function_choices.pop(name, None)
+        if is_function_choice(name, text):
+            function_choices[name] = f"{name}={text}"
+            if package:  # A stand-in keeps the function's place among the metrics.
+                choices.append(f"{key}=regions")
+            continue
         if shorthand := _find_shorthand(group, text, overrides):
             text = shorthand.choice
             shorthand_assignments += [
                 f"{package or group}.{field}={value}" for field, value in shorthand.settings.items()
             ]
         choices.append(f"{key}={_format_choice(name, text, kind)}")
-    return choices, shorthand_assignments + assignments
+    return choices, [*function_choices.values(), *shorthand_assignments, *assignments]
 
 
 @lru_cache(maxsize=256)  # The cells of a sweep often differ only in their values.
@@ -187,6 +204,7 @@ def resolve_settings(config: DictConfig, schema: type, *, here: bool = True) -> 
     plugins = settings.get("plugins", [])
     check_plugins(plugins)
     check_targets(settings, plugins)
+    admit_named_functions(settings)
     return old_settings.upgrade_settings(settings)
 
 
@@ -228,14 +246,29 @@ def _compose_with_overrides(
     search_paths = [choice for choice in choices if choice.startswith(SEARCH_PATH_PREFIX)]
     if search_paths:
         compose_cached.cache_clear()  # The user's own files may have changed since they were read.
-    try:
-        config = copy.deepcopy(compose_cached(job, *choices, use_old_defaults=use_old_defaults))
-    except COMPOSITION_ERRORS as error:
-        defaults = _convert_to_dict(compose_cached(job, *search_paths))
-        raise explain_hydra_error(error, job, defaults) from None
+
+    def compose(*further: str) -> DictConfig:
+        try:
+            return compose_cached(job, *choices, *further, use_old_defaults=use_old_defaults)
+        except COMPOSITION_ERRORS as error:
+            defaults = _convert_to_dict(compose_cached(job, *search_paths))
+            raise explain_hydra_error(error, job, defaults) from None
+
+    def load_method(preset: str) -> dict[str, Any]:
+        return _convert_to_dict(compose(f"methods=[{_quote(preset)}]"))["methods"]
+
+    config = copy.deepcopy(compose())
     defaults = _convert_to_dict(config)
     for assignment in assignments:
-        _assign_value(config, assignment, schema, defaults)
+        key, _, text = assignment.partition("=")
+        if isinstance(defaults.get(key.partition("@")[0]), dict) and is_function_choice(key, text):
+            apply_function_choice(config, key, text, load_method)
+            defaults = _convert_to_dict(config)
+        elif argument := locate_argument(key.lstrip("+"), defaults):
+            value = parse_override_value(text, SettingKind(), key)
+            OmegaConf.update(config, argument, value, force_add=True)
+        else:
+            _assign_value(config, assignment, schema, defaults)
     _allow_model_package(config, assignments)
     return config
 

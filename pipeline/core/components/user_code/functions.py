@@ -7,13 +7,17 @@ that reads stored settings admits nothing, so it can build their components but 
 
 import base64
 import dataclasses
+import json
+import os
 import re
-from collections.abc import Iterator, Mapping
+import zlib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Any
 from urllib.parse import quote, unquote
+from weakref import WeakKeyDictionary
 
 from ....errors import UsageError
 from ...system.error_messages import translate_errors
@@ -21,11 +25,11 @@ from ...system.retry import call_with_retries
 from ..limits import Component
 from ..suggestions import suggest_names
 from .snapshot import Snapshot, capture_object, capture_reference, is_method_object
-from .sources import SourceImporter
+from .sources import Source, SourceImporter
 
 CODE_FOLDER = "code"
-INLINE_PREFIX = "inline-"
-"""The start of a value of `snapshot` that holds the whole snapshot, for a submitted job."""
+FUNCTIONS_FLAG = "--functions="
+"""The start of the argument in which `submit` sends snapshots to a job."""
 Directory = Any
 """A `Storage`, which belongs to a higher layer."""
 _REFERENCE = re.compile(r"(?:.+\.py|[\w.]+):[\w.]+")
@@ -68,6 +72,11 @@ class UserFunction(Component):
         value, importer = self._loaded[str(device)]
         with importer.activate():
             yield value
+
+    @cached_property
+    def state_by_network(self) -> WeakKeyDictionary[Any, Any]:
+        """What the code that calls the function keeps between its calls."""
+        return WeakKeyDictionary()
 
     @cached_property
     def _loaded(self) -> dict[str, tuple[Any, SourceImporter]]:
@@ -121,9 +130,14 @@ def build_function_settings(target: str, reference: str, name: str = "") -> dict
     }
 
 
+def is_function_settings(node: Any) -> bool:
+    """Check whether a value holds the settings of a `UserFunction`."""
+    return isinstance(node, dict) and {"_target_", "function", "snapshot"} <= node.keys()
+
+
 def iter_function_settings(tree: Any, key: str = "") -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the dotted key and the settings of each user's function in nested settings."""
-    if isinstance(tree, dict) and {"_target_", "function", "snapshot"} <= tree.keys():
+    if is_function_settings(tree):
         yield key, tree
     elif isinstance(tree, Mapping | list):
         for name, value in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
@@ -136,7 +150,10 @@ def admit_functions(settings: Any, directory: Directory) -> None:
     An argument that a function does not name moves to the component's setting of that name.
     """
     for key, node in iter_function_settings(settings):
-        snapshot = _take_snapshot(node, directory)
+        if stored := _STORED_REFERENCE.fullmatch(node["function"]):
+            snapshot = _read_snapshot(stored[1], directory)
+        else:
+            snapshot = _capture_once(node["function"])
         _ADMITTED[snapshot.digest] = snapshot
         for name in [name for name in node["arguments"] if name not in snapshot.parameters]:
             if name in node:
@@ -171,22 +188,37 @@ def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
     return _ADMITTED[node["snapshot"]]
 
 
-def format_inline_snapshot(node: Mapping[str, Any]) -> str:
-    """Return a value of the setting `snapshot` with which a command needs none of the files."""
-    return INLINE_PREFIX + base64.b32encode(get_snapshot(node).encode()).decode().replace("=", "0")
+def pack_functions(references: Iterable[str]) -> str:
+    """Return the argument with which a command needs none of the files that references name."""
+    snapshots = {
+        reference: dataclasses.asdict(_capture_once(reference)) | {"pickled": None}
+        for reference in references
+    }
+    content = zlib.compress(json.dumps([os.getcwd(), snapshots]).encode(), 9)
+    return FUNCTIONS_FLAG + base64.urlsafe_b64encode(content).decode()
 
 
-def forget_captured_functions() -> None:
-    """Let the next command in this process read the user's files again."""
+def unpack_functions(arguments: Sequence[str]) -> list[str]:
+    """Begin a command with only the snapshots of `pack_functions`, and return its other arguments.
+
+    Files in the sender's working directory count as files in that of this process.
+    """
     _CAPTURED.clear()
+    packed = [word for word in arguments if word.startswith(FUNCTIONS_FLAG)]
+    for word in packed:
+        with translate_errors(f"{FUNCTIONS_FLAG} is damaged", "Submit the job again."):
+            content = base64.urlsafe_b64decode(word.removeprefix(FUNCTIONS_FLAG))
+            folder, snapshots = json.loads(zlib.decompress(content))
+        for reference, values in snapshots.items():
+            sources = {
+                name: Source(os.path.abspath(file.removeprefix(folder + os.sep)), text)
+                for name, (file, text) in values["sources"].items()
+            }
+            _CAPTURED[reference] = Snapshot(**values | {"sources": sources, "pickled": b""})
+    return [word for word in arguments if word not in packed]
 
 
-def _take_snapshot(node: Mapping[str, Any], directory: Directory) -> Snapshot:
-    reference = node["function"]
-    if (text := str(node["snapshot"])).startswith(INLINE_PREFIX):
-        return Snapshot.decode(base64.b32decode(text.removeprefix(INLINE_PREFIX).replace("0", "=")))
-    if stored := _STORED_REFERENCE.fullmatch(reference):
-        return _read_snapshot(stored[1], directory)
+def _capture_once(reference: str) -> Snapshot:
     if reference not in _CAPTURED:
         _CAPTURED[reference] = capture_reference(reference)
     return _CAPTURED[reference]

@@ -9,7 +9,7 @@ import traceback
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import asdict, dataclass, field, fields, is_dataclass, replace
 from functools import partial
 from importlib import import_module, invalidate_caches
 from importlib.util import find_spec
@@ -20,6 +20,7 @@ from ....errors import UsageError
 from ...system.error_messages import end_sentence, format_one_line, translate_errors
 from ..fingerprints import compute_fingerprint
 from ..names import get_component_name
+from ..plugin_errors import is_plugin
 from ..suggestions import suggest_names
 from .description import VERSION_ATTRIBUTE, CodeDescription, describe_code
 from .ownership import find_import_root, is_own_namespace
@@ -38,6 +39,7 @@ class Snapshot:
         declared_version: The function's attribute `code_version`.
         parameters: The names of its parameters. `**` stands for any name.
         traits: The attributes of a plugin's method that reports read. It is None for a function.
+        settings: The settings that build an instance of one of our own classes, if it is one.
         entry: The `module:attribute` of a function from a file.
         python: The version of Python whose bytecode `pickled` holds.
     """
@@ -46,6 +48,7 @@ class Snapshot:
     declared_version: str | None
     parameters: list[str]
     traits: dict[str, Any] | None
+    settings: dict[str, Any] | None
     sources: dict[str, Source] = field(repr=False)
     entry: str = ""
     python: str = ""
@@ -156,13 +159,30 @@ def _build_snapshot(value: Any, description: CodeDescription, importer: SourceIm
     if isinstance(value, partial) and hasattr(value.func, VERSION_ATTRIBUTE) and version is None:
         declared = getattr(value.func, VERSION_ATTRIBUTE)
         version = describe_code([declared, value.args, value.keywords]).digest
+    settings = None
+    with suppress(TypeError):
+        settings = _convert_to_settings(value) if is_method else None
     return Snapshot(
+        settings=settings,
         parts=dict(description.parts),
         declared_version=None if version is None else str(version),
         parameters=parameters,
         traits=_read_traits(value) if is_method else None,
         sources=importer.sources,
     )
+
+
+def _convert_to_settings(value: Any) -> Any:
+    """Return the settings of our own components, or raise TypeError for any other object."""
+    if not is_dataclass(value) or is_plugin(value):
+        if isinstance(value, list | tuple):
+            return list(map(_convert_to_settings, value))
+        return json.loads(json.dumps(value))
+    return {"_target_": f"{type(value).__module__}.{type(value).__name__}"} | {
+        entry.name: _convert_to_settings(getattr(value, entry.name))
+        for entry in fields(value)
+        if entry.init and getattr(value, entry.name) is not entry.default
+    }
 
 
 def _read_traits(method: Any) -> dict[str, Any]:

@@ -1,0 +1,153 @@
+"""Run a user's function, or an instance of a user's class, as a method."""
+
+import io
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, ClassVar, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from ...core.components.user_code import UserFunction
+from ...core.components.user_code.functions import get_function_name
+from ...core.components.user_code.snapshot import is_method_object
+from ...errors import UsageError
+from ...inference.engine import ForwardCounter, ObjectRows, Request
+from ...inference.game import Game
+from ...inference.masking import WholeImageProgram
+from ...inference.players import upsample_heatmap
+from ...models import Model
+from .base import MethodCoroutine, use_for_all_objectives
+from .heatmap_alignment import average_areas
+from .heatmap_files import decode_heatmap_file
+from .heatmaps import HeatMap, HeatmapCoroutine
+from .user_calls import call_user_function
+
+
+@dataclass(frozen=True, kw_only=True)
+class FunctionMethod(UserFunction, HeatMap):
+    """Ranks the players by the heatmaps that `function(network, images, targets)` returns.
+
+    Each batch holds one image, so that neither random numbers nor a normalisation depend on other
+    images. The result is read like a stored heatmap that covers the model's input.
+    """
+
+    component_id: ClassVar[str] = "pipeline.methods.function.FunctionMethod"
+
+    seed: int = 0  # Together with the image's key, it seeds the global random generators.
+    fill: str | None = None  # The masking with which the function hides pixels, such as zero.
+
+    has_one_heatmap = False
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        """The code, its arguments and the seed."""
+        return super().identity | {"seed": self.seed}
+
+    @property
+    def other_maskings(self) -> tuple[str, ...]:
+        """The name of the declared masking."""
+        return (self.fill,) if self.fill else ()
+
+    def explain(self, game: Game) -> MethodCoroutine:
+        """Compute the heatmap, and derive one order that serves both objectives."""
+        assert game.view is not None and game.regions_HW is not None
+        seed = int(game.rng(self.seed).integers(2**32))
+        row = _FunctionRow(game.view.image_CHW, game.target, seed)
+        ((heat_hw, n_forwards),) = yield Request(_FunctionProgram(self), ObjectRows([row]))
+        if game.view.blank:  # An empty map of the synthetic image may have been divided by 0.
+            heat_hw = heat_hw.nan_to_num(0, 0, 0)
+        resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
+        heat_HW = resize(heat_hw, game.regions_HW.shape)
+        attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        return use_for_all_objectives(attribution, self.objectives)
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Compute the heatmap of an image without a key, whose pixels then give the seed."""
+        seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
+        row = _FunctionRow(image_CHW, target, seed)
+        ((heat_hw, _),) = yield Request(_FunctionProgram(self), ObjectRows([row]))
+        return upsample_heatmap(heat_hw, image_CHW.shape[1:])
+
+
+@dataclass(frozen=True, kw_only=True)
+class MethodObject(UserFunction):
+    """Stands for an instance of a plugin's class, and has all of that instance's attributes."""
+
+    component_id: ClassVar[str] = "pipeline.methods.function.MethodObject"
+
+    # The attributes that reports read, so that they need not load the instance.
+    traits: dict[str, Any] = field(default_factory=dict, hash=False)
+
+    def of_model(self, model: Model) -> Mapping[str, Any]:
+        """Add the instance's own entries to the fingerprint."""
+        with self.open() as method:
+            return method.of_model(model) if hasattr(method, "of_model") else {}
+
+    def __getattr__(self, name: str) -> Any:
+        if not name.startswith("_"):
+            if self.is_admitted:
+                with self.open() as method:
+                    return getattr(method, name)
+            if name in (traits := {"searches": False} | self.traits):
+                return traits[name]
+        raise AttributeError(name)
+
+
+def wrap_function(method: Any) -> Any:
+    """Turn a function into a method for this process. Any other value is returned unchanged."""
+    if not callable(method) or is_method_object(method):
+        return method
+    return FunctionMethod(function=method, name=get_function_name(method))
+
+
+class _FunctionRow(NamedTuple):
+    image_CHW: Tensor
+    target: int
+    seed: int
+
+
+@dataclass(frozen=True)
+class _FunctionProgram(WholeImageProgram):
+    """An engine program that answers each image with its heatmap and its forward passes."""
+
+    method: FunctionMethod
+    gradients = True
+
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> list[tuple[Tensor, int]]:
+        """Explain the images one by one."""
+        results = [
+            call_user_function(self.method, model, row.seed, partial(self._call, model, row))
+            for piece in pieces
+            for row in piece
+        ]
+        count_forwards(sum(n_forwards for _, n_forwards in results))
+        return results
+
+    def _call(self, model: Model, row: _FunctionRow, function: Any, network: nn.Module) -> Tensor:
+        images_1CHW = row.image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
+        result = function(network, images_1CHW, torch.tensor([row.target], device=model.device))
+        return _read_heatmap(self.method.name, result, len(row.image_CHW))
+
+
+def _read_heatmap(name: str, result: Any, n_channels: int) -> Tensor:
+    """Convert a function's result for one image to a map (h, w) on the host."""
+    if isinstance(result, list | tuple) and len(result) == 1:
+        (result,) = result
+    if isinstance(result, Tensor):
+        result = result.float().numpy(force=True)
+    if not isinstance(result, np.ndarray):
+        raise UsageError(
+            f"The function {name} returned {type(result).__name__}. Return only the heatmaps, as "
+            "a tensor or an array (B, H, W) or (B, C, H, W)."
+        )
+    np.save(buffer := io.BytesIO(), result)
+    try:
+        return decode_heatmap_file(f"The result of {name}", buffer.getvalue(), n_channels).heat_HW
+    except ValueError as error:
+        raise UsageError(str(error).replace("Save ", "Return ")) from None

@@ -1,0 +1,78 @@
+"""Find the user's functions and plugins in settings, and determine the version of each."""
+
+import ast
+import os
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ..building import PROJECT_PACKAGES, import_component_class
+from ..fingerprints import get_component_id
+from .description import VERSION_ATTRIBUTE, describe_code
+from .function_code import format_without_documentation
+from .functions import get_snapshot, is_function_settings, is_stored_reference
+
+
+class CodeVersion(NamedTuple):
+    """The version of a function or a plugin's class.
+
+    Attributes:
+        version: The declared version, or else the hash of the code.
+        parts: Those of its `CodeDescription`.
+        files: The syntax of each file that the workers import themselves. It is None for a
+            function, whose version is in the fingerprint and whose workers get a snapshot.
+    """
+
+    version: str
+    parts: Mapping[str, str]
+    files: Mapping[str, str] | None = None
+
+    def list_edited_files(self) -> list[str]:
+        """List the files whose code has changed since this process described it."""
+        return [file for file, text in (self.files or {}).items() if _read_syntax(file) != text]
+
+
+_PLUGIN_VERSIONS: WeakKeyDictionary[type, CodeVersion] = WeakKeyDictionary()
+"""Each class is described once, before it has run and filled any cache."""
+
+
+def find_code_versions(tree: Any, plugins: Sequence[str], key: str = "") -> dict[str, CodeVersion]:
+    """Return the version of each function and plugin in nested settings, by a lasting name."""
+    if is_function_settings(tree):
+        version = tree["code_version"] or tree["snapshot"]
+        return {name_function(tree): CodeVersion(version, get_snapshot(tree).parts)}
+    versions = {}
+    if isinstance(tree, Mapping | list):
+        for name, value in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
+            if name == "_target_" and value.partition(".")[0] not in PROJECT_PACKAGES:
+                cls = import_component_class(tree, key, plugins)
+                if cls not in _PLUGIN_VERSIONS:
+                    _PLUGIN_VERSIONS[cls] = _describe_plugin(cls)
+                versions[get_component_id(cls)] = _PLUGIN_VERSIONS[cls]
+            versions |= find_code_versions(value, plugins, f"{key}.{name}".lstrip("."))
+    return versions
+
+
+def name_function(node: Mapping[str, Any]) -> str:
+    """Return the name under which the versions of a function succeed each other."""
+    location = node["function"].rpartition(":")[0]
+    if is_stored_reference(node["function"]):
+        return node["name"]
+    return f"{node['name']} ({os.path.relpath(location)})"
+
+
+def _describe_plugin(cls: type) -> CodeVersion:
+    if (declared := getattr(cls, VERSION_ATTRIBUTE, None)) is not None:
+        return CodeVersion(str(declared), {}, {})
+    description = describe_code(cls, packages=[cls.__module__.partition(".")[0]])
+    files = filter(None, (getattr(module, "__file__", None) for module in description.modules))
+    syntax = {file: _read_syntax(file) for file in files}
+    return CodeVersion(description.digest, description.parts, syntax)
+
+
+def _read_syntax(file: str) -> str:
+    with suppress(OSError, SyntaxError, ValueError):
+        return format_without_documentation(ast.parse(Path(file).read_bytes()))
+    return ""

@@ -1,0 +1,162 @@
+"""Record which version of the user's code has made which rows, and shelve those of other versions.
+
+    <out>/code/versions-<kind>.json            the record
+    <out>/code/rows/<shelf>/<kind>/*.parquet   the rows of one fingerprint and an earlier version
+
+The results thus never hold two versions, and an edit that is undone finds its rows again. Only the
+holder of the directory's lock may change anything. Every step can be repeated after a crash.
+"""
+
+import hashlib
+import json
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..compat.old_rows import METADATA_KEY
+from ..components import compute_fingerprint
+from ..components.user_code.functions import CODE_FOLDER
+from ..system.retry import call_with_retries
+from . import parts
+from .directory import RunDir
+from .replacement import recover_rewrite, replace_parts
+
+
+@dataclass(frozen=True, kw_only=True)
+class RowVersion:
+    """The user's code behind the rows of one fingerprint.
+
+    Attributes:
+        lineage: The fingerprint without the versions, which all versions of these rows share.
+        order_code: The version of each function or class on which the orders depend, by its name.
+        metric_code: The same for the code that only scores the orders.
+    """
+
+    fingerprint: str
+    lineage: str
+    order_code: dict[str, str]
+    metric_code: dict[str, str]
+
+    @property
+    def code(self) -> dict[str, str]:
+        """The versions of all functions and classes."""
+        return self.order_code | self.metric_code
+
+    @property
+    def shelf(self) -> str:
+        """The name of the folder that holds the rows while another version is current."""
+        return compute_fingerprint([self.fingerprint, sorted(self.code.values())])
+
+
+class VersionRecord:
+    """The content of the record, which `save` writes.
+
+    Attributes:
+        current: The version of the stored rows, by their fingerprint.
+        previous: The latest shelved version that has a successful row, by its lineage.
+        parts: The `parts` of the description of each version of a function or class.
+    """
+
+    def __init__(self, run: RunDir):
+        self._run = RunDir(run.out, run.kind)
+        self._file_name = f"{CODE_FOLDER}/versions-{run.kind.folder}.json"
+        stored = run.read_optional_json(self._file_name, dict)
+        self.current, self.previous = (
+            {key: RowVersion(**version) for key, version in stored.get(name, {}).items()}
+            for name in ("current", "previous")
+        )
+        self.parts: dict[str, Mapping[str, str]] = stored.get("parts", {})
+
+    def save(self) -> None:
+        """Write the record."""
+        record = {"current": self.current, "previous": self.previous, "parts": self.parts}
+        content = json.dumps(record, default=asdict, indent=1).encode()
+        call_with_retries(lambda: self._run.write(self._run.path(self._file_name), content))
+
+    def open_shelf(self, version: RowVersion) -> RunDir:
+        """Open the shelved rows of a version, of which there may be none."""
+        return RunDir(self._run.location(CODE_FOLDER, "rows", version.shelf), self._run.kind)
+
+    def shelve(self, version: RowVersion) -> None:
+        """Move all rows of a version out of the results."""
+        shelf = self.open_shelf(version)
+        for rows in self._take_rows(version.fingerprint):
+            _write_part(shelf, rows)
+        if shelf.list_parts() and len(shelf.read(["status"], status="ok")):
+            self.previous[version.lineage] = version
+        self.current.pop(version.fingerprint, None)
+        self.save()
+
+    def restore(self, version: RowVersion) -> None:
+        """Move the shelved rows of a version back. It must already be saved as current."""
+        shelf = self.open_shelf(version)
+        for path in map(shelf.get_part_path, shelf.list_parts()):
+            _write_part(self._run, shelf.read_part(path))
+            shelf.remove(path)
+
+    def lend_orders(self, version: RowVersion) -> None:
+        """Copy shelved rows to the results, so that an edited metric can score their orders.
+
+        The name of the shelf is their fingerprint until `withdraw_orders` removes them.
+        """
+        shelf = self.open_shelf(version)
+        for path in map(shelf.get_part_path, shelf.list_parts()):
+            rows, metadata = shelf.read_part(path), shelf.read_part_metadata(path)
+            column = rows.column_names.index("fingerprint")
+            rows = rows.set_column(column, "fingerprint", pa.repeat(version.shelf, len(rows)))
+            fingerprints = dict.fromkeys(metadata["fingerprints"], version.shelf)
+            _write_part(self._run, _select_methods(rows, metadata, fingerprints))
+
+    def withdraw_orders(self, version: RowVersion) -> None:
+        """Remove the copies of `lend_orders`."""
+        for _ in self._take_rows(version.shelf):
+            pass
+
+    def _take_rows(self, fingerprint: str) -> Iterator[pa.Table]:
+        """Yield a fingerprint's rows of each part, and then rewrite that part without them."""
+        run = self._run
+        recover_rewrite(run)
+        names = run.list_parts()
+        all_metadata = run.map_part_paths(run.read_part_metadata, names)
+        for name, metadata in zip(names, all_metadata, strict=True):
+            listed = metadata.get("fingerprints", {})
+            own = {method: value for method, value in listed.items() if value == fingerprint}
+            if not own:
+                continue
+            rows = run.read_part(run.get_part_path(name))
+            if len(taken := _select_methods(rows, metadata, own)):
+                yield taken
+            others = {method: value for method, value in listed.items() if method not in own}
+            rest = rows.filter(pc.field("fingerprint") != fingerprint)
+            replace_parts(run, [name], _describe_rows(rest, metadata, others) if rest else None)
+
+
+def _select_methods(
+    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
+) -> pa.Table:
+    selected = rows.filter(pc.field("fingerprint").isin(list(fingerprints.values())))
+    return _describe_rows(selected, metadata, fingerprints)
+
+
+def _describe_rows(
+    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
+) -> pa.Table:
+    """Give rows a provenance that names only some of the methods."""
+    updated = {**metadata, "fingerprints": fingerprints}
+    if "wanted" in metadata:
+        updated["wanted"] = [row for row in metadata["wanted"] if row[0] in fingerprints]
+    if methods := metadata.get("config", {}).get("methods"):
+        kept = {name: node for name, node in methods.items() if name in fingerprints}
+        updated["config"] = metadata["config"] | {"methods": kept}
+    encoded = {METADATA_KEY: parts.encode_metadata(updated)}
+    return rows.replace_schema_metadata((rows.schema.metadata or {}) | encoded)
+
+
+def _write_part(run: RunDir, rows: pa.Table) -> None:
+    """Write a part under the hash of its content, so that a repetition adds no rows."""
+    content = parts.serialize_table(rows)
+    name = f"{parts.get_part_prefix(rows)}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
+    call_with_retries(lambda: run.write(run.get_part_path(name), content))

@@ -1,0 +1,94 @@
+"""Compare each edited method with its previous version, image by image."""
+
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...analysis.statistics.intervals import estimate_mean
+from ...attribution.metrics.direction import get_direction_sign
+from ...core.storage import RunDir
+from ...core.storage.versions import VersionRecord
+from ...core.system.counts import format_count
+from .comparison_groups import ScoredRows
+from .curve_sums import DEFAULT_MEASURE
+
+HEADING = "Difference from the previous version"
+_ROW_COLUMNS = ["shard", "key", "objective"]
+
+
+def compare_with_previous_versions(
+    scored_rows: ScoredRows, confidence: float
+) -> list[dict[str, Any]]:
+    """Return the rows of edits.parquet: one for each edited method, metric and objective.
+
+    Only images on which both versions have succeeded with the same inputs are paired.
+    """
+    stored_rows = scored_rows.stored_rows
+    record = VersionRecord(stored_rows.run)
+    results = []
+    for index, key in enumerate(scored_rows.keys):
+        fingerprint, objective = key["fingerprint"], key["objective"]
+        version = record.current.get(fingerprint)
+        previous = version and record.previous.get(version.lineage)
+        if not version or not previous or previous.metric_code != version.metric_code:
+            continue
+        if not (shelf := record.open_shelf(previous)).list_parts():
+            continue
+        pairs = _read_values(stored_rows.run, fingerprint, "new").join(
+            _read_values(shelf, previous.fingerprint, "old"),
+            [*_ROW_COLUMNS, "content"],
+            join_type="inner",
+        )
+        in_group_N = scored_rows.group_N == index
+        group = stored_rows.rows.filter(pa.array(in_group_N))
+        columns = {name: group[name].cast(pa.string()) for name in _ROW_COLUMNS}
+        clusters = pa.table(columns | {"cluster": scored_rows.cluster_N[in_group_N]})
+        pairs = pairs.join(clusters, _ROW_COLUMNS, join_type="inner").sort_by("cluster")
+        if not len(pairs):
+            continue
+        new_n, old_n, cluster_n = (np.asarray(pairs[name]) for name in ("new", "old", "cluster"))
+        estimate = estimate_mean(new_n - old_n, cluster_n, confidence=confidence)
+        low, high = estimate.compute_interval(confidence)
+        measure = scored_rows.measures[index]
+        sign = get_direction_sign(measure, objective, scored_rows.directions.get(fingerprint))
+        outcome = "no clear difference" if (new_n != old_n).any() else "the same"
+        if low > 0 or high < 0:
+            outcome = "better" if sign * estimate.mean > 0 else "worse"
+        results.append(
+            {"title": scored_rows.names[fingerprint].title}
+            | {name: key[name] for name in ("method", "fingerprint", "objective")}
+            | {"measure": measure, "n": len(pairs), "previous": float(old_n.mean())}
+            | {"difference": estimate.mean, "low": low, "high": high, "outcome": outcome}
+        )
+    return results
+
+
+def describe_edits(edits: list[dict[str, Any]]) -> list[str]:
+    """Return a line for each difference. A value that both objectives share appears once."""
+    objectives_by_text: dict[tuple[str, str, str], list[str]] = {}
+    for edit in edits:
+        interval = f" [{edit['low']:+.3f}, {edit['high']:+.3f}]" if np.isfinite(edit["low"]) else ""
+        images = format_count(edit["n"], "images")
+        text = f"{edit['difference']:+.3f}{interval} on {images}: {edit['outcome']}"
+        measure = "AUC" if edit["measure"] == DEFAULT_MEASURE else edit["measure"]
+        objectives_by_text.setdefault((edit["title"], measure, text), []).append(edit["objective"])
+    return [
+        f"{title}, {f'{objectives[0]} ' if len(objectives) == 1 else ''}{measure}: {text}"
+        for (title, measure, text), objectives in objectives_by_text.items()
+    ]
+
+
+def format_edits(edits: list[dict[str, Any]]) -> str:
+    """Format the differences as a paragraph for the terminal, which is empty without an edit."""
+    return "\n  ".join([HEADING, *describe_edits(edits)]) if edits else ""
+
+
+def _read_values(run: RunDir, fingerprint: str, name: str) -> pa.Table:
+    """Read the finite values of a fingerprint's rows into the column `name`."""
+    columns = [*_ROW_COLUMNS, "content", "value", DEFAULT_MEASURE]
+    rows = run.read(columns, fingerprint=fingerprint, status="ok")
+    values = pc.coalesce(rows["value"], rows[DEFAULT_MEASURE])
+    rows = rows.select([*_ROW_COLUMNS, "content"]).append_column(name, values)
+    return rows.filter(pc.is_finite(values))
