@@ -16,6 +16,7 @@ from ...data import build_dataset
 from ...errors import RunError
 from ...studies.base import registry
 from .driver_model import DriverModel
+from .edits import EditTracker
 from .errors import translate_write_errors
 from .fingerprint_cache import (
     CachedFingerprints,
@@ -218,6 +219,7 @@ class RunSession(ExitStack):
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
+        edits = EditTracker(run.directory, settings, _log)
         work = registry.build_work(self.study, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
@@ -231,7 +233,9 @@ class RunSession(ExitStack):
             self.lock_run_directory(part.select_settings(run.settings))
         self._locked.announce_dataset(run.settings, work.data, is_helper=not self.record_scope)
         run, work = self._settle_ranking(run, work)
+        edits.prepare(run.settings, work)
         outcome = self._complete_work(run, work, selections)
+        edits.finish(is_complete=outcome.error is None)
         if outcome.failure is None:
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome

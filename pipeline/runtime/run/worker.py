@@ -17,7 +17,8 @@ from typing import Any
 import ray
 
 from ...core.components.options import read_options
-from ...core.storage import RunDir, Writer
+from ...core.components.user_code.functions import admit_stored_functions
+from ...core.storage import RunDir, Storage, Writer
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
 from .gpu_usage import BusyMeter
@@ -110,6 +111,7 @@ class Worker:
         on_cpu = self.model.device.type == "cpu"
         node_share, node_cores = _measure_node_share("CPU" if on_cpu else "GPU")
         gpu_share = min(1, ray.get_runtime_context().get_assigned_resources().get("GPU", 1))
+        admit_stored_functions(settings, Storage(options.out))
         work = registry.build_work(study, settings, model=self.model)
         self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
         if self.model.fast_copy is not None:
