@@ -6,7 +6,7 @@ bootstrap over images, or over clusters of images.
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -47,6 +47,7 @@ from .curve_sums import (
 from .edits import compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
+from .metric_grid import MetricGrid, build_metric_grids, collect_metric_names, name_scored_players
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import (
@@ -106,6 +107,7 @@ class CurvesAggregate:
         directions: The metric's declaration `more_is_better` for each fingerprint.
         paper_tables: The tables that the setting `table` describes.
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
+        metric_grids: The methods by metrics, for each model and dataset.
         verdicts: The best method of each set of comparable methods.
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
@@ -126,6 +128,7 @@ class CurvesAggregate:
     paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
     comparisons: Comparisons
+    metric_grids: list[MetricGrid]
     verdicts: list[BestMethod]
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
@@ -173,11 +176,14 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, objective_by_group, options)
     summarizer = GroupSummarizer(stored_rows, keys, group_N, unit_N, sums, options)
     published_entries = collect_published_entries(provenance)
+    metadata = run.index_provenance()
     groups: dict[tuple[str, str], GroupSummary] = {}
     for index, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
         published = build_published_columns(published_entries.get(fingerprint, {}), objective)
         group = summarizer.summarize_group(index, names[fingerprint], published)
+        own_metadata = metadata.get(fingerprint, {})
+        group.summary["scored_over"] = name_scored_players(group.summary, own_metadata)
         groups[fingerprint, objective] = group
     for fingerprint in names:
         summaries = [group.summary for (other, _), group in groups.items() if other == fingerprint]
@@ -210,6 +216,14 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     interactions = summarize_interactions(scored_rows, options)
     pairs = summarize_pairs(scored_rows, options.confidence)
     cells = collect_cells(scored_rows, options.cells)
+    pools = {pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools}
+    metric_grids = build_metric_grids(
+        scored_rows,
+        [group.summary for group in groups.values()],
+        [group.summary for pool in pools.values() for group in pool],
+        comparisons,
+    )
+    styles = MethodStyles.load(run, methods, options.display_names)
     return CurvesAggregate(
         groups=list(groups.values()),
         names=names,
@@ -217,7 +231,8 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         stored_rows=stored_rows,
         edits=compare_with_previous_versions(scored_rows, options.confidence),
         paper_tables=build_paper_tables(groups, provenance),
-        pools={pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools},
+        pools=pools,
+        metric_grids=metric_grids,
         comparisons=comparisons,
         verdicts=find_best_methods(comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
@@ -227,7 +242,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         cells=cells,
         cell_rankings=rank_in_cells(cells, options.confidence),
         model_comparisons=compare_models(cells, interactions, pairs.row_shares, options.confidence),
-        styles=MethodStyles.load(run, methods, options.display_names),
+        styles=replace(styles, metric_names=collect_metric_names(metric_grids)),
         confidence=options.confidence,
     )
 
