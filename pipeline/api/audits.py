@@ -24,8 +24,7 @@ from ..errors import RunError, UsageError
 from ..runtime.verification import read_last_accepted_settings
 from ..studies.base import AggregationOptions, summarize_run
 from .borrowing import use_pytorch_defaults
-from .command_inputs import get_inputs_directory, list_paths, prepare_command
-from .commands import run_command
+from .command_inputs import build_command, get_inputs_directory, list_paths
 from .dataset_objects import store_training_set
 from .transforms import Transform
 
@@ -69,7 +68,7 @@ def audit(
             Or a PyTorch or Hugging Face data set whose items are pairs of an image and a label, or
             dictionaries with `image` and `label`, or a loader of such items. A label may be a
             vector of zeros and ones. Further values are searched for failure groups. Float tensors
-            count as finished inputs of the model.
+            count as finished inputs of the model, unless they still need `transform`.
         out: The run directory. It must be local if a module or a data set object is passed.
         train: The training images, as one path or as an object like `dataset`. They are searched
             for copies of the audited images and for their subjects. Random augmentation can hide
@@ -96,10 +95,9 @@ def audit(
         >>> result = audit(network, "photos/", out="runs/photos", transform=transform)
         >>> print(result.accuracy, [group.description for group in result.failure_groups])
     """
-    arguments = prepare_command(model, dataset, out, transform, class_names, settings)
-    if train is not None:
-        arguments.append(f"train={_prepare_training_set(train, Storage(os.fspath(out)))}")
-    run_command("audit", arguments, verbose=verbose, accepted_statuses=set(EXIT_STATUSES.values()))
+    command = build_command(model, dataset, out, transform, class_names, settings)
+    further = [] if train is None else [f"train={_prepare_training_set(train, command.directory)}"]
+    command.run("audit", further, verbose=verbose, accepted_statuses=set(EXIT_STATUSES.values()))
     return load_audit_result(os.fspath(out))
 
 

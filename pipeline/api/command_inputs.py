@@ -1,132 +1,124 @@
-"""Turn a caller's model and data set into the arguments of a command.
+"""Turn a caller's model and data set into a command.
 
 A module and a data set object are written to files in the run directory, which the workers read.
+A reference from the caller's own objects goes with them, and proves that nothing was lost.
 """
 
 import json
-import math
 import os
-from collections.abc import Sequence
-from contextlib import suppress
+import shutil
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import torch
 from torch import nn
 
 from ..core.storage import Storage
+from ..core.system.reference_location import REFERENCE_VARIABLE
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
-from ..models import Model, OutputKind
-from ..models.layers import get_module_dtype, make_example_image
-from ..models.loading import hash_weights, unwrap_module
-from ..models.outputs import expand_binary_logit
-from ..models.own_network import DEFAULT_PREPROCESSING
-from ..models.pickled_network import copy_module, save_module
-from ..models.preprocessing import build_resize_config
+from ..models import ImagePreprocessor
+from ..models.layers import make_example_image
+from ..models.loading import unwrap_module
 from ..models.saved_program import PROGRAM_PLUGIN
-from ..models.timm import create_network, read_preprocessing
+from ..runtime.run.errors import translate_write_errors
+from ..studies.base.work.reference import Reference
 from .borrowing import use_pytorch_defaults
-from .commands import as_list, check_settings, format_list, read_setting
-from .data_configs import DataConfig, infer_data_config
+from .commands import as_list, check_settings, format_list, read_setting, run_command
+from .dataset_folders import settle_dataset
+from .dataset_items import find_attribute
 from .dataset_objects import StoredDataset, store_dataset
 from .dataset_paths import prepare_paths
-from .modules import adapt_module, find_default_transform, get_module_class_names
+from .module_files import SAVED_MODULE_ARGUMENT, find_release, save_for_workers, try_out_module
+from .modules import adapt_module
+from .preprocessing_settings import Preprocessing, choose_preprocessing, read_overrides
+from .references import Example, compute_reference, pair_own_inputs, transform_first_samples
+from .transformed_inputs import check_files_of_images, warn_of_assumed_colours
 from .transforms import Transform
 
 INPUTS_DIRECTORY = "inputs"
-N_COMPARED_OUTPUTS = 8
-SAVED_MODULE_ARGUMENT = f"plugins=[{PROGRAM_PLUGIN}]"
-ANNOTATION_SETTINGS = ("dataset.boxes", "findings.masks.folder", "findings.masks.member")
+NETWORK_SETTINGS = ("model.weights", "model.kwargs")
+"""With these settings, the caller asks for another network than the module that was passed."""
 
 
-def prepare_command(
+@dataclass(frozen=True)
+class PreparedCommand:
+    """The arguments that stand for a call's objects, and the reference for the command's check."""
+
+    arguments: list[str]
+    directory: Storage
+    dataset: StoredDataset
+    transform: Transform | None
+    reference: Reference | None
+
+    def run(
+        self,
+        job: str,
+        further_arguments: Sequence[str],
+        *,
+        verbose: bool,
+        accepted_statuses: Collection[int] = (0,),
+    ) -> None:
+        """Run a job, and keep the reference in the run directory meanwhile."""
+        arguments = [*self.arguments, *further_arguments]
+        if self.dataset.is_transformed and (config := self.dataset.data_config):
+            settings = [
+                text for text in [*arguments, *self.dataset.applied_settings] if "=" in text
+            ]
+            check_files_of_images(settings, self.transform, config)
+            if self.dataset.guesses_normalisation:
+                warn_of_assumed_colours(job, settings, config)
+        start = partial(
+            run_command, job, arguments, verbose=verbose, accepted_statuses=accepted_statuses
+        )
+        if self.reference is None:
+            start()
+            return
+        names = (INPUTS_DIRECTORY, f"reference-{uuid4().hex}.pt")
+        with translate_write_errors(self.directory.out):
+            self.directory.write(self.directory.path(*names), self.reference.serialise())
+        try:
+            start(variables={REFERENCE_VARIABLE: self.directory.location(*names)})
+        finally:
+            self.directory.remove(self.directory.path(*names))
+
+
+@use_pytorch_defaults()
+def build_command(
     model: Any,
     dataset: Any,
     out: str | os.PathLike[str],
     transform: Transform | None,
     class_names: Sequence[str] | str | None,
     settings: Sequence[str],
-) -> list[str]:
-    """Write the files that stand for Python objects, and return all arguments of the command."""
+) -> PreparedCommand:
+    """Write the files that stand for Python objects, and compute the caller's reference."""
     check_settings(settings)
-    run = Storage(os.fspath(out))
-    stored = _prepare_dataset(dataset, model, run, transform, settings)
-    settings = [setting for setting in settings if setting not in stored.applied_settings]
-    arguments = _prepare_arguments(model, stored, run, class_names, settings)
-    if SAVED_MODULE_ARGUMENT in arguments and (plugins := read_setting(settings, "plugins")):
-        settings.append(format_list("plugins", [*as_list(plugins), PROGRAM_PLUGIN]))
-    return [*arguments, f"out={os.fspath(out)}", *settings]
-
-
-@use_pytorch_defaults()
-def _prepare_dataset(
-    dataset: Any, model: Any, run: Storage, transform: Transform | None, settings: Sequence[str]
-) -> StoredDataset:
-    """Make the caller's inputs available to the workers."""
-    get_directory = partial(get_inputs_directory, run, "images")
-    with seed_host_generator(0):  # A loader would advance the caller's random numbers.
-        if not (paths := list_paths(dataset)):
-            stored = store_dataset(dataset, transform, get_directory(), _count_channels(model))
-        elif transform is not None:
-            stored = prepare_paths(paths, transform, settings, get_directory)
-        else:
-            return StoredDataset(paths)
-    for name in ANNOTATION_SETTINGS if stored.is_transformed else ():
-        if read_setting(settings, name) not in (None, "none"):
-            raise UsageError(
-                f"{name}: The run reads the results of your own transform, in which the objects "
-                "may have moved. Remove this setting, or pass the images' folder with a transform "
-                "that only resizes, crops and normalises."
-            )
-    return stored
-
-
-def _count_channels(model: Any) -> int:
-    """Return the number of channels that a module's first convolution reads, or else 3."""
-    layers = model.modules() if isinstance(model, nn.Module) else ()
-    return next((layer.in_channels for layer in layers if isinstance(layer, nn.Conv2d)), 3)
-
-
-@use_pytorch_defaults()
-def _prepare_arguments(
-    model: Any,
-    stored: StoredDataset,
-    run: Storage,
-    class_names: Sequence[str] | str | None,
-    settings: Sequence[str],
-) -> list[str]:
-    """Save an in-memory model, and return the command-line arguments for it and the dataset."""
-    arguments, config = list(stored.arguments), stored.data_config
-
-    if isinstance(model, nn.Module):
-        module = copy_module(unwrap_module(model))
-        model = _find_release(module)
-        is_set = any(setting.lstrip("+").startswith("model.preprocessing") for setting in settings)
-        config = config or (None if is_set else _read_own_config(module))
-        if model is None:
-            output = read_setting(settings, "model.output")
-            size = _read_input_size(settings, config)
-            arguments += _save_for_workers(module, size, output, get_inputs_directory(run))
-    elif not isinstance(model, str | os.PathLike):
+    if not isinstance(model, nn.Module | str | os.PathLike):
         raise UsageError(
             f"model: An object of type {type(model).__name__} cannot be used. Pass a "
             "torch.nn.Module, or what the command takes as model=, such as 'resnet50'."
         )
-    if model is not None:
-        arguments.append(f"model={os.fspath(model)}")
-    for name, value in (config or {}).items():
-        text = list(value) if isinstance(value, tuple | list) else value
-        arguments.append(f"model.preprocessing.{name}={text}")
+    run = Storage(os.fspath(out))
+    with seed_host_generator(0):  # A loader would advance the caller's random numbers.
+        stored = _prepare_dataset(dataset, model, run, transform, settings)
+        settings = [setting for setting in settings if setting not in stored.applied_settings]
+        arguments, reference = _prepare_model(model, stored, run, transform, settings)
+    arguments += _prepare_class_names(class_names or stored.class_names, run)
+    if SAVED_MODULE_ARGUMENT in arguments and (plugins := read_setting(settings, "plugins")):
+        settings.append(format_list("plugins", [*as_list(plugins), PROGRAM_PLUGIN]))
+    arguments = [*stored.arguments, *arguments, f"out={os.fspath(out)}", *settings]
+    transform = transform or find_attribute(dataset, "transform")
+    return PreparedCommand(arguments, run, stored, transform, reference)
 
-    names = class_names or stored.class_names
-    if isinstance(names, str):
-        arguments.append(f"dataset.class_names={names}")
-    elif names:
-        run.write(run.path(INPUTS_DIRECTORY, "classes.txt"), json.dumps(list(names)).encode())
-        arguments.append(f"dataset.class_names={run.location(INPUTS_DIRECTORY, 'classes.txt')}")
-    return arguments
+
+def prepare_command(*arguments: Any) -> list[str]:
+    """Return only the arguments of `build_command`."""
+    return build_command(*arguments).arguments
 
 
 def list_paths(dataset: Any) -> list[str]:
@@ -146,67 +138,94 @@ def get_inputs_directory(run: Storage, *names: str) -> Path:
     return Path(run.location(INPUTS_DIRECTORY, *names))
 
 
-def _read_input_size(settings: Sequence[str], config: DataConfig | None) -> Sequence[int]:
-    """Return the size (C, H, W) of the inputs that the workers will give to a module."""
-    from ..runtime.config.override_values import parse_with_hydra
+def _prepare_dataset(
+    dataset: Any, model: Any, run: Storage, transform: Transform | None, settings: Sequence[str]
+) -> StoredDataset:
+    """Make the caller's inputs available to the workers."""
+    if (paths := list_paths(dataset)) and transform is None:
+        return StoredDataset(paths)
+    get_directory = partial(get_inputs_directory, run, f".new-{uuid4().hex}")
+    try:
+        if paths and transform is not None:
+            stored = prepare_paths(paths, transform, settings, get_directory)
+        else:
+            overrides = read_overrides(settings)
+            stated = {key: overrides[key] for key in ("mean", "std") if key in overrides}
+            n_channels = _count_channels(model)
+            stored = store_dataset(
+                dataset, transform, get_directory(), n_channels, stated_normalisation=stated
+            )
+        if stored.arguments == paths:
+            return stored
+        return stored.relocate(settle_dataset(get_directory(), stored.image_root))
+    finally:
+        if run.is_local:
+            shutil.rmtree(get_directory(), ignore_errors=True)
 
-    size = (config or DEFAULT_PREPROCESSING)["input_size"]
-    for name, text in (setting.lstrip("+").split("=", 1) for setting in settings):
-        value: Any = override.value() if (override := parse_with_hydra(text)) else None
-        if name == "model.preprocessing.input_size" and isinstance(value, list):
-            size = value
-        elif name == "model.preprocessing" and isinstance(value, dict):
-            size = value.get("input_size", size)
-    return size
+
+def _count_channels(model: Any) -> int:
+    """Return the number of channels that a module's first convolution reads, or else 3."""
+    layers = model.modules() if isinstance(model, nn.Module) else ()
+    return next((layer.in_channels for layer in layers if isinstance(layer, nn.Conv2d)), 3)
 
 
-def _read_own_config(module: nn.Module) -> DataConfig:
-    """Return the preprocessing that a module of timm or transformers states, or raise."""
-    if hasattr(module, "pretrained_cfg"):
-        return read_preprocessing(module)
-    transform = find_default_transform(module, has_pil_images=True)
-    if config := transform and infer_data_config(transform):
-        return config
-    raise UsageError(
-        "model: This module does not specify how its images are preprocessed. Pass "
-        "transform=<the function from a PIL image to a tensor that you use for evaluation>."
+def _prepare_model(
+    model: Any,
+    stored: StoredDataset,
+    run: Storage,
+    transform: Transform | None,
+    settings: Sequence[str],
+) -> tuple[list[str], Reference | None]:
+    """Return the arguments for the model and its preprocessing, and what the command must match."""
+    module = unwrap_module(model) if isinstance(model, nn.Module) else None
+    release = None if module is None else find_release(module)
+    equal_release = release if release and release.is_equal else None
+    preprocessing = choose_preprocessing(
+        module, equal_release, stored.data_config, transform, settings
+    )
+    if preprocessing is None:
+        return [f"model={os.fspath(model)}"], None
+
+    is_replaced = any(setting.lstrip("+").startswith(NETWORK_SETTINGS) for setting in settings)
+    # Another checkpoint may record a preprocessing of its own.
+    is_open = is_replaced and stored.data_config is None
+    examples = [] if is_open else _list_examples(stored, preprocessing, settings)
+    size = preprocessing.config["input_size"]
+    samples = [sample for sample, _ in examples]
+    inputs_BCHW = torch.stack([x for _, x in examples]) if examples else make_example_image(size)
+    reference = Reference(samples=samples, inputs_BCHW=inputs_BCHW)
+    if module is None or (equal_release and is_replaced):
+        name = equal_release.name if equal_release else os.fspath(model)
+        return [f"model={name}", *preprocessing.arguments], reference
+
+    with try_out_module(module):
+        adapted, output = adapt_module(module, size, read_setting(settings, "model.output"))
+    if equal_release:
+        arguments = [f"model={equal_release.name}"]
+    else:
+        directory = get_inputs_directory(run)
+        arguments = save_for_workers(module, adapted, output, size, release, directory)
+    if not is_replaced:
+        reference = compute_reference(model, adapted, samples, inputs_BCHW)
+    return [*arguments, *preprocessing.arguments], reference
+
+
+def _list_examples(
+    stored: StoredDataset, preprocessing: Preprocessing, settings: Sequence[str]
+) -> list[Example]:
+    """Return a few samples with the inputs that the caller expects for them."""
+    if stored.own_inputs and not preprocessing.is_overridden:
+        return pair_own_inputs(stored)
+    transform = None if preprocessing.is_overridden else preprocessing.transform
+    return transform_first_samples(
+        stored, settings, transform or ImagePreprocessor(preprocessing.config)
     )
 
 
-def _find_release(module: nn.Module) -> str | None:
-    """Return the name of the timm release that a module equals, because it knows its classes."""
-    config = getattr(module, "pretrained_cfg", None) or {}
-    if not config.get("tag") or getattr(module, "num_classes", None) != config.get("num_classes"):
-        return None
-    name = f"{config['architecture']}.{config['tag']}"
-    with suppress(UsageError):  # Without the release, the module is saved like any other.
-        release = create_network(name, "hub", match="name", kwargs={})
-        if repr(release) == repr(module) and hash_weights(release) == hash_weights(module):
-            return name
-    return None
-
-
-def _save_for_workers(
-    module: nn.Module, size: Sequence[int], output: OutputKind | None, directory: Path
-) -> list[str]:
-    """Write a copy of the caller's module, and return the arguments that load it."""
-    adapted, output = adapt_module(module, size, output)
-    model = Model(module=adapted, preprocessing=build_resize_config(size), output=output)
-    with torch.inference_mode():
-        logits = model.logits(make_example_image(size).to(get_module_dtype(module)))[0].tolist()
-    if others := logits[N_COMPARED_OUTPUTS:]:  # One sum suffers less from rounding than a list.
-        logits[N_COMPARED_OUTPUTS:] = [
-            sum(math.sin(n) * logit for n, logit in enumerate(others, 1))
-        ]
-    outputs = " ".join(f"{logit:.2f}" for logit in logits)
-    has_one_logit = expand_binary_logit in getattr(adapted, "steps", ())
-    arguments = ["model.output=sigmoid"] if output == "sigmoid" or has_one_logit else []
-    file = save_module(module, directory, list(get_module_class_names(module)), outputs)
-    return [
-        "model=module",
-        "model._target_=pipeline.models.pickled_network.PickledNetwork",
-        f"model.name={file}",
-        f"model.label={type(module).__name__}@{hash_weights(module)[:8]}",
-        SAVED_MODULE_ARGUMENT,
-        *arguments,
-    ]
+def _prepare_class_names(names: Sequence[str] | str, run: Storage) -> list[str]:
+    if not names:
+        return []
+    if isinstance(names, str):
+        return [f"dataset.class_names={names}"]
+    run.write(run.path(INPUTS_DIRECTORY, "classes.txt"), json.dumps(list(names)).encode())
+    return [f"dataset.class_names={run.location(INPUTS_DIRECTORY, 'classes.txt')}"]

@@ -10,11 +10,11 @@ import torch
 from PIL import Image, ImageOps
 from torch import Tensor
 
-from ..errors import UsageError
 from ..models import ImagePreprocessor
 from ..models.examination import UnreadableInputError
 from ..models.preprocessing import build_resize_config
 from ..preflight.preprocessing import NORMALISATIONS
+from ..studies.base.work.reference import MAX_LEVEL_ERROR
 from .transforms import (
     Transform,
     apply_transform,
@@ -27,9 +27,6 @@ DataConfig = dict[str, Any]
 
 MAX_RESIZE_FACTOR = 1.35
 """An image may be resized to this many times the input's side before it is cropped."""
-
-MAX_LEVEL_ERROR = 1.5
-"""Two ways to resize are the same if no pixel differs by more than this many of 255 levels."""
 
 N_COMPARED_IMAGES = 64
 
@@ -67,6 +64,14 @@ def are_same_inputs(ours_CHW: Tensor, theirs_CHW: Tensor, config: DataConfig) ->
     )
 
 
+def are_equal_values(first: Any, second: Any) -> bool:
+    """Return whether two values of one key of a data config differ by no more than rounding."""
+    try:
+        return bool(np.allclose(first, second, atol=1e-4))
+    except (TypeError, ValueError):  # They are names, or have other lengths.
+        return first == second
+
+
 def _fit_config(transform: Transform) -> DataConfig | None:
     """Find the usual resizing, crop and normalisation that match a transform on noise."""
     rng = np.random.default_rng(0)
@@ -90,23 +95,21 @@ def _fit_config(transform: Transform) -> DataConfig | None:
 
 
 def build_identity_config(
-    tensors: Sequence[Tensor], transform: Transform | None
+    tensors: Sequence[Tensor], measured: DataConfig | None, stated: DataConfig | None = None
 ) -> DataConfig | None:
     """Return a data config whose normalisation maps [0, 1] onto already preprocessed tensors.
 
-    That is the transform's normalisation, or else a usual one. One that gives whole levels of 8
-    bits is preferred, because that proves it to be right. The result is None if none fits.
+    That is the `measured` normalisation, or else a usual one, with any `stated` mean or std. One
+    that gives whole levels of 8 bits is preferred. The result is None if none fits.
     """
     size = tuple(tensors[0].shape)
-    candidates = [{"mean": mean, "std": std} for mean, std in NORMALISATIONS.values()]
-    if transform is not None:
-        with suppress(UsageError):  # It may not read PIL images.
-            candidates.insert(0, measure_normalisation(transform, []))
+    usual = [{"mean": mean, "std": std} for mean, std in NORMALISATIONS.values()]
+    candidates = [candidate | (stated or {}) for candidate in filter(None, [measured, *usual])]
     configs = [
         build_resize_config(size)
         | {name: tuple(values) * (size[0] // len(values)) for name, values in candidate.items()}
         for candidate in candidates
-        if len(candidate["mean"]) in (1, size[0])
+        if all(len(values) in (1, size[0]) for values in candidate.values())
     ]
     fitting = [c for c in configs if all(is_in_range(denormalise(x, c)) for x in tensors)]
     exact = (c for c in fitting if all(has_whole_levels(denormalise(x, c)) for x in tensors))

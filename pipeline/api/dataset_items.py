@@ -6,9 +6,11 @@ from contextlib import suppress
 from typing import Any, NamedTuple
 
 import numpy as np
+import torch
 from torch import Tensor
 from torch.utils.data import DataLoader, IterableDataset, SequentialSampler, Subset, default_collate
 
+from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 from .images import extract_batch_images
 
@@ -153,6 +155,7 @@ def _read_items(value: Any) -> Iterator[Item]:
             yield from _read_items(example)
     else:
         image, label, columns = _split_fields(value)
+        image = _stack_nested_lists(image)
         is_batch = isinstance(image, list | tuple) or getattr(image, "ndim", 0) == 4
         if not is_batch or (len(image) == 1 and not _has_length(label, 1)):
             yield _build_item(image[0] if is_batch else image, label, columns)
@@ -166,6 +169,21 @@ def _read_items(value: Any) -> Iterator[Item]:
         for row in range(len(image)):
             cells = {name: cells[row] for name, cells in columns.items()}
             yield _build_item(image[row], None if label is None else label[row], cells)
+
+
+def _stack_nested_lists(image: Any) -> Any:
+    """Turn the lists of numbers that Hugging Face's `map` stores back into a tensor."""
+    innermost, depth = image, 0
+    while isinstance(innermost, list) and innermost:
+        innermost, depth = innermost[0], depth + 1
+    is_collated = isinstance(innermost, Tensor) and innermost.ndim == 1
+    if depth < 2 or not (is_collated or isinstance(innermost, int | float)):
+        return image
+    with translate_errors("dataset: Its nested lists are no image", "Call with_format('torch')."):
+        values = torch.from_numpy(np.array(image))
+    if is_collated:  # A loader has replaced each number by its values in the whole batch.
+        values = values.movedim(-1, 0)
+    return values.squeeze(1) if values.ndim == 5 else values
 
 
 def _has_length(column: Any, length: int) -> bool:

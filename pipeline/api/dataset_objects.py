@@ -5,7 +5,7 @@ import pickle
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from copy import copy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
@@ -13,7 +13,9 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 import numpy as np
+import torch
 from PIL import ExifTags, Image
+from torch import Tensor
 from torch.utils.data import DataLoader, Subset
 from torchvision.datasets.folder import ImageFolder
 
@@ -25,6 +27,7 @@ from ..data.folders.path_matching import get_image_extension
 from ..errors import UsageError
 from ..models import ImagePreprocessor
 from .data_configs import DataConfig, are_same_inputs, infer_data_config, select_compared
+from .dataset_folders import FIRST_NAME, LIST_NAME
 from .dataset_items import (
     Item,
     find_attribute,
@@ -34,10 +37,9 @@ from .dataset_items import (
     order_loader,
     read_class_names,
 )
-from .input_files import InputWriter, WrittenFiles
+from .input_files import N_OWN_INPUTS, InputWriter, WrittenFiles
+from .tensor_transforms import read_tensors, try_transform
 from .transforms import Transform, apply_transform
-
-LIST_NAME = "images.csv"
 
 
 @dataclass(frozen=True)
@@ -51,6 +53,9 @@ class StoredDataset:
         class_names: The names by label, if the data set has any.
         is_transformed: Whether its files hold the results of the caller's transform.
         applied_settings: The caller's settings that have already taken effect on its files.
+        image_root: The folder of its images, if they are read in place through a list.
+        own_inputs: A few of the inputs that the caller's code gives, by their position in the list.
+        guesses_normalisation: Whether the mean and std of `data_config` are only assumed.
     """
 
     arguments: list[str]
@@ -58,6 +63,14 @@ class StoredDataset:
     class_names: Sequence[str] = field(default=())
     is_transformed: bool = False
     applied_settings: Sequence[str] = ()
+    image_root: str | None = None
+    own_inputs: Mapping[int, Tensor] = field(default_factory=dict)
+    guesses_normalisation: bool = False
+
+    def relocate(self, folder: Path) -> "StoredDataset":
+        """Return this data set after its list has been moved to a folder, which also names it."""
+        _, _, *others = self.arguments
+        return replace(self, arguments=[*_format_list_arguments(folder, folder.name), *others])
 
 
 def store_dataset(
@@ -67,6 +80,7 @@ def store_dataset(
     n_channels: int = 3,
     *,
     in_place: bool = True,
+    stated_normalisation: DataConfig | None = None,
 ) -> StoredDataset:
     """Write the list of a data set's images, and the images too unless they can be read `in_place`.
 
@@ -77,7 +91,7 @@ def store_dataset(
     dataset = order_loader(dataset)
     class_names = read_class_names(dataset)
     if (folder := _select_from_folder(dataset)) is not None:
-        transform = transform or folder.transform
+        transform = _combine_transforms(folder, transform)
         config = transform and infer_data_config(transform)
         is_plain = in_place and (config or not transform)
         if is_plain and _can_be_read_in_place(folder, transform, config):
@@ -86,8 +100,9 @@ def store_dataset(
             # The loader of `ImageFolder` does not turn images upright.
             root = os.path.abspath(folder.root)
             stored.arguments.extend([f"dataset.image_root={root}", "dataset.exif=false"])
-            return stored
-        dataset, folder.transform = folder, transform and partial(apply_transform, transform)
+            return replace(stored, image_root=root, own_inputs=_load_inputs(folder, transform))
+        transform = folder.transform = transform and partial(apply_transform, transform)
+        dataset = folder
     with _open_passes(dataset) as read_items:
         writer = InputWriter(
             read_items=read_items,
@@ -95,9 +110,11 @@ def store_dataset(
             transform=transform,
             own_transform=find_attribute(dataset, "transform"),
             n_channels=n_channels,
+            stated_normalisation=stated_normalisation or {},
         )
         writer.check_is_repeatable()
-        return write_list(writer.write(), class_names, directory)
+        stored = write_list(writer.write(), class_names, directory)
+        return replace(stored, own_inputs=writer.compute_own_inputs())
 
 
 def store_training_set(dataset: Any, directory: Path) -> str:
@@ -130,8 +147,50 @@ def write_list(files: WrittenFiles, class_names: Sequence[str], directory: Path)
     columns = list(dict.fromkeys(name for record in files.records for name in record))
     directory.mkdir(parents=True, exist_ok=True)
     write_atomically(str(directory / LIST_NAME), format_csv(columns, files.records).encode())
-    arguments = [str(directory / LIST_NAME), "dataset.name=images"]
-    return StoredDataset(arguments, files.data_config, class_names, files.are_transformed)
+    return StoredDataset(
+        _format_list_arguments(directory, FIRST_NAME),
+        files.data_config,
+        class_names,
+        files.are_transformed,
+        guesses_normalisation=files.guesses_normalisation,
+    )
+
+
+def _format_list_arguments(directory: Path, name: str) -> list[str]:
+    return [str(directory / LIST_NAME), f"dataset.name={name}"]
+
+
+def _combine_transforms(folder: ImageFolder, transform: Transform | None) -> Transform | None:
+    """Let the caller's transform follow the folder's own, unless it can only replace it."""
+    own = folder.transform
+    if own is None or transform is None or own is transform:
+        return transform or own
+    images = [image for _, image in _load_first_images(folder)]
+    replaced = [try_transform(transform, image) for image in images]
+    results = list(map(own, images))
+    if results and all(isinstance(x, Tensor) and x.is_floating_point() for x in results):
+        are_same = (
+            y is not None and torch.equal(x, y) for x, y in zip(results, replaced, strict=True)
+        )
+        if all(are_same) or try_transform(transform, results[0].clone()) is None:
+            return transform
+        if read_tensors(results, transform).transform is None:
+            return own if replaced[0] is None else transform
+    elif results and try_transform(transform, results[0]) is None:
+        return transform
+    return lambda image: apply_transform(transform, own(image))
+
+
+def _load_first_images(folder: ImageFolder) -> Iterator[tuple[int, Any]]:
+    """Yield a few images with their positions. A damaged file becomes a failed row instead."""
+    for position, (path, _) in enumerate(folder.samples[:N_OWN_INPUTS]):
+        with suppress(OSError):
+            yield position, folder.loader(path)
+
+
+def _load_inputs(folder: ImageFolder, transform: Transform | None) -> dict[int, Tensor]:
+    images = _load_first_images(folder) if transform else ()
+    return {position: apply_transform(transform, image) for position, image in images}
 
 
 def _check_is_one_split(dataset: Any) -> None:

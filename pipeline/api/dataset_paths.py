@@ -1,6 +1,7 @@
 """Apply a caller's transform to a data set that is given as the command takes it."""
 
 import json
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
@@ -39,9 +40,9 @@ def prepare_paths(
     get_directory: Callable[[], Path],
 ) -> StoredDataset:
     """Write the transform's results, unless a data config gives them from the files in place."""
-    own_settings = [setting for setting in settings if setting.lstrip("+").startswith("dataset.")]
+    own_settings = select_dataset_settings(settings)
     with allow_pipes(paths):
-        data = _build_dataset(paths, own_settings)
+        data = open_dataset(paths, own_settings)
         if config := infer_data_config(transform, _iterate_compared_images(data)):
             return StoredDataset(paths, config)
     stored = write_paths(paths, transform, own_settings, get_directory())
@@ -54,13 +55,19 @@ def write_paths(
 ) -> StoredDataset:
     """Write files from which the workers get the transform's results, and their list."""
     with allow_pipes(paths):
-        data = _build_dataset(paths, settings)
+        data = open_dataset(paths, settings)
         read_items = partial(_iterate_items, data)
-        files = InputWriter(read_items=read_items, directory=directory, transform=transform).write()
-        return write_list(files, data.names() or [], directory)
+        writer = InputWriter(read_items=read_items, directory=directory, transform=transform)
+        stored = write_list(writer.write(), data.names() or [], directory)
+        return replace(stored, own_inputs=writer.compute_own_inputs())
 
 
-def _build_dataset(paths: Sequence[str], settings: Sequence[str]) -> Shards:
+def select_dataset_settings(settings: Sequence[str]) -> list[str]:
+    """Return the arguments that change a setting of the data set."""
+    return [setting for setting in settings if re.match(r"\+*dataset\.[\w.]+=", setting)]
+
+
+def open_dataset(paths: Sequence[str], settings: Sequence[str]) -> Shards:
     """Build the data set that the command would read."""
     from ..runtime.config.composition import compose_group
 

@@ -3,7 +3,8 @@
 import io
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import islice
 from pathlib import Path, PureWindowsPath
 from typing import Any, NamedTuple
@@ -17,6 +18,7 @@ from ..errors import UsageError
 from ..models import ImagePreprocessor
 from .data_configs import (
     DataConfig,
+    are_equal_values,
     are_same_inputs,
     build_identity_config,
     build_range_config,
@@ -27,9 +29,12 @@ from .data_configs import (
 )
 from .dataset_items import Item
 from .images import iterate_images
-from .transforms import Transform, apply_transform, transform_images
+from .tensor_transforms import TensorReading, are_normalised, are_unit_pixels, read_tensors
+from .transforms import Transform, apply_transform, fit_normalisation, transform_images
 
 N_INSPECTED_IMAGES = 16
+N_OWN_INPUTS = 3
+"""The workers' inputs and outputs are compared with the caller's for this many images."""
 
 
 class WrittenFiles(NamedTuple):
@@ -37,11 +42,13 @@ class WrittenFiles(NamedTuple):
 
     Attributes:
         are_transformed: Whether the files hold the results of the caller's transform.
+        guesses_normalisation: Whether the config's mean and std are only assumed.
     """
 
     records: list[dict[str, Any]]
     data_config: DataConfig | None = None
     are_transformed: bool = False
+    guesses_normalisation: bool = False
 
 
 class _OtherInputError(Exception):
@@ -57,6 +64,7 @@ class InputWriter:
         transform: The function that turns a raw image into an input.
         own_transform: The transform inside the data set, which may reveal its normalisation.
         n_channels: The number of channels that the model reads.
+        stated_normalisation: The mean and std in the caller's settings.
     """
 
     read_items: Callable[[], Iterator[Item]]
@@ -64,41 +72,95 @@ class InputWriter:
     transform: Transform | None = None
     own_transform: Transform | None = None
     n_channels: int = 3
+    stated_normalisation: DataConfig = field(default_factory=dict)
 
     def write(self) -> WrittenFiles:
         """Write all files. Inputs are stored without their normalisation."""
-        first_images = list(islice(self._iterate_images(), N_INSPECTED_IMAGES))
-        if not first_images:
-            raise UsageError("dataset: It has no images.")
-        if not self._is_finished(first_images[0]):
+        if not self._is_tensor(self._first_images[0]):
             if self.transform is None:
                 return WrittenFiles(self._write_files(_read_image))
             if config := infer_data_config(self.transform):
                 with suppress(_OtherInputError):
                     return self._write_raw_images(config)
-        first_inputs = list(map(self._compute_input, first_images))
-        if config := build_identity_config(first_inputs, self.transform or self.own_transform):
+        first_inputs = list(map(self._compute_input, self._first_images))
+        measured = self._measure_normalisation()
+        stated = self._select_stated_normalisation(first_inputs, measured)
+        if config := build_identity_config(first_inputs, measured, stated):
+            is_exact = all(has_whole_levels(denormalise(x, config)) for x in first_inputs)
+            is_known = is_exact or _has_normalisation(config, stated or measured)
             with suppress(_OtherInputError):
-                return self._write_inputs(config)
+                return self._write_inputs(config)._replace(guesses_normalisation=not is_known)
+        if stated:
+            raise UsageError(
+                "model.preprocessing: With this mean and std, the data set's tensors would be "
+                "darker than black or brighter than white. Give the mean and std with which they "
+                "were normalised, or remove these settings."
+            )
         config = build_range_config(map(self._compute_input, self._iterate_images()))
-        return self._write_inputs(config, checks_range=False)
+        return self._write_inputs(config, checks_range=False)._replace(guesses_normalisation=True)
+
+    def compute_own_inputs(self) -> dict[int, Tensor]:
+        """Return the first inputs by position, as the caller's objects give them without files."""
+        if self.transform is None and not self._is_tensor(self._first_images[0]):
+            return {}
+        items = enumerate(self.read_items())
+        readable = ((position, item) for position, item in items if item.image is not None)
+        return {
+            position: self._compute_input(item.image)
+            for position, item in islice(readable, N_OWN_INPUTS)
+        }
 
     def check_is_repeatable(self) -> None:
         """Raise UsageError if a second pass begins with other inputs than the first."""
         passes = (self._iterate_images(), self._iterate_images())
         for first, second in islice(zip(*passes, strict=False), N_INSPECTED_IMAGES):
-            has_input = self.transform is not None or self._is_finished(first)
+            has_input = self.transform is not None or self._is_tensor(first)
             if has_input and not torch.equal(*map(self._compute_input, (first, second))):
                 raise UsageError(
                     "dataset: It returns different tensors each time, like a data set for "
                     "training. Give it the deterministic transform that you use for evaluation."
                 )
 
+    @cached_property
+    def _first_images(self) -> list[Any]:
+        if not (images := list(islice(self._iterate_images(), N_INSPECTED_IMAGES))):
+            raise UsageError("dataset: It has no images.")
+        return images
+
+    @cached_property
+    def _tensor_reading(self) -> TensorReading:
+        """What `transform` means for the float tensors of the data set."""
+        tensors = [image for image in self._first_images if self._is_tensor(image)]
+        if not tensors or self.transform is None or self.transform is self.own_transform:
+            return TensorReading()
+        return read_tensors(list(map(_read_image, tensors)), self.transform)
+
+    def _measure_normalisation(self) -> DataConfig | None:
+        """Return the mean and std that one of the caller's transforms applies, if any."""
+        if self._tensor_reading.normalisation:
+            return self._tensor_reading.normalisation
+        for transform in filter(None, (self.transform, self.own_transform)):
+            with suppress(UsageError):  # It may not read PIL images.
+                return fit_normalisation(
+                    transform, lambda level: Image.new("RGB", (256, 256), (level,) * 3)
+                )
+        return None
+
+    def _select_stated_normalisation(
+        self, inputs: list[Tensor], measured: DataConfig | None
+    ) -> DataConfig:
+        """Return the stated mean and std if they describe the inputs instead of changing them."""
+        stated = self.stated_normalisation
+        if not stated or (measured and are_normalised(inputs, measured)):
+            return {}
+        is_applied = len(stated) == 2 and are_normalised(inputs, stated)
+        return stated if is_applied or not are_unit_pixels(inputs) else {}
+
     def _iterate_images(self) -> Iterator[Any]:
         """Start a pass over the images that could be read."""
         return (item.image for item in self.read_items() if item.image is not None)
 
-    def _is_finished(self, image: Any) -> bool:
+    def _is_tensor(self, image: Any) -> bool:
         """Return whether an image is a float tensor, or an input as an array (C, H, W)."""
         if isinstance(image, np.ndarray) and image.dtype.kind == "f" and self.transform is None:
             return image.ndim == 3 and len(image) == self.n_channels != image.shape[2]
@@ -106,8 +168,9 @@ class InputWriter:
 
     def _compute_input(self, image: Any) -> Tensor:
         """Transform an image as it is, or as RGB if the model could not read the result."""
-        if self._is_finished(image):
-            return _read_image(torch.as_tensor(image))
+        if self._is_tensor(image):
+            tensor, transform = _read_image(torch.as_tensor(image)), self._tensor_reading.transform
+            return tensor if transform is None else apply_transform(transform, tensor)
         with suppress(UsageError):
             if len(input_CHW := apply_transform(self.transform, image)) == self.n_channels:
                 return input_CHW
@@ -156,6 +219,13 @@ class InputWriter:
             record = {**columns, "path": f"{stem}.{extension}"}
             records.append(record if label is None else record | {"label": label})
         return records
+
+
+def _has_normalisation(config: DataConfig, normalisation: DataConfig | None) -> bool:
+    values = normalisation or {}
+    return all(
+        key in values and are_equal_values(config[key], values[key]) for key in ("mean", "std")
+    )
 
 
 def _name_items(items: Iterable[Item]) -> Iterator[tuple[str, Item]]:

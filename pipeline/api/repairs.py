@@ -4,7 +4,6 @@ import os
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-import numpy as np
 from torch import nn
 
 from ..audits.evidence.rows import AUDIT
@@ -23,6 +22,7 @@ from .audits import AuditResult, load_audit_result
 from .borrowing import use_pytorch_defaults
 from .command_inputs import get_inputs_directory, list_paths
 from .commands import as_list, check_settings, format_list, run_command
+from .data_configs import are_equal_values
 from .dataset_objects import store_dataset
 from .dataset_paths import write_paths
 from .findings import load_findings
@@ -156,10 +156,7 @@ def _prepare_field(
             n_channels = audited["input_size"][0]
             stored = store_dataset(field, transform, directory, n_channels, in_place=False)
     for name, value in (stored.data_config or {}).items():
-        is_equal = value == audited[name] or (
-            not isinstance(value, str) and np.allclose(value, audited[name], atol=1e-4)
-        )
-        if not is_equal:
+        if not are_equal_values(value, audited[name]):
             raise UsageError(
                 f"field: These images are prepared with {name}={value}, but the audited images "
                 f"with {audited[name]}. Give both the same transform."

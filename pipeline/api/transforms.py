@@ -102,13 +102,26 @@ def measure_normalisation(
         channels = next((len(image) for image in images if isinstance(image, Tensor)), 3)
         return _build_identity_normalisation(channels)
     example = next((image for image in images if not isinstance(image, Tensor)), None)
+    fitted = fit_normalisation(transform, lambda level: _make_uniform_image(example, (level,) * 3))
+    return fitted or _build_identity_normalisation(
+        len(_transform_uniform_image(transform, example, (0, 0, 0)))
+    )
+
+
+def fit_normalisation(
+    transform: Transform, make_image: Callable[[int], Any]
+) -> dict[str, Any] | None:
+    """Return a transform's mean and std, or None if it is not an increasing linear function.
+
+    `make_image` returns a uniform image for a grey level from 0 to 255.
+    """
     black_C, grey_C, white_C = (
-        _transform_uniform_image(transform, example, (level,) * 3) for level in (0, 255 // 5, 255)
+        _transform_centre(transform, make_image(level)) for level in (0, 255 // 5, 255)
     )
     range_C = white_C - black_C
     is_linear = torch.allclose(grey_C, black_C + range_C / 5, atol=1e-2)
     if not (range_C > 0).all() or not is_linear:
-        return _build_identity_normalisation(len(black_C))
+        return None
     return {
         "mean": tuple(round(value, 6) for value in (-black_C / range_C).tolist()),
         "std": tuple(round(value, 6) for value in (1 / range_C).tolist()),
@@ -173,10 +186,19 @@ def _transform_uniform_image(
     transform: Transform, example: Image.Image | np.ndarray | None, colour: tuple[int, ...]
 ) -> Tensor:
     """Return the transformed centre pixel (C,) of a uniform image in the form of `example`."""
+    return _transform_centre(transform, _make_uniform_image(example, colour))
+
+
+def _make_uniform_image(
+    example: Image.Image | np.ndarray | None, colour: tuple[int, ...]
+) -> Image.Image | np.ndarray:
     if isinstance(example, np.ndarray):
-        image = np.full_like(example, np.resize(colour, example.shape[2]) / 255)
-    else:
-        image = Image.new("RGB", (256, 256) if example is None else example.size, colour)
+        return np.full_like(example, np.resize(colour, example.shape[2]) / 255)
+    return Image.new("RGB", (256, 256) if example is None else example.size, colour)
+
+
+def _transform_centre(transform: Transform, image: Any) -> Tensor:
+    """Return the centre pixel (C,) of a transformed image."""
     image_CHW = apply_transform(transform, image)
     _, height, width = image_CHW.shape
     return image_CHW[:, height // 2, width // 2].double()

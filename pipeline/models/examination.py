@@ -17,6 +17,7 @@ from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UsageError
 from .layers import get_module_device, get_module_dtype
 from .logits_adapter import LogitsOf, OutputStep
+from .loose_state import DEVICE_ERROR_PATTERN, describe_device_error
 from .outputs import (
     build_logits_selector,
     expand_binary_logit,
@@ -187,6 +188,9 @@ class _NetworkTrial:
         try:
             self._network(self._images_ICHW[:2])
         except Exception:
+            if DEVICE_ERROR_PATTERN.search(cause):
+                device = self._images_ICHW.device
+                raise UsageError(describe_device_error(device, cause)) from None
             shape = tuple(self._images_ICHW.shape[1:])
             raise UnreadableInputError(
                 f"model: The network cannot read an image of shape {shape}: {end_sentence(cause)}",

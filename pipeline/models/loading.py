@@ -3,7 +3,7 @@
 import hashlib
 import logging
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from difflib import get_close_matches
 from inspect import signature
 from typing import Any
@@ -13,7 +13,8 @@ from torch import Tensor, nn
 from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
-from ..core.system.error_messages import translate_errors
+from ..core.system.devices import is_out_of_memory
+from ..core.system.error_messages import format_one_line, translate_errors
 from ..errors import UsageError
 from .classifier_head import compute_logits
 from .cpu_passes.conv_fusion import merge_layers
@@ -23,6 +24,7 @@ from .examination import (
     examine_network,
 )
 from .layers import get_module_device, get_module_dtype, make_example_image
+from .loose_state import describe_device_error, move_loose_state
 from .merged_layers import MergedNetwork
 from .model import Model
 from .outputs import NON_FINITE_LOGITS_MESSAGE, expand_binary_logit
@@ -147,13 +149,26 @@ def count_last_outputs(module: nn.Module) -> int:
     return row_counts[-1] if row_counts else 0
 
 
+def list_hooks(layer: nn.Module) -> dict[str, Callable[..., Any]]:
+    """Return a layer's own hooks by their kind and position, such as `backward_pre 0`."""
+    return {
+        f"{kind} {position}": hook
+        for kind in ("forward_pre", "forward", "backward_pre", "backward")
+        for position, hook in enumerate(getattr(layer, f"_{kind}_hooks", {}).values())
+    }
+
+
 def unwrap_module(module: nn.Module) -> nn.Module:
     """Remove the wrappers of `torch.compile`, data parallelism, weight averaging and LoRA.
 
-    The LoRA layers themselves stay.
+    The LoRA layers themselves stay, and so does a wrapper with hooks.
     """
-    while isinstance(module, TRAINING_WRAPPERS) or hasattr(module, "_orig_mod"):
-        module = module.module if isinstance(module, TRAINING_WRAPPERS) else module._orig_mod  # type: ignore[assignment]
+    if list_hooks(module):
+        return module
+    if isinstance(module, TRAINING_WRAPPERS):
+        return unwrap_module(module.module)
+    if hasattr(module, "_orig_mod"):
+        return unwrap_module(module._orig_mod)  # type: ignore[arg-type]
     peft: Any = sys.modules.get("peft")
     if peft and isinstance(module, peft.PeftModel):
         adapted: Any = module
@@ -269,7 +284,26 @@ def _optimise_for_device(
     can_fuse = torch.device(device).type == "cpu" and dtype == torch.float32
     optimised = merge_layers(module, x_BCHW, logits_BK, fuses_activations=can_fuse)
     memory_format = torch.channels_last if _suits_channels_last(module) else torch.contiguous_format
-    return optimised.to(device=device, dtype=dtype).to(memory_format=memory_format)  # type: ignore[call-overload]
+    optimised.to(device=device, dtype=dtype).to(memory_format=memory_format)  # type: ignore[call-overload]
+    moved_BCHW = x_BCHW.to(device, dtype)
+    if moved_BCHW is x_BCHW or not _find_forward_error(optimised, moved_BCHW):
+        return optimised
+    move_loose_state(module.to(device, dtype), torch.device(device), dtype)
+    if cause := _find_forward_error(module, moved_BCHW):
+        raise UsageError(describe_device_error(f"{device} in {dtype}", cause))
+    return module
+
+
+@torch.no_grad()
+def _find_forward_error(module: nn.Module, x_BCHW: Tensor) -> str:
+    """Return the message of the error that a forward pass raises, or an empty text."""
+    try:
+        module(x_BCHW)
+    except RuntimeError as error:
+        if is_out_of_memory(error):
+            raise
+        return format_one_line(error)
+    return ""
 
 
 def _suits_channels_last(module: nn.Module) -> bool:

@@ -218,7 +218,7 @@ def _choose_conversion_steps(
         if scale != 1:
             steps.append(_convert_percent_to_probability)
         if output == "sigmoid":
-            steps.append(_invert_sigmoid)
+            steps.append(invert_sigmoid)
         else:
             _check_probabilities_sum(float(outputs_IK[0].sum()) / scale, operation_names, rounding)
             steps.append(_invert_softmax)
@@ -298,7 +298,7 @@ def _convert_percent_to_probability(percent_BK: Tensor) -> Tensor:
     return percent_BK / 100
 
 
-def _invert_sigmoid(probability_BK: Tensor) -> Tensor:
+def invert_sigmoid(probability_BK: Tensor) -> Tensor:
     """Return finite logits whose sigmoid is the probabilities."""
     return probability_BK.logit(1e-7)
 

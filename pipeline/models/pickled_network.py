@@ -17,7 +17,9 @@ from torch import nn
 from ..core.system.error_messages import translate_errors
 from ..core.system.files import write_atomically
 from ..errors import UsageError
+from .class_patches import keep_class_patches
 from .loading import complete_class_names, hash_weights, set_training_mode
+from .loose_state import move_loose_state
 from .model import Model
 from .own_network import OwnNetwork
 from .recorded_options import RecordedOptions
@@ -28,6 +30,8 @@ from .weight_files.weight_matching import WeightsMismatchError
 
 CLASS_NAMES_ATTRIBUTE = "pixel_quorum_class_names"
 """The attribute of the saved copy that holds the names of its classes."""
+IMAGENET_ATTRIBUTE = "pixel_quorum_has_imagenet_classes"
+"""The attribute that marks a changed network with the weights of an ImageNet release."""
 VERSION_SUFFIX = ".python-version"
 """The suffix of the file that names the Python version whose bytecode a saved module contains."""
 
@@ -39,9 +43,15 @@ class PickledNetwork(OwnNetwork):
     Such a file runs code when it is opened, so it is loaded only if `plugins` contains torch.
     """
 
+    # A hash of the module's code, hooks and attributes, which tells its rows from those of another
+    # module with the same weights.
+    code: str | None = None
+
     def load(self, device: Device = "cpu", precision: str = "fp32", plugins: Plugins = ()) -> Model:
         """Load the module, and prepare it like a network of the user's own package."""
         model = super().load(device, precision, plugins)
+        if any(hasattr(part, IMAGENET_ATTRIBUTE) for part in model.unmerged_module.modules()):
+            model = replace(model, has_imagenet_classes=True)
         saved = (getattr(part, CLASS_NAMES_ATTRIBUTE, ()) for part in model.module.modules())
         names = next(filter(None, saved), None)
         if names is None or model.class_names:
@@ -69,7 +79,9 @@ class PickledNetwork(OwnNetwork):
             f"model.name={self.name!r} cannot be opened",
             "The packages that define the module must be importable.",
         ):
-            return torch.load(self.name, map_location="cpu", weights_only=False)
+            module = torch.load(self.name, map_location="cpu", weights_only=False)
+        move_loose_state(module, torch.device("cpu"))
+        return module
 
     def _select_recorded_kwargs(
         self, recorded: RecordedOptions, plugins: Plugins
@@ -91,22 +103,31 @@ def copy_module(module: nn.Module) -> nn.Module:
     ):
         content = io.BytesIO(_serialise(module))
         copy = torch.load(content, map_location="cpu", weights_only=False)
+    keep_class_patches(copy)
     set_training_mode(copy, False)
     return copy
 
 
-def save_module(copy: nn.Module, directory: Path, class_names: list[str], outputs: str) -> Path:
-    """Write a result of `copy_module` to a file whose name changes only with its behaviour.
-
-    The copy gets the class names as an attribute. `outputs` are its outputs for a fixed image,
-    which reveal a change of its code.
-    """
-    setattr(copy, CLASS_NAMES_ATTRIBUTE, class_names)
+def name_module(copy: nn.Module, class_names: list[str], outputs: str) -> str:
+    """Hash a module's weights, layers and classes, and its `outputs` for a fixed image."""
     layers = [type(part).__name__ for part in copy.modules()]
     identity = repr([hash_weights(copy), layers, class_names, outputs])
-    file = directory / f"{hashlib.sha256(identity.encode()).hexdigest()[:16]}.pickle"
+    return hashlib.sha256(identity.encode()).hexdigest()[:16]
+
+
+def save_module(
+    copy: nn.Module, directory: Path, class_names: list[str], outputs: str, code: str = ""
+) -> Path:
+    """Write a result of `copy_module` to a file whose name changes only with its behaviour.
+
+    The copy gets the class names as an attribute.
+    """
+    setattr(copy, CLASS_NAMES_ATTRIBUTE, class_names)
+    stem = "-".join(filter(None, [name_module(copy, class_names, outputs), code]))
+    file = directory / f"{stem}.pickle"
     directory.mkdir(parents=True, exist_ok=True)
-    content = _serialise(copy)
+    with translate_errors("model: A patched method cannot be sent to the workers"):
+        content = _serialise(copy)
     write_atomically(str(file), content)
     if b"cloudpickle" in content:  # Classes of installed packages are stored by name instead.
         write_atomically(f"{file}{VERSION_SUFFIX}", sysconfig.get_python_version().encode())

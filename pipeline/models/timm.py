@@ -77,7 +77,7 @@ class TimmModel(ArchitectureSettings):
             preprocessing["input_size"] = defaults["input_size"]
         weights_hash = hash_weights(module)
         label = self.label or self._build_default_label(module, weights_hash)
-        has_imagenet_classes = self._has_imagenet_classes(module)
+        has_imagenet_classes = self.has_imagenet_classes(module)
         variant = {key: value for key, value in kwargs.items() if key not in SHAPE_ARGUMENTS}
         mark_architecture(module, module.pretrained_cfg["architecture"], variant)
         model = prepare_model(
@@ -128,7 +128,7 @@ class TimmModel(ArchitectureSettings):
         # timm may convert a folder's tensors while it loads them, such as for another image size.
         if not file or _read_shapes(read_weights(str(file))) != _read_shapes(network.state_dict()):
             return None
-        if self._has_imagenet_classes(network):
+        if self.has_imagenet_classes(network):
             return CheckpointCopy.plan(str(file), directory, stem)
         return CheckpointCopy(file, "", directory / file.name)
 
@@ -171,13 +171,13 @@ class TimmModel(ArchitectureSettings):
     def _choose_file_stem(self, network: Any) -> str:
         """Name saved weights so that they get the classes and the preprocessing of the original."""
         config = network.pretrained_cfg
-        if config.get("tag") and self._has_imagenet_classes(network):
+        if config.get("tag") and self.has_imagenet_classes(network):
             return f"{config['architecture']}.{config['tag']}"
         name = self.name.removeprefix("timm/")
         release = find_release_name(name, self.weights)
         return "weights" if release == name else f"weights-{release}"
 
-    def _has_imagenet_classes(self, module: Any) -> bool:
+    def has_imagenet_classes(self, module: Any) -> bool:
         """Return whether the weights are those of an ImageNet release, or random ones in its place.
 
         A file counts only under the exact name of a release. A directory or repository outside

@@ -21,7 +21,6 @@ from torchvision.datasets import ImageFolder
 from pipeline.api import audits, command_inputs
 from pipeline.api.dataset_objects import StoredDataset, store_dataset, store_training_set
 from pipeline.api.dataset_paths import prepare_paths
-from pipeline.core.storage import Storage
 from pipeline.data.decoding.images import read_sample_image
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
@@ -149,8 +148,7 @@ def test_a_saved_module_is_known_by_its_outputs_and_its_python_version(tmp_path)
 
     module = Reordered(pets.network())
     for module.order in ([0, 1], [1, 0], [0] * 9 + [1], [0] * 8 + [1, 0]):
-        run = Storage(str(tmp_path))
-        command_inputs._prepare_arguments(module, StoredDataset([]), run, None, pets.SETTINGS[2:])
+        command_inputs.build_command(module, [torch.ones(3, 32, 32)], tmp_path, None, None, [])
     file, *others = tmp_path.glob("inputs/*.pickle")
     assert len(others) == 3 and len(list(tmp_path.glob(f"inputs/*{VERSION_SUFFIX}"))) == 4
     file.with_name(file.name + VERSION_SUFFIX).write_text("3.9")

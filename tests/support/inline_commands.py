@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from pipeline.api import commands
+from pipeline.core.system.reference_location import REFERENCE_VARIABLE
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 
@@ -17,13 +18,15 @@ def use_inline_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run each distinct command once. A small child process repeats its output and exit status."""
 
     @cache
-    def run(*arguments: str) -> str:
-        with redirect_stdout(io.StringIO()) as output:
+    def run(reference: str, *arguments: str) -> str:
+        with redirect_stdout(io.StringIO()) as output, monkeypatch.context() as patch:
+            patch.setenv(REFERENCE_VARIABLE, reference)
             status = run_job_inline(*arguments)
         return f"print({output.getvalue()!r}); raise SystemExit({status})"
 
     def start(command: list[str], **options) -> subprocess.Popen:
-        return subprocess.Popen([sys.executable, "-S", "-c", run(*command[3:])], **options)
+        program = run(options["env"].get(REFERENCE_VARIABLE, ""), *command[3:])
+        return subprocess.Popen([sys.executable, "-S", "-c", program], **options)
 
     use_inline_workers(monkeypatch)
     replacement = SimpleNamespace(**vars(subprocess) | {"Popen": start})

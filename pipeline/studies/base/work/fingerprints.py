@@ -22,7 +22,7 @@ The weights and prototypes enter a fingerprint through their hash, and the netwo
 """
 SETTINGS_IN_WEIGHTS_HASH = {"pipeline.models.clip.Clip": ("classes", "templates")}
 """Further settings, by model class, that the hash of the weights already covers."""
-LATER_DEFAULTS = (("output", "softmax"),)
+LATER_DEFAULTS = (("output", "softmax"), ("code", None))
 """The defaults of settings that were added after a release. Older rows must stay valid."""
 
 

@@ -6,9 +6,11 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+import torch
 from torch import Tensor
 
 from ....core.components import build_component, build_from_settings
+from ....core.system.reference_location import get_reference_location
 from ....core.system.torch_state import set_float32_precision
 from ....data import Sample, SampleRef, build_dataset
 from ....data.shards import Shards
@@ -22,6 +24,7 @@ from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
 from .class_matching import ClassMatch, match_classes, resolve_target
 from .fingerprints import build_shared_identity
+from .reference import Reference
 
 
 class MatchedDataset(NamedTuple):
@@ -49,6 +52,7 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
     """Load the model that the settings describe, for a command or a worker.
 
     The device's TF32 switches are set as `engine.precision` says, for the rest of the process.
+    If a Python call has started the command, the model must reproduce the caller's reference.
     """
     precision = settings["engine"]["precision"]
     if precision not in PRECISION_DTYPES:
@@ -61,6 +65,12 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
     model = build_model_loader(settings).load(device, precision, plugins)
     # Build the transform now, so that invalid preprocessing fails once and not for every image.
     _ = model.transform
+    if location := get_reference_location():
+        reference = Reference.load(location)
+        if reference.outputs and model.dtype != torch.float32:
+            # Rounding to 16 bits would hide all but the largest differences.
+            reference.check(build_model_loader(settings).load("cpu", "fp32", plugins))
+        reference.check(model)
     return model
 
 

@@ -1,0 +1,174 @@
+"""Hand a caller's module to a command, by the name of its release or as a file."""
+
+import math
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import torch
+from torch import Tensor, nn
+
+from ..core.components import compute_fingerprint
+from ..core.system.files import write_atomically
+from ..core.system.torch_state import seed_host_generator
+from ..errors import UsageError
+from ..models import OutputKind
+from ..models.layers import get_module_device, get_module_dtype, make_example_image
+from ..models.loading import hash_weights, list_hooks
+from ..models.outputs import expand_binary_logit
+from ..models.pickled_network import IMAGENET_ATTRIBUTE, copy_module, name_module, save_module
+from ..models.saved_program import PROGRAM_PLUGIN
+from ..models.timm import TimmModel, create_network
+from ..studies.base.work.reference import compute_outputs
+from .borrowing import borrow_module
+from .module_identity import describe_layers, has_own_code, has_patched_classes, is_modified
+from .modules import get_module_class_names
+
+N_COMPARED_OUTPUTS = 8
+SAVED_MODULE_ARGUMENT = f"plugins=[{PROGRAM_PLUGIN}]"
+CODE_SUFFIX = ".code"
+"""The suffix of the file that records the code of a module that an earlier release has saved."""
+TRAINING_ATTRIBUTES = ("drop_rate", "grad_checkpointing")
+
+
+class Release(NamedTuple):
+    """The release of timm whose weights a module has.
+
+    Attributes:
+        is_equal: Whether the module also has its layers, without any change.
+    """
+
+    name: str
+    network: nn.Module
+    is_equal: bool
+
+
+@contextmanager
+def try_out_module(module: nn.Module) -> Iterator[None]:
+    """Borrow a module, and undo what its passes store in the attributes of its layers."""
+    with (
+        borrow_module(module),
+        seed_host_generator(0),
+        torch.autocast("cpu", enabled=False),
+        torch.autocast("cuda", enabled=False),
+    ):
+        states = [(vars(layer), dict(vars(layer))) for layer in module.modules()]
+        try:
+            yield
+        finally:
+            for attributes, saved in states:
+                for name in attributes.keys() - saved.keys():
+                    del attributes[name]
+                attributes.update(saved)
+
+
+def place_inputs(inputs_BCHW: Tensor, module: nn.Module) -> Tensor:
+    """Give inputs the device and the dtype of a module's weights."""
+    return inputs_BCHW.to(get_module_device(module), get_module_dtype(module))
+
+
+def find_release(module: nn.Module) -> Release | None:
+    """Return the release of timm that has a module's weights, because it knows their classes."""
+    config = getattr(module, "pretrained_cfg", None) or {}
+    if not config.get("tag") or getattr(module, "num_classes", None) != config.get("num_classes"):
+        return None
+    name = f"{config['architecture']}.{config['tag']}"
+    with suppress(UsageError):  # Without the release, the module is saved like any other.
+        network = create_network(name, "hub", match="name", kwargs={})
+        if hash_weights(network) == hash_weights(module):
+            changes = describe_layers(network) - describe_layers(module)
+            is_changed = any(not entry[0].endswith(TRAINING_ATTRIBUTES) for entry in changes)
+            is_changed = (
+                is_changed or is_modified(module) or not _have_equal_buffers(network, module)
+            )
+            return Release(name, network, repr(network) == repr(module) and not is_changed)
+    return None
+
+
+def save_for_workers(
+    module: nn.Module,
+    adapted: nn.Module,
+    output: OutputKind,
+    size: Sequence[int],
+    release: Release | None,
+    directory: Path,
+) -> list[str]:
+    """Write a copy of the caller's module, and return the arguments that load it.
+
+    `adapted` and `output` are the results of `adapt_module`.
+    """
+    copy = copy_module(module)
+    class_names = list(get_module_class_names(module))
+    if release and TimmModel(name=release.name).has_imagenet_classes(release.network):
+        setattr(copy, IMAGENET_ATTRIBUTE, True)
+    with try_out_module(module):
+        example_1CHW = place_inputs(make_example_image(size), module)
+        outputs = _format_outputs(adapted, example_1CHW)
+        name = name_module(copy, class_names, outputs)
+        code = compute_fingerprint([name, _describe_lasting_state(module, adapted, example_1CHW)])
+    if _continues_earlier_release(module, directory / f"{name}.pickle", code):
+        code = ""
+    file = save_module(copy, directory, class_names, outputs, code)
+    variant = f"+{code[:4]}" if code and is_modified(module) else ""
+    has_one_logit = expand_binary_logit in getattr(adapted, "steps", ())
+    return [
+        "model=module",
+        "model._target_=pipeline.models.pickled_network.PickledNetwork",
+        f"model.name={file}",
+        f"model.label={type(module).__name__}@{hash_weights(copy)[:8]}{variant}",
+        SAVED_MODULE_ARGUMENT,
+        *([f"++model.code='{code}'"] if code else []),
+        *(["model.output=sigmoid"] if output == "sigmoid" or has_one_logit else []),
+    ]
+
+
+def _have_equal_buffers(release: nn.Module, module: nn.Module) -> bool:
+    """Compare the buffers, some of which are not part of the weights."""
+    pairs = zip(release.buffers(), module.buffers(), strict=False)
+    return all(torch.equal(first, second.cpu()) for first, second in pairs)
+
+
+@torch.no_grad()
+def _format_outputs(adapted: nn.Module, example_1CHW: Tensor) -> str:
+    """Return the rounded logits of a fixed image, which also reveal a change in a library."""
+    logits = adapted(example_1CHW.clone())[0].tolist()
+    if others := logits[N_COMPARED_OUTPUTS:]:  # One sum suffers less from rounding than a list.
+        logits[N_COMPARED_OUTPUTS:] = [
+            sum(math.sin(n) * logit for n, logit in enumerate(others, 1))
+        ]
+    return " ".join(f"{logit:.2f}" for logit in logits)
+
+
+def _describe_lasting_state(
+    module: nn.Module, adapted: nn.Module, example_1CHW: Tensor
+) -> list[tuple[str, ...]]:
+    """Describe a module without what changes in each pass, such as recorded activations."""
+    if not has_own_code(module):
+        return sorted(describe_layers(module))
+    descriptions = []
+    for x_1CHW in (example_1CHW, example_1CHW.flip(-1) / 2):
+        compute_outputs(adapted, x_1CHW)
+        descriptions.append(describe_layers(module))
+    return sorted(descriptions[0] & descriptions[1])
+
+
+def _continues_earlier_release(module: nn.Module, file: Path, code: str) -> bool:
+    """Return whether a module keeps the rows that were stored for it without a hash of its code.
+
+    The file's name shows equal weights and outputs. The first such module gets the rows, unless
+    they may be another network's: patched classes were lost, backward hooks went unnoticed, and all
+    variants of a network of timm shared their rows.
+    """
+    if not file.exists():
+        return False
+    record = file.with_suffix(CODE_SUFFIX)
+    if not record.exists():
+        hooks = (place for layer in module.modules() for place in list_hooks(layer))
+        if has_patched_classes(module) or any("backward" in place for place in hooks):
+            return False
+        has_variants = sum("-" not in other.stem for other in file.parent.glob("*.pickle")) > 1
+        if has_variants and hasattr(module, "pretrained_cfg") and is_modified(module):
+            return False
+        write_atomically(str(record), code.encode())
+    return record.read_text("utf8") == code

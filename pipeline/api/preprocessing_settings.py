@@ -1,0 +1,113 @@
+"""Combine the preprocessing of a caller's objects with the caller's `model.preprocessing`."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from torch import nn
+
+from ..errors import UsageError
+from ..models.own_network import DEFAULT_PREPROCESSING
+from ..models.settings import check_model_settings
+from ..models.timm import read_preprocessing
+from ..models.transformers_utils import is_transformers_model
+from .caller_warnings import warn_caller
+from .data_configs import DataConfig, are_equal_values, infer_data_config
+from .module_files import Release
+from .modules import find_default_transform
+from .transforms import Transform
+
+SETTING = "model.preprocessing"
+
+
+class Preprocessing(NamedTuple):
+    """How the command must prepare its images.
+
+    Attributes:
+        config: The data config that results, with the caller's settings.
+        arguments: The arguments that give it if they precede the caller's settings.
+        transform: The caller's transform or the module's image processor, if there is one.
+        is_overridden: Whether a setting changes the inputs that the caller's objects give.
+    """
+
+    config: DataConfig
+    arguments: list[str]
+    transform: Transform | None
+    is_overridden: bool
+
+
+def read_overrides(settings: Sequence[str]) -> DataConfig:
+    """Return the keys of the preprocessing that the caller's settings give, in any spelling."""
+    from ..runtime.config.composition import compose_group
+
+    assignments = [setting for setting in settings if setting.lstrip("+").startswith(SETTING)]
+    if not assignments:
+        return {}
+    overrides = compose_group("model", "module", ["model.name=_", *assignments])["model"][
+        "preprocessing"
+    ]
+    check_model_settings(match="name", preprocessing=overrides)
+    for key in ("input_size", "mean", "std"):
+        if not isinstance(overrides.get(key, []), list):
+            example = list(DEFAULT_PREPROCESSING[key])
+            raise UsageError(f"{SETTING}.{key}={overrides[key]}: Give a list, such as {example}.")
+    return overrides
+
+
+def choose_preprocessing(
+    module: nn.Module | None,
+    release: Release | None,
+    data_config: DataConfig | None,
+    transform: Transform | None,
+    settings: Sequence[str],
+) -> Preprocessing | None:
+    """Start from the data's config, or else the module's, and let each setting change its own key.
+
+    The result is None if neither the model nor the preprocessing comes from a Python object.
+    """
+    if data_config is not None:
+        overrides, own = read_overrides(settings), data_config
+    elif module is not None:
+        overrides = read_overrides(settings)
+        own, transform = _read_module_config(module, overrides)
+    else:
+        return None
+    changed = [key for key, value in overrides.items() if not are_equal_values(value, own[key])]
+    passed = own
+    if data_config is None and overrides:
+        # A key that repeats the loader's default would change the fingerprints of stored rows.
+        defaults = read_preprocessing(release.network) if release else DEFAULT_PREPROCESSING
+        passed = {key: own[key] for key in own if not are_equal_values(own[key], defaults[key])}
+    elif changed:
+        replaced = ", ".join(f"{key}={own[key]} by {overrides[key]}" for key in changed)
+        warn_caller(
+            f"{SETTING} replaces {replaced}, so the model may get other inputs than your transform "
+            "or data set gives. Remove these settings to use your own inputs."
+        )
+    arguments = [
+        f"{SETTING}.{key}={list(value) if isinstance(value, tuple | list) else value}"
+        for key, value in passed.items()
+    ]
+    return Preprocessing(own | overrides, arguments, transform, bool(changed))
+
+
+def _read_module_config(
+    module: nn.Module, overrides: DataConfig
+) -> tuple[DataConfig, Transform | None]:
+    """Return the preprocessing that a module of timm or transformers states, with any processor."""
+    if hasattr(module, "pretrained_cfg"):
+        return read_preprocessing(module), None
+    has_normalisation = {"mean", "std"} <= overrides.keys()
+    transform = find_default_transform(module, has_pil_images=not has_normalisation)
+    if config := transform and infer_data_config(transform):
+        return config, transform
+    if has_normalisation or (overrides and not is_transformers_model(module)):
+        if not has_normalisation:
+            warn_caller(
+                "model: This module does not specify its normalisation, so ImageNet's is assumed. "
+                f"Pass your transform, or set {SETTING}.mean and {SETTING}.std."
+            )
+        return DEFAULT_PREPROCESSING, None
+    raise UsageError(
+        "model: This module does not specify how its images are preprocessed. Pass "
+        "transform=<the function from a PIL image to a tensor that you use for evaluation>."
+    )

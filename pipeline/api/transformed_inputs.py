@@ -1,0 +1,120 @@
+"""Check the settings that need what is lost when a run stores the caller's finished inputs.
+
+Such a run knows neither where the pixels of the original image went, nor always what black is.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+import numpy as np
+from PIL import Image
+
+from ..attribution.methods.heatmap_files import decode_heatmap_file
+from ..data.keyed_files import KeyedFiles
+from ..errors import UsageError
+from .caller_warnings import warn_caller
+from .commands import read_setting
+from .data_configs import DataConfig
+from .tensor_transforms import try_transform
+from .transforms import Transform
+
+ANNOTATION_SETTINGS = ("dataset.boxes", "findings.masks.folder", "findings.masks.member")
+MASK_SETTINGS = ("masks.folder", "masks.member")
+HEATMAP_SETTING = re.compile(r"(methods\..+)\.path")
+COLOUR_MASKING = re.compile(r"masking\.(black|corruption|adversarial|linear_imputation)\b")
+"""Matches the classes of the maskings that work with real colours instead of normalised values."""
+N_INSPECTED_HEATMAPS = 16
+MIN_CORRELATION = 0.95
+"""A transform keeps pixels in place if its result correlates so well with the resized image."""
+ADVICE = "pass the images' folder with a transform that only resizes, crops and normalises"
+
+
+def check_files_of_images(
+    settings: Sequence[str], transform: Transform | None, config: DataConfig
+) -> None:
+    """Refuse boxes, masks and heatmaps of the original images, which cannot follow a transform."""
+    for name in (setting.lstrip("+").partition("=")[0] for setting in settings):
+        is_tied = name in ANNOTATION_SETTINGS or (
+            name in MASK_SETTINGS and _moves_pixels(transform)
+        )
+        if is_tied and read_setting(settings, name) not in (None, "none"):
+            raise UsageError(
+                f"{name}: The run reads the results of your own transform, in which the objects "
+                f"may have moved. Remove this setting, or {ADVICE}."
+            )
+        if method := HEATMAP_SETTING.fullmatch(name):
+            _check_heatmaps(method[1], settings, transform, config)
+        elif name in ("players.folder", *MASK_SETTINGS) and _moves_pixels(transform) is not False:
+            warn_caller(
+                f"{name}: These maps cannot follow your transform, so each is taken to show the "
+                f"model's input. If they show the original images, {ADVICE}."
+            )
+
+
+def warn_of_assumed_colours(job: str, arguments: Sequence[str], config: DataConfig) -> None:
+    """Name the assumed normalisation if a result of the command depends on it."""
+    if job == "audit" or any(map(COLOUR_MASKING.search, _expand_presets(arguments))):
+        mean, std = ([round(value, 3) for value in config[key]] for key in ("mean", "std"))
+        warn_caller(
+            "dataset: Its tensors are already normalised, so it is unknown which values are black "
+            f"and white, which this run needs to hide or edit pixels. It assumes the mean {mean} "
+            f"and the std {std}. Give the true values as model.preprocessing.mean and "
+            "model.preprocessing.std in `settings`."
+        )
+
+
+def _expand_presets(arguments: Sequence[str]) -> Iterator[str]:
+    """Yield the arguments, and the settings of the maskings and methods that they name."""
+    from ..runtime.config.composition import list_presets, load_preset
+
+    for argument in arguments:
+        yield argument
+        name, _, value = argument.partition("=")
+        if name.lstrip("+") == "experiment":  # Most experiments hide pixels in black.
+            name, value = "masking", "black"
+        for group in ("masking", "methods"):
+            words = re.findall(r"\w+", value) if group in name else []
+            for preset in set(words).intersection(list_presets(group)):
+                with suppress(UsageError):
+                    yield json.dumps(load_preset(group, preset))
+
+
+def _check_heatmaps(
+    method: str, settings: Sequence[str], transform: Transform | None, config: DataConfig
+) -> None:
+    covers = read_setting(settings, f"{method}.covers")
+    if covers == "input" or (moves_pixels := _moves_pixels(transform)) is False:
+        return
+    n_channels, height, width = config["input_size"]
+    sizes = _read_heatmap_sizes(method, settings, n_channels)
+    exceeds_input = covers == "image" or any(h > height or w > width for h, w in sizes)
+    problem = f"{method}.path: These heatmaps cannot follow your transform"
+    fix = f"Set {method}.covers=input if they show the model's input. Otherwise, {ADVICE}."
+    if exceeds_input and moves_pixels:
+        raise UsageError(f"{problem}, which crops or moves the image. {fix}")
+    if exceeds_input or moves_pixels:
+        warn_caller(f"{problem}, so each is laid over the finished tensor. {fix}")
+
+
+def _read_heatmap_sizes(
+    method: str, settings: Sequence[str], n_channels: int
+) -> Iterator[Sequence[int]]:
+    """Yield the sizes of the first heatmaps. The command reports files that cannot be read."""
+    extension = str(read_setting(settings, f"{method}.extension") or "npy").lstrip(".")
+    with suppress(UsageError, ValueError):
+        files = KeyedFiles("path", str(read_setting(settings, f"{method}.path")), extension)
+        for file in files.listing[:N_INSPECTED_HEATMAPS]:
+            yield decode_heatmap_file(str(file), file.read() or b"", n_channels).heat_HW.shape
+
+
+def _moves_pixels(transform: Transform | None) -> bool | None:
+    """Return whether a transform does more to the geometry than resize, or None if unknown."""
+    cells = Image.fromarray(np.random.default_rng(0).integers(64, 192, (12, 12), np.uint8))
+    image = cells.resize((400, 300))
+    if transform is None or (input_CHW := try_transform(transform, image.convert("RGB"))) is None:
+        return None
+    resized_HW = np.asarray(image.resize((input_CHW.shape[2], input_CHW.shape[1])))
+    correlation = np.corrcoef(resized_HW.ravel(), input_CHW.mean(0).flatten().numpy())[0, 1]
+    return not abs(correlation) >= MIN_CORRELATION
