@@ -20,6 +20,8 @@ class SampleRef:
         members: The location of each member, by extension. See `members.MemberLocation`.
         error: The reason why the sample cannot be read, if indexing has already found a reason.
         source: If `url` is a copy in the cache, the archive from which it was made.
+        stamp: A text that changes with the shard's file, if the storage offers one.
+        keeps_download: Whether bytes from a remote tar are kept in the cache for later reads.
     """
 
     shard: str
@@ -28,6 +30,8 @@ class SampleRef:
     members: dict[str, Any] = field(default_factory=dict)
     error: str | None = None
     source: str = ""
+    stamp: str = field(default="", compare=False)
+    keeps_download: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -35,6 +35,7 @@ from ...data.content import (
     have_different_inputs,
     split_content,
 )
+from ...data.listings import SELECTION_SETTINGS
 from ...data.shard_index import ShardIndex
 from ...data.shards import Shards
 from .stamps import ShardStamps
@@ -43,6 +44,7 @@ if TYPE_CHECKING:
     from ...studies.base.work import Work
 
 READER_THREADS = 8
+MAX_COMPARED_IMAGES = 200
 LOCATION_SETTINGS = ("name", "shards", "path", "split")
 """The dataset settings that decide which shards a dataset has."""
 
@@ -120,6 +122,41 @@ def record_removed_shards(run: RunDir, data: Shards, dataset_settings: Mapping[s
         outdated.clear()
     outdated.record_shards(data.name, location, data.shard_names())
     outdated.save()
+
+
+def compare_stored_images(run: RunDir, data: Shards) -> list[bool]:
+    """Return whether a dataset has each image that the rows of its name were computed from.
+
+    A sample of those images is compared, in the shards that the dataset has. No model is needed.
+    """
+    columns = ["dataset", "shard", "key", "content", "label"]
+    table = run.read(columns, dataset=data.name)
+    shards = set(data.shard_names())
+    rows: dict[tuple[str, str], list[_StoredRow]] = defaultdict(list)
+    for row in table.group_by(columns).aggregate([]).to_pylist():
+        if row["content"] and row["shard"] in shards:
+            row["content"] = split_content(row["content"])[IMAGE_INPUT]
+            rows[row["shard"], row["key"]].append(
+                _StoredRow._make(map(row.get, _StoredRow._fields))
+            )
+    keys_by_shard: dict[str, list[str]] = defaultdict(list)
+    for shard, key in sorted(rows)[:: 1 + len(rows) // MAX_COMPARED_IMAGES]:
+        keys_by_shard[shard].append(key)
+
+    def is_equal(index: ShardIndex, key: str) -> bool:
+        if (position := pc.index(index.keys, key).as_py()) < 0:
+            return False
+        sample = _read_without_bytes(lambda: data.read(index.get_ref(position)))
+        return any(
+            _is_confirmed(row, _CurrentSample(None, sample)) for row in rows[index.shard, key]
+        )
+
+    are_equal: list[bool] = []
+    for index, _ in replace(data, **dict.fromkeys(SELECTION_SETTINGS)).select_samples():
+        are_equal += [is_equal(index, key) for key in keys_by_shard.pop(index.shard, ())]
+        if not keys_by_shard:
+            break
+    return are_equal
 
 
 def _read_doubtful_rows(

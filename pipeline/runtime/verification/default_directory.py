@@ -14,9 +14,10 @@ from .expectations import read_recorded_settings
 def check_run_directory(settings: Mapping[str, Any]) -> None:
     """Refuse a default run directory that holds results for another folder with the same name.
 
-    The rows of the two folders would otherwise replace each other. An explicit `out=` is trusted.
+    The report of the second folder would replace that of the first. An explicit `out=` is trusted,
+    and so is a sweep, whose cells share a report.
     """
-    if any(word.startswith("out=") for word in history.CURRENT_COMMAND):
+    if any(word == "-m" or word.startswith("out=") for word in history.CURRENT_COMMAND):
         return
     out = settings["out"]
     new_roots = _list_image_roots(settings["dataset"])
