@@ -25,8 +25,8 @@ from ..runtime.sweep.comparison import add_sweep_columns
 from ..runtime.verification import read_last_accepted_settings
 from ..studies.base import AggregationOptions
 from .borrowing import use_pytorch_defaults
-from .command_inputs import prepare_command
-from .commands import as_list, run_command
+from .command_inputs import build_command
+from .commands import as_list
 from .transforms import Transform
 
 
@@ -41,6 +41,8 @@ class MethodComparison:
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`.
         curves: The points of the mean curves with their intervals, as in `curves.parquet`.
+        edits: The paired `difference` of each edited method from its previous version, between
+            `low` and `high`, as in `edits.parquet`.
     """
 
     def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
@@ -52,6 +54,7 @@ class MethodComparison:
         self.report: str = run.location("report", "index.html")
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)
+        self.edits: pa.Table = build_typed_table(aggregate.edits)
 
     @cached_property
     def rows(self) -> pa.Table:
@@ -85,6 +88,8 @@ def compare_methods(
     """Compare attribution methods on a data set with Ray workers, as `pixel-quorum run` does.
 
     A repeated call computes only what is missing, such as a new or edited method, or new images.
+    Before any row is stored or reused, the command must reproduce the inputs, logits and gradients
+    that your own objects give for a few images.
 
     Args:
         model: Whatever the command takes as `model=`, or a module, which is not changed.
@@ -107,7 +112,7 @@ def compare_methods(
         The `aucs`, `curves` and `rows` of this call, whatever else the run directory holds.
 
     Raises:
-        UsageError: If the arguments cannot work.
+        UsageError: If the arguments cannot work, or if that check fails.
         RunError: If the run ends early, or if too many images fail.
 
     Example:
@@ -118,8 +123,8 @@ def compare_methods(
     for name, entries in {"methods": methods, "metrics": metrics}.items():
         if entries is not None:
             choice.append(_format_choice(name, entries, Storage(os.fspath(out))))
-    arguments = prepare_command(model, data, out, transform, class_names, settings)
-    run_command("run", [*arguments, *choice], verbose=verbose)
+    command = build_command(model, data, out, transform, class_names, settings)
+    command.run("run", choice, verbose=verbose)
     *_, accepted = read_last_accepted_settings(RunDir(os.fspath(out), CURVES))
     return load_comparison(out, rows="last", plugins=accepted["plugins"])
 

@@ -114,9 +114,10 @@ def _admit_baseline_functions(evaluation: Mapping[str, Any], baseline: Baseline)
     """Let the evaluation run the baseline's copies of the user's functions, if they are trusted."""
     names = [node["name"] for _, node in iter_function_settings(evaluation)]
     if names and PROGRAM_PLUGIN not in evaluation["plugins"]:
+        plugins = ",".join([*evaluation["plugins"], PROGRAM_PLUGIN])
         raise UsageError(
             f"baseline={baseline.name}: The check has to run the code of {', '.join(names)} that "
-            f"{baseline.run} stores. If you trust it, allow it with plugins=[{PROGRAM_PLUGIN}]."
+            f"{baseline.run} stores. If you trust it, allow it with plugins=[{plugins}]."
         )
     admit_stored_functions(evaluation, Storage(baseline.run))
 

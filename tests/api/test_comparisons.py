@@ -41,8 +41,8 @@ def test_a_module_and_a_dataset_give_the_rows_of_the_command(tmp_path, monkeypat
     assert len(ours) == 8 and ours.select(columns) == expected.select(columns)
 
 
-@pytest.mark.parametrize("methods", [[], [print], {"mine": print}])
-def test_methods_must_be_names(tmp_path, methods):
+@pytest.mark.parametrize("methods", [[], [3], {"mine": None}])
+def test_methods_must_be_names_or_functions(tmp_path, methods):
     with pytest.raises(UsageError, match="methods: Pass a list of names"):
         pixel_quorum.compare_methods("resnet18", "photos", methods=methods, out=tmp_path)
 

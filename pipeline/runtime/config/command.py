@@ -32,6 +32,7 @@ from ..sweep.grid import run_in_turn
 from . import history
 from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
 from .composition import compose_config, resolve_settings, split_overrides
+from .dataset_names import separate_from_stored_datasets, separate_swept_datasets
 from .help_text import format_help
 from .hydra_settings import check_hydra_settings
 from .hydra_versions import VERSION_BASE_OPTIONS
@@ -159,12 +160,12 @@ class Command:
             compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)
             sweep = parse_sweep(overrides, compose)
             ensure_writable_cache_dirs()
-            sys.exit(self._run_sweep(sweep))
+            sys.exit(self._run_sweep(separate_swept_datasets(self.name, sweep, overrides)))
         check_hydra_settings(config, is_sweep=False)
         settings = resolve_settings(config, self.schema)
         settings.pop("sweep", None)
         ensure_writable_cache_dirs()
-        self.job(settings)
+        self.job(separate_from_stored_datasets(self.name, settings, overrides))
 
     def _run_sweep(self, sweep: Sweep) -> int:
         """Run all cells of a sweep and return the exit status.

@@ -23,7 +23,7 @@ from types import FunctionType, MappingProxyType, MethodType, ModuleType
 from typing import Any
 
 from ..fingerprints import compute_fingerprint, get_component_id
-from .function_code import iter_imports, list_global_reads, normalize_code
+from .function_code import is_stale, iter_imports, list_global_reads, normalize_code
 from .ownership import find_project_root, is_own_namespace
 
 ROOT_PART = "its arguments or attributes"
@@ -48,11 +48,13 @@ class CodeDescription:
         parts: A hash of each function, class and variable, by its name.
         modules: The user's modules that were reached, each with the attributes read from it.
         has_own_code: Whether any function or class of the user was reached.
+        stale_files: The files whose functions have been edited since they were imported.
     """
 
     parts: Mapping[str, str]
     modules: Mapping[ModuleType, Collection[str]]
     has_own_code: bool
+    stale_files: Collection[str]
 
     @property
     def digest(self) -> str:
@@ -77,7 +79,7 @@ def describe_code(
     while walk.pending:
         label, walk.file, list_content = walk.pending.popleft()
         parts[label] = walk.hash_value(list_content())
-    return CodeDescription(parts, walk.modules, has_own_code=len(parts) > 1)
+    return CodeDescription(parts, walk.modules, len(parts) > 1, walk.stale_files)
 
 
 def is_importable(definition: Any) -> bool:
@@ -99,6 +101,7 @@ class _Walk:
     def __init__(self, packages: Collection[str], opaque: Collection[Any]):
         self.pending: deque[tuple[str, str | None, Callable[[], Any]]] = deque()
         self.modules: dict[ModuleType, set[str]] = {}
+        self.stale_files: set[str] = set()
         self.file: str | None = None
         self._packages = packages
         self._labels: dict[Any, str] = {}
@@ -167,6 +170,8 @@ class _Walk:
         code, namespace = function.__code__, function.__globals__
         content = [normalize_code(code), function.__defaults__, function.__kwdefaults__]
         content.append(_select_attributes(function))
+        if is_stale(code):
+            self.stale_files.add(code.co_filename)
         for name, value in _read_closure(function).items():
             content.append(self._refer_to_variable(id(function), name, namespace, value))
         for path in list_global_reads(code):

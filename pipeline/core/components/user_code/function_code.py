@@ -22,16 +22,18 @@ Definition = ast.FunctionDef | ast.AsyncFunctionDef
 
 def normalize_code(code: CodeType) -> str:
     """Return a text that changes with a function's body, but not with its defaults."""
-    linecache.checkcache(code.co_filename)
-    source = "".join(linecache.getlines(code.co_filename))
-    bytecode = _format_bytecode(code)
-    for compiled, definition in _compile_definitions(source).get(code.co_qualname, ()):
-        if _format_bytecode(compiled) == bytecode:
-            definition = copy.deepcopy(definition)
-            definition.decorator_list, definition.args.defaults = [], []
-            definition.args.kw_defaults = [None] * len(definition.args.kwonlyargs)
-            return format_without_documentation(definition)
-    return bytecode
+    definition = copy.deepcopy(_find_definition(code)[0])
+    if definition is None:
+        return _format_bytecode(code)
+    definition.decorator_list, definition.args.defaults = [], []
+    definition.args.kw_defaults = [None] * len(definition.args.kwonlyargs)
+    return format_without_documentation(definition)
+
+
+def is_stale(code: CodeType) -> bool:
+    """Check whether a function has been edited in its file since it was imported."""
+    definition, is_named = _find_definition(code)
+    return is_named and definition is None
 
 
 def format_without_documentation(tree: ast.AST) -> str:
@@ -67,6 +69,16 @@ def iter_imports(code: CodeType) -> Iterator[tuple[str, tuple[str, ...]]]:
             if instruction.opname == "IMPORT_NAME":
                 level, names = instructions[index - 2 : index]
                 yield "." * level.argval + instruction.argval, names.argval or ()
+
+
+def _find_definition(code: CodeType) -> tuple[Definition | None, bool]:
+    """Return the syntax of a function, and whether its file defines any function of that name."""
+    linecache.checkcache(code.co_filename)
+    source = "".join(linecache.getlines(code.co_filename))
+    candidates = _compile_definitions(source).get(code.co_qualname, ())
+    bytecode = _format_bytecode(code)
+    matches = (syntax for compiled, syntax in candidates if _format_bytecode(compiled) == bytecode)
+    return next(matches, None), bool(candidates)
 
 
 @lru_cache(maxsize=64)

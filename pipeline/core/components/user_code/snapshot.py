@@ -3,6 +3,7 @@
 import inspect
 import io
 import json
+import logging
 import sys
 import sysconfig
 import traceback
@@ -25,6 +26,8 @@ from ..suggestions import suggest_names
 from .description import VERSION_ATTRIBUTE, CodeDescription, describe_code
 from .ownership import find_import_root, is_own_namespace
 from .sources import Source, SourceImporter
+
+logger = logging.getLogger(__name__)
 
 METHOD_TRAITS = ("searches", "scored", "has_separate_orders", "uses_run_masking", "is_stored")
 """The attributes of a method that reports read."""
@@ -119,6 +122,13 @@ def capture_object(value: Any, name: str) -> Snapshot:
     from .pickling import pickle_by_value
 
     description = describe_code(value)
+    for file in description.stale_files:
+        logger.warning(
+            "%s: %s has been edited since it was imported, and the imported code runs. Reload the "
+            "module, or restart Python.",
+            name,
+            file,
+        )
     with translate_errors(
         f"{name} cannot be sent to the workers",
         "Create that value inside the function, or name the function as 'file.py:function'.",
