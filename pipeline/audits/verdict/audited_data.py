@@ -30,6 +30,7 @@ from ...data.split_columns import (
 )
 from ...data.splits import Splits, find_splits, has_labels
 from ...errors import UsageError
+from ...runtime.config.shorthands import derive_dataset_name
 from ..findings.rows import EVIDENCE
 
 NO_TRAINING = "none"
@@ -89,7 +90,10 @@ def divide_data(settings: Mapping[str, Any], train: DatasetSettings | None) -> A
             "named as a training split. dataset.split chooses one."
         )
     held_out = {**dataset, "split": split} if split else dataset
-    is_training = is_training_split(split or (is_split_name(data.name) and data.name))
+    # A name may have been lengthened by its folders, as in fog-train.
+    short_name = derive_dataset_name(dataset.get("path") or dataset.get("shards"))
+    name = short_name if data.name.endswith(f"-{short_name}") else data.name
+    is_training = is_training_split(split or (is_split_name(name) and name))
     if is_training or (is_open and splits.training and not splits.held_out):
         warnings.append(TRAINING_WARNING)
     training = None

@@ -18,6 +18,7 @@ from ...attribution.methods.random import Random
 from ...core.storage.parts import to_float_array
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.definition import get_group_name
+from ..class_orders import map_classes
 from .cells import Cell
 from .comparison_groups import ComparisonGroup, build_stored_method
 from .interactions import InteractionSummary
@@ -53,7 +54,8 @@ class ModelComparison:
         cells: The names of the compared cells. The first is the reference.
         left_out: The names of the cells that lack too many images.
         n_images: The number of images that all compared cells have.
-        n_alike: The number of those with the same prediction and target in all cells.
+        n_alike: The number of those with the same prediction and target in all cells. Classes
+            are compared by their names if the models have names.
     """
 
     cells: Sequence[str]
@@ -125,10 +127,7 @@ def _compare_setup(
     sizes = {cell.name: np.isfinite(_read_column(cell, "prediction")).sum() for cell in all_cells}
     left_out = [name for name, size in sizes.items() if size < MIN_COVERAGE * max(sizes.values())]
     cells = [cell for cell in all_cells if cell.name not in left_out]
-    prediction_CI, target_CI = (
-        np.stack([_read_column(cell, column) for cell in cells])
-        for column in ("prediction", "target")
-    )
+    prediction_CI, target_CI = np.stack([_read_classes(cell, cells[0]) for cell in cells], 1)
     is_alike_I = ((prediction_CI == prediction_CI[0]) & (target_CI == target_CI[0])).all(0)
     cluster_I = _spread_rows(cells[0], cells[0].scored_rows.cluster_N)
     names = [cell.name for cell in cells]
@@ -227,6 +226,17 @@ def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]
         for member, value_n in zip(group.members, group.value_nM.T, strict=True)
         if np.isfinite(value_n).any()
     }
+
+
+def _read_classes(cell: Cell, reference: Cell) -> np.ndarray:
+    """Return a cell's predictions and targets (2, I), as the reference's model numbers them."""
+    own, other = (
+        rows.provenance.get(rows.keys[0]["fingerprint"], {})
+        for rows in (cell.scored_rows, reference.scored_rows)
+    )
+    mapping = map_classes(own, other, cell.scored_rows.plugins)
+    columns = (_read_column(cell, column).tolist() for column in ("prediction", "target"))
+    return np.array([[mapping.get(index, index) for index in column] for column in columns], float)
 
 
 def _read_column(cell: Cell, column: str) -> np.ndarray:

@@ -11,6 +11,7 @@ import pyarrow as pa
 
 from ...analysis.statistics.directions import read_metric_directions
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
+from ..class_orders import map_classes
 from .matching import (
     COLUMNS_BY_ACROSS_OPTION,
     GAME_COLUMNS,
@@ -122,9 +123,23 @@ class _RunColumns:
         self._order_offsets = np.concatenate([[0], np.cumsum(order_lengths)])
         self._has_curve = np.asarray(rows["fraction"].is_valid())
         self.metric_directions = read_metric_directions(side.run.read_all_metadata())
+        self._provenance = side.run.index_provenance()
+        self._class_maps: dict[tuple[str, str], dict[int, int]] = {}
 
     def __getitem__(self, column: str) -> list[Any]:
         return self._values[column]
+
+    def translate_prediction(
+        self, index: int, other: "_RunColumns", other_index: int
+    ) -> int | None:
+        """Return a row's prediction as the model of another run's row numbers that class."""
+        pair = self["fingerprint"][index], other["fingerprint"][other_index]
+        if pair not in self._class_maps:
+            self._class_maps[pair] = map_classes(
+                self._provenance.get(pair[0], {}), other._provenance.get(pair[1], {})
+            )
+        prediction = self["prediction"][index]
+        return self._class_maps[pair].get(prediction, prediction)
 
     def get_order(self, index: int) -> np.ndarray:
         """Return the order of a row, as a view that must not be written to."""
@@ -163,7 +178,8 @@ def _compare_pair(
     row = {name: run[name][index] for name in COPIED_COLUMNS}
     row |= {f"against_{name}": against[name][against_index] for name in COPIED_AGAINST_COLUMNS}
 
-    same_prediction = _compare_if_known(row["prediction"], row["against_prediction"])
+    prediction = run.translate_prediction(index, against, against_index)
+    same_prediction = _compare_if_known(prediction, row["against_prediction"])
     row["flipped"] = None if same_prediction is None else not same_prediction
     row["correct"] = _compare_if_known(row["prediction"], row["label"])
     against_label = against["label"][against_index]

@@ -1,0 +1,82 @@
+"""Relate the classes of two models by their names, from the provenance of their rows."""
+
+import logging
+import re
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from ..core.storage import RunDir
+from ..data import build_dataset
+from ..data.classes.class_matching import load_imagenet_spellings, match_class_synonyms
+from ..errors import UsageError
+
+if TYPE_CHECKING:
+    from ..studies.base.work import Work
+
+logger = logging.getLogger(__name__)
+
+Provenance = Mapping[str, Any]
+
+NO_CLASS = -1
+_NUMBERED_NAME = re.compile(r"(label|class)?[-_ ]?(\d+)", re.IGNORECASE)
+
+
+def map_classes(
+    provenance: Provenance, reference: Provenance, plugins: Sequence[str] = ()
+) -> dict[int, int]:
+    """Return the reference's index, or `NO_CLASS`, of each class for which it has another index.
+
+    The result is empty if either model has no names, so that the indices are compared.
+    """
+    if provenance.get("class_names") == reference.get("class_names"):
+        return {}
+    names, reference_names = _read_names(provenance, plugins), _read_names(reference, plugins)
+    matches = match_class_synonyms(names, reference_names)
+    if not any(matches) and not all(map(_has_own_names, (provenance, reference))):
+        return {}
+    return {
+        index: match[0] if match else NO_CLASS
+        for index, match in enumerate(matches)
+        if index not in match
+    }
+
+
+def check_same_class_order(work: "Work") -> None:
+    """Raise UsageError if the model of stored orders numbers a class unlike the scoring model."""
+    own = {"class_names": list(work.classes.names)}
+    stored_names = {
+        repr(stored.get("class_names")): stored.get("class_names") or work.data.names()
+        for stored in RunDir(work.source_run, work.kind).read_all_metadata()
+        if stored.get("weights_hash", "").startswith(work.names["order_weights"])
+    }
+    for names in stored_names.values():
+        for index, own_index in map_classes({"class_names": names}, own).items():
+            if own_index != NO_CLASS:
+                raise UsageError(
+                    f"orders={work.source_run}: The two models have different class orders. "
+                    f"'{work.classes.names[own_index]}' is output {index} of the orders' model, "
+                    f"but output {own_index} of this model. Reorder the outputs of one model."
+                )
+
+
+def _has_own_names(provenance: Provenance) -> bool:
+    """Return whether a model's names are neither the dataset's nor placeholders like LABEL_0."""
+    return not all(map(_NUMBERED_NAME.fullmatch, provenance.get("class_names") or ()))
+
+
+def _read_names(provenance: Provenance, plugins: Sequence[str]) -> list[str]:
+    """Return a model's class names. They are not stored if they equal those of the dataset."""
+    names = provenance.get("class_names")
+    if names == "imagenet":
+        return [spellings[0] for spellings in load_imagenet_spellings()]
+    dataset = provenance.get("config", {}).get("dataset")
+    if names or not dataset:
+        return names or []
+    try:
+        return build_dataset({"dataset": dataset, "plugins": plugins}).names() or []
+    except (UsageError, OSError):
+        logger.warning(
+            "The data set cannot be read, so the class names of a model are unknown. Classes are "
+            "compared by their numbers, which is wrong if the models order them differently."
+        )
+        return []
