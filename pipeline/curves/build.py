@@ -249,7 +249,7 @@ def _check_orders_are_from_other_model(
 
 
 def _check_all_differ(setting: str, fingerprints: Mapping[str, str]) -> None:
-    """Raise UsageError if two methods or metrics have the same fingerprint, and so the same rows."""
+    """Raise UsageError if two methods or metrics would have the same rows."""
     name_by_fingerprint: dict[str, str] = {}
     for name, fingerprint in fingerprints.items():
         first_name = name_by_fingerprint.setdefault(fingerprint, name)

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
 from ..analysis.report.method_styles import STYLES_FILE_STEM
@@ -29,6 +30,7 @@ from .analysis.aggregate import (
 )
 from .analysis.comparison_groups import GROUP_LABELS
 from .analysis.curve_sums import DEFAULT_MEASURE
+from .analysis.edits import format_edits
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .report.cells import build_sweep_views
 from .report.image_figure import build_tracker_samples
@@ -39,12 +41,14 @@ from .report.interactions import (
     collect_interaction_numbers,
 )
 from .report.maskings import build_masking_tables, describe_leads
+from .report.metric_table import build_metric_tables
 from .report.pairs import (
     build_pair_panels,
     build_pair_tables,
     collect_pair_numbers,
     describe_pair_summaries,
 )
+from .report.protocol import describe_protocol
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text
 from .report.terminal import format_main_result
@@ -64,10 +68,13 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
     extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
     rows_by_file = vars(aggregate.comparisons) | {"interactions": build_interaction_rows(aggregate)}
+    rows_by_file["edits"] = aggregate.edits
     for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
     texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
     texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
+    if aggregate.edits:
+        texts["edits"] = format_edits(aggregate.edits)
     if leads := describe_leads(aggregate):
         texts["maskings/leads"] = " ".join(leads)
     texts |= describe_pair_summaries(aggregate)
@@ -78,13 +85,18 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         if view.paragraphs
     }
     sweep_tables = {name: view.table for name, view in views.items() if view.table.rows}
+    metric_tables = build_metric_tables(aggregate)
+    for name, table in metric_tables.items():
+        texts[f"{name}/protocol"] = describe_protocol(table.grid, aggregate.confidence)
+        texts[f"{name}/legend"] = table.build_files().title
+    main_tables = {name: table.build_files() for name, table in metric_tables.items()}
     return StudySummary(
         run=run,
         name="summary",
         rows=[group.summary for group in aggregate.groups],
         terminal_text=format_terminal_text(aggregate, tables),
         main_result=format_main_result(aggregate),
-        tables=sweep_tables | tables,
+        tables=sweep_tables | tables | main_tables,
         build_section=partial(build_section, run, aggregate, options),
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
         build_panels=partial(_build_panels, aggregate, options),
@@ -171,6 +183,7 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
             group
             for group in aggregate.groups
             if group.summary["objective"] == objective and group.summary["n"]
+            if not all(np.isnan(band.mean_G).all() for band in group.curves.values())
         ]
         if not groups:
             continue
@@ -193,8 +206,12 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
 def _build_panels(
     aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
 ) -> dict[str, Panel]:
-    """Build a tracker's tables of a sweep, of the interactions, and of the methods by masking."""
-    panels = {
+    """Build a tracker's tables of the metrics, a sweep, the interactions and the maskings."""
+    panels = {}
+    for name, metric_table in build_metric_tables(aggregate).items():
+        panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
+        panels[f"{name}/values"] = Panel("table", metric_table.list_records())
+    panels |= {
         f"{name}/methods": Panel("table", view.table.records)
         for name, view in build_sweep_views(aggregate).items()
         if view.table.records

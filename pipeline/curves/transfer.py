@@ -25,6 +25,7 @@ from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.players import Players
 from ..models import Model
 from ..studies.base.work import KnownRows, RequestedRows, Row
+from .class_orders import check_same_class_order
 from .dry_run import run_dry_run
 from .work import (
     END_POINT_FORWARDS,
@@ -103,6 +104,7 @@ class TransferWork(CurvesWork):
 
         A metric that runs the method again is always rejected.
         """
+        check_same_class_order(self)
         if self._metric_repeats:
             raise UsageError(
                 f"orders={self.source_run}: This metric explains images again, which only the "

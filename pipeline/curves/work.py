@@ -30,6 +30,7 @@ from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions
 from ..attribution.metrics.traits import explain_inapplicable, has_curve, is_over_players
 from ..core.components.plugin_errors import is_plugin
+from ..core.components.user_code import UserFunction
 from ..core.storage import RowKind
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import has_interpreted_boxes
@@ -589,7 +590,7 @@ def _get_members(component: Any) -> tuple[str, ...]:
 
 def _needs_unknown_memory(component: Any) -> bool:
     """Check whether a component, or one of its settings, runs code that is not ours."""
-    if is_plugin(component) or isinstance(component, Captum | SegmentAnything):
+    if is_plugin(component) or isinstance(component, Captum | SegmentAnything | UserFunction):
         return True
     settings = getattr(component, "__dict__", {}).values()
     return any(map(_needs_unknown_memory, filter(is_dataclass, settings)))

@@ -1,6 +1,5 @@
 """What `run` prints and logs, and the tables and figures that a paper takes from it."""
 
-import re
 from contextlib import chdir, redirect_stdout
 from io import StringIO
 from pathlib import Path
@@ -56,10 +55,10 @@ def compute_total_cost():
     return round(sum(row["evaluations"] for row in rows if row["method"] == "moxi_fast") / 6)
 
 
-def test_the_terminal_gives_the_table_the_curves_and_the_best_method(output):
-    table_row, curve_row = (line for line in output.splitlines() if line.startswith(NAME))
+def test_the_terminal_gives_the_table_and_the_best_method_in_25_lines(output):
+    (table_row,) = (line for line in output.splitlines() if line.startswith(NAME))
     assert table_row.split()[-2:] == [str(compute_total_cost()), "6"] and table_row.count("[") == 2
-    assert re.search(r" [▁-▇][▁-█]{19}█  █[▁-█]{19}[▁-▇]$", curve_row)
+    assert len(output.partition("6 images in ")[2].splitlines()) in range(10, 26)
     assert f"Best method\n  insertion, 6 images: {NAME} is" in output
     assert "interactions carry" in output and "token_drop" not in output
 

@@ -2,7 +2,7 @@
 
 import math
 import textwrap
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...analysis.report.tables import Table, choose_number_format, format_text_table
@@ -60,7 +60,7 @@ def format_sweep(aggregate: CurvesAggregate) -> list[str]:
         if view.table.rows:
             paragraphs.append(format_wide_table(view.table, N_LABEL_COLUMNS))
         if view.paragraphs:
-            paragraphs.append("\n".join(map(_wrap, view.paragraphs)))
+            paragraphs.append("\n".join(map(wrap_text, view.paragraphs)))
     return paragraphs
 
 
@@ -91,7 +91,7 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
             records.append(record)
     rows.append(["images", "", *map(_format_image_counts, cells)])
     caption = (
-        f"Mean {_name_measure(cells)} of each method in each cell, with its rank in that cell."
+        f"Mean {_name_measure(aggregate)} of each method in each cell, with its rank in that cell."
     )
     headings = ["method", "curve", *(cell.name for cell in cells)]
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
@@ -102,11 +102,21 @@ def _format_image_counts(cell: Cell) -> str:
     return " to ".join(map(str, counts))
 
 
-def _name_measure(cells: Sequence[Cell]) -> str:
-    quantity = cells[0].scored_rows.quantity
-    measures = {group.labels["measure"] for cell in cells for group in cell.groups.values()}
-    names = sorted(measures) if quantity == "value" else [quantity]
-    return " or ".join("AUC" if name == DEFAULT_MEASURE else name for name in names)
+def _name_measure(aggregate: CurvesAggregate) -> str:
+    quantity = aggregate.cells[0].scored_rows.quantity
+    shown = {key["fingerprint"] for cell in aggregate.cells for key in cell.scored_rows.keys}
+    names = {
+        name_measure(group.summary | ({} if quantity == "value" else {"measure": quantity}))
+        for group in aggregate.groups
+        if group.summary["fingerprint"] in shown
+    }
+    return " or ".join(sorted(names))
+
+
+def name_measure(summary: Mapping[str, Any]) -> str:
+    """Name the value of a row of summary.parquet, as in `AUC over patches`."""
+    name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
+    return f"{name} over {over}" if (over := summary.get("scored_over")) else name
 
 
 def _describe_cells(aggregate: CurvesAggregate) -> list[str]:
@@ -227,8 +237,10 @@ def format_wide_table(table: Table, n_label_columns: int = 1) -> str:
         if max(map(len, format_columns([*blocks[-1], column]).splitlines())) > TEXT_WIDTH:
             blocks.append([])
         blocks[-1].append(column)
-    return f"{_wrap(table.title)}\n" + "\n\n".join(map(format_columns, blocks))
+    body = "\n\n".join(map(format_columns, blocks))
+    return f"{wrap_text(table.title)}\n{body}" if table.title else body
 
 
-def _wrap(text: str) -> str:
+def wrap_text(text: str) -> str:
+    """Break a paragraph into lines of `TEXT_WIDTH` columns."""
     return textwrap.fill(text, TEXT_WIDTH, break_long_words=False, break_on_hyphens=False)

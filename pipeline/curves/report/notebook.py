@@ -4,12 +4,13 @@ from pathlib import Path
 
 from ...analysis.report import figures, paper
 from ...analysis.report.templates import render_template
+from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
 from .cells import build_sweep_views
 from .maskings import build_masking_tables
+from .metric_table import build_metric_tables, list_stated_verdicts
 from .pairs import build_pair_tables
 from .section import collect_mean_curves
-from .tables import build_result_table, group_by_measure
 
 
 def render_notebook_html(aggregate: CurvesAggregate) -> str:
@@ -22,16 +23,17 @@ def render_notebook_html(aggregate: CurvesAggregate) -> str:
     width = figures.FIGURE_WIDTH_INCHES
     drawn = dict(paper.draw_paper_figures(curves, width / 2, width, aggregate.styles))
     shown = [name for name in drawn if name.endswith("_double")] or list(drawn)
-    tables = [build_result_table(aggregate, rows) for rows in group_by_measure(aggregate).values()]
     html = render_template(
         Path(__file__).with_suffix(".html"),
+        edits_heading=edits.HEADING,
+        edit_lines=edits.describe_edits(aggregate.edits),
         sweep_views=build_sweep_views(aggregate),
+        metric_tables=build_metric_tables(aggregate).values(),
         tables=[
-            *tables,
             *build_masking_tables(aggregate).values(),
             *build_pair_tables(aggregate).values(),
         ],
-        verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
+        verdicts=list_stated_verdicts(aggregate),
         charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
     )
     return str(html)

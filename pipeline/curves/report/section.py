@@ -1,15 +1,17 @@
 """Build the main evaluation's section of the HTML report.
 
-The section has the best methods with their table and curves, the interactions, and the gallery.
+The section has the table of methods by metrics, the curves, the interactions, and the gallery.
 """
 
 import math
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import compress
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 
 from ...analysis.report import MeanCurve, Section
 from ...analysis.report.gallery import Gallery
@@ -20,27 +22,31 @@ from ...core.storage import RunDir
 from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import LABEL_HEADINGS
+from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate, GroupSummary
 from ..analysis.curve_sums import CURVE_COLUMNS
 from .cells import build_sweep_views
 from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .maskings import build_masking_tables, describe_leads
+from .method_pictures import PictureLine, draw_images_by_methods
+from .metric_table import build_metric_tables, list_stated_verdicts
 from .pair_links import LINKS_LEGEND
 from .pairs import build_pair_tables, build_pair_views
+from .protocol import describe_protocol
 from .tables import (
     Summary,
     build_auc_table,
     build_changes_table,
     build_confidence_table,
-    build_result_table,
     build_two_phase_table,
     format_constant_labels,
     format_published_sources,
-    group_by_measure,
 )
 
 AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
+MAX_PICTURED_GRIDS = 4
+"""A large sweep shows images by methods only for its first cells."""
 
 
 def build_section(
@@ -63,11 +69,17 @@ def build_section(
     examples = list_example_images(aggregate) if n_gallery_images else []
     first_images = stored_rows.get_first_images(n_gallery_images)
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
-    gallery_rows = stored_rows.read_full_rows(images).drop_columns(["heat"])
+    gallery_rows = _drop_repeated_orders(stored_rows.read_full_rows(images).drop_columns(["heat"]))
     gallery = Gallery(run, aggregate.names, options.plugins)
     pair_views = build_pair_views(aggregate, gallery if n_gallery_images else None)
+    pictures = [
+        draw_images_by_methods(
+            stored_rows, grid, gallery, n_gallery_images if number < MAX_PICTURED_GRIDS else 0
+        )
+        for number, grid in enumerate(aggregate.metric_grids)
+    ]
     return Section(
-        html=_render_html(aggregate, summaries, options, n_images, gallery, pair_views),
+        html=_render_html(aggregate, summaries, options, n_images, gallery, pair_views, pictures),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
         run=run,
@@ -77,6 +89,16 @@ def build_section(
         n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
         gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
     )
+
+
+def _drop_repeated_orders(rows: pa.Table) -> pa.Table:
+    """Drop the successful rows without a curve whose order another row shows with a curve."""
+    columns = ("dataset", "shard", "key", "order_fingerprint", "objective")
+    orders = list(zip(*(rows[column].to_pylist() for column in columns), strict=True))
+    has_curve_R = np.asarray(rows["fraction"].is_valid())
+    with_curve = set(compress(orders, has_curve_R))
+    is_new_R = np.array([order not in with_curve for order in orders], bool)
+    return rows.filter(has_curve_R | is_new_R | np.asarray(rows["error"].is_valid()))
 
 
 def collect_mean_curves(aggregate: CurvesAggregate) -> list[MeanCurve]:
@@ -130,6 +152,7 @@ def _render_html(
     n_images: int,
     gallery: Gallery,
     pair_views: Sequence[dict[str, Any]],
+    picture_lines: Sequence[Sequence[PictureLine]],
 ) -> Any:
     """Fill the template section.html. `summaries` are in the order of the AUC table."""
     auc_table = build_auc_table(summaries)
@@ -147,10 +170,12 @@ def _render_html(
         sufficiency=aggregate.sufficiency,
         format_title=aggregate.styles.format_title,
         verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
-        result_tables=[
-            build_result_table(aggregate, summaries_of_measure)
-            for summaries_of_measure in group_by_measure(aggregate).values()
-        ],
+        stated_verdicts=list_stated_verdicts(aggregate),
+        metric_tables=list(build_metric_tables(aggregate).values()),
+        picture_lines=picture_lines,
+        protocols=[describe_protocol(grid, options.confidence) for grid in aggregate.metric_grids],
+        edits_heading=edits.HEADING,
+        edit_lines=edits.describe_edits(aggregate.edits),
         sweep_views=build_sweep_views(aggregate),
         masking_tables=list(build_masking_tables(aggregate).values()),
         masking_leads=describe_leads(aggregate),

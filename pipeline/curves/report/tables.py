@@ -22,8 +22,10 @@ from ..analysis.curve_sums import (
     HIGHEST_COLUMNS,
     REMOVAL_COLUMNS,
 )
-from .cells import format_sweep
+from ..analysis.edits import format_edits
+from .cells import format_sweep, name_measure
 from .maskings import build_masking_tables, describe_leads
+from .metric_table import build_metric_tables
 
 Summary = Mapping[str, Any]
 """One row of summary.parquet."""
@@ -60,7 +62,14 @@ def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
 
 def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
-    paragraphs = [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
+    paragraphs = [
+        table.format_text()
+        for table in build_metric_tables(aggregate).values()
+        if table.grid.has_several_metrics
+    ]
+    paragraphs += [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
+    if aggregate.edits:
+        paragraphs.append(format_edits(aggregate.edits))
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
     paragraphs += describe_leads(aggregate)
@@ -87,14 +96,14 @@ def build_auc_table(summaries: Sequence[Summary]) -> Table:
     headings.append("AUC probability")
     if shows_published:
         headings.append("published")
-    headings += ["AUC top-1", "players to flip", "forwards", "device s", "images"]
+    headings += ["AUC top-1", "players to flip", "forwards", "batch s", "images"]
 
     rows = []
     for summary in summaries:
         labels = [_format_label(summary, column) for column in label_columns]
         cells = [summary["title"], *labels, summary["objective"]]
         if shows_measure:
-            cells += [summary["measure"], format_interval(summary, "value")]
+            cells += [name_measure(summary), format_interval(summary, "value")]
         cells.append(format_interval(summary, "auc_probability"))
         if shows_published:
             cells.append(_format_published(summary, "auc_probability"))
@@ -141,7 +150,9 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
         total_cost = format_number(first["evaluations_total"], ",.0f")
         rows.append([*cells, _format_split_cost(by_objective), format_image_count(first)])
         records.append(dict(zip(headings, rows[-1], strict=True)) | {"forwards/image": total_cost})
-    return Table(headings, rows, records=records)
+    is_over_players = measure != DEFAULT_MEASURE and summaries[0].get("scored_over")
+    title = name_measure(summaries[0]) if is_over_players else ""
+    return Table(headings, rows, title, records=records)
 
 
 def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
@@ -182,7 +193,8 @@ def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary])
                 cells.append(_format_published(summary, "auc_probability"))
         cost = format_number(first["evaluations_total"], ",.0f")
         rows.append([*cells, cost, format_image_count(first)])
-    caption = _format_caption(aggregate, summaries, measure_name)
+    full_names = " or ".join(sorted(set(map(name_measure, summaries))))
+    caption = _format_caption(aggregate, summaries, full_names)
     return Table([*headings, "forwards/image", "images"], rows, caption, bold_cells=bold_cells)
 
 

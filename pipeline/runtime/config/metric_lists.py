@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from urllib.parse import unquote
 
 from ...core.components import suggest_names
 from ...errors import UsageError
@@ -39,10 +40,10 @@ def expand_metric_list(overrides: Sequence[str]) -> list[str]:
 
 
 def _split_entry(entry: str) -> tuple[str, str]:
-    """Return the name of an entry, and its preset or function."""
-    if match := re.fullmatch(r"([\w-]+)=(.+)", entry):
-        return match[1], match[2]
-    return re.split(r"[:.]", entry)[-1], entry
+    """Return the name of an entry, as a key that Hydra accepts, and its preset or function."""
+    match = re.fullmatch(r"([\w%.~ -]+)=(.+)", entry)
+    name, choice = match.groups() if match else (entry.rpartition(":")[2], entry)
+    return re.sub(r"^(?=\d)|\W", "_", unquote(name), flags=re.ASCII), choice
 
 
 def _check_preset(name: str) -> None:

@@ -1,0 +1,74 @@
+"""Draw a few images by methods, so that a reader sees what the table's numbers stand for."""
+
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...analysis.report import figures
+from ...analysis.report.encoding import encode_rgb_image
+from ...analysis.report.gallery import Gallery
+from ...analysis.report.image_reader import GalleryRow
+from ...analysis.report.image_rows import IMAGE_COLUMNS
+from ...analysis.statistics.stored_rows import StoredRows
+from ...inference.players import compute_rank_scores, decode_heatmap, upsample_heatmap
+from ..analysis.metric_grid import MetricGrid
+from .image_figure import read_segmented_image
+
+MAX_IMAGES = 4
+CLIPPED_PERCENTILES = (1, 99)
+"""Without clipping, a few extreme pixels of a gradient would leave all others in one colour."""
+
+
+class PictureLine(NamedTuple):
+    """An image and each method's explanation of it, as data URIs. A missing explanation is None."""
+
+    key: str
+    target: str
+    photo: str
+    pictures: list[str | None]
+
+
+def draw_images_by_methods(
+    stored_rows: StoredRows, grid: MetricGrid, gallery: Gallery, limit: int
+) -> list[PictureLine]:
+    """Draw images at equal distances in the dataset, so that no result decides which are shown."""
+    row_ids = [
+        [(cell.summary["fingerprint"], cell.summary["objective"]) for cell in cells if cell.n]
+        for cells in (method.cells for method in grid.methods)
+    ]
+    fingerprints = pa.array({fingerprint for ids in row_ids for fingerprint, _ in ids}, pa.string())
+    is_own_N = np.asarray(pc.is_in(stored_rows.rows["fingerprint"], fingerprints))
+    own_rows = stored_rows.select(is_own_N & stored_rows.ok_N)
+    image_n = np.unique(own_rows.image_N)
+    if not (n_shown := min(limit, MAX_IMAGES, len(image_n))):
+        return []
+    images = own_rows.get_image_names(image_n[np.arange(n_shown) * len(image_n) // n_shown])
+    rows = {
+        (*(row[column] for column in IMAGE_COLUMNS), row["fingerprint"], row["objective"]): row
+        for row in own_rows.read_full_rows(images).to_pylist()
+    }
+    lines = []
+    for image in images:
+        shown = [next(filter(None, (rows.get((*image, *i)) for i in ids)), None) for ids in row_ids]
+        first = next(filter(None, shown), None)
+        if first and (segmented := read_segmented_image(gallery, first)):
+            target = gallery.get_image_reader(first).format_row_classes(first).get("target", "")
+            pictures = [_draw_explanation(gallery, row) if row else None for row in shown]
+            lines.append(PictureLine(image[-1], target, encode_rgb_image(segmented[0]), pictures))
+    return lines
+
+
+def _draw_explanation(gallery: Gallery, row: GalleryRow) -> str | None:
+    """Tint the image by the stored heatmap, or else by the rank of each player."""
+    if not (segmented := read_segmented_image(gallery, row)):
+        return None
+    pixels_HWC, regions_HW = segmented
+    if row["heat"] is None:
+        heat_HW = compute_rank_scores(row["order"], row["n_players"])[regions_HW]
+    else:
+        heat_HW = upsample_heatmap(decode_heatmap(row["heat"]), regions_HW.shape).numpy()
+    low, high = np.percentile(heat_HW, CLIPPED_PERCENTILES)
+    share_HW = ((heat_HW - low) / ((high - low) or 1)).clip(0, 1)
+    return encode_rgb_image(figures.tint_image(pixels_HWC, share_HW))

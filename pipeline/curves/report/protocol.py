@@ -1,0 +1,88 @@
+"""Describe how a table of methods by metrics was measured, in a paragraph that a paper can cite."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import yaml
+
+from ...core.compat.old_settings import upgrade_settings
+from ...core.system.counts import format_count
+from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
+from ..analysis.metric_grid import GridColumn, MetricGrid
+
+TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
+
+
+def describe_protocol(grid: MetricGrid, confidence: float) -> str:
+    """State the data, the model, the masking, each metric and the statistics."""
+    columns_by_metric: dict[tuple[str, Any], list[GridColumn]] = {}
+    for column in grid.columns:
+        if column.cells:
+            columns_by_metric.setdefault((column.metric, column.labels["judge"]), []).append(column)
+    sentences = [
+        *_describe_setup(grid),
+        *(_describe_metric(columns) for columns in columns_by_metric.values()),
+    ]
+    if any(column.cells and not column.objective for column in grid.columns):
+        sentences.append("A metric without a curve scores a method's insertion order, if any.")
+    sentences.append(
+        f"The means have {100 * confidence:g}% bootstrap intervals. Within each column, the "
+        "methods are compared with the best method by paired tests on the same images, with a "
+        "correction for multiple comparisons. The forward passes are those of all orders of a "
+        "method, without those of the metrics."
+    )
+    return " ".join(sentences)
+
+
+def _describe_setup(grid: MetricGrid) -> Iterator[str]:
+    column = next(column for column in grid.columns if column.cells)
+    labels, provenance = column.labels, column.provenance
+    summaries = [cell.summary for cell in column.cells.values()]
+    version = provenance.get("versions", {}).get("pixel-quorum", "")
+    subset = "" if summaries[0]["subset"] == "all" else f" (subset {summaries[0]['subset']})"
+    yield (
+        f"We evaluated {format_count(len(grid.methods), 'methods')} on "
+        f"{format_count(grid.n_images, 'images')} of {labels['dataset']}{subset} with "
+        f"{f'Pixel Quorum {version}'.strip()}."
+    )
+    size = provenance.get("preprocessing", {}).get("input_size")
+    pixels = f" at {size[1]} x {size[2]} pixels" if size else ""
+    config = provenance.get("config", {})
+    target = str(config.get("target", "prediction"))
+    explained = TARGET_NAMES.get(target, f"the class {target}")
+    if config.get("answer"):
+        explained = f"its answer ({config['answer']['_target_'].rpartition('.')[2].lower()})"
+    yield f"The model was {labels['model']}{pixels}, and the methods explained {explained}."
+    if sources := sorted({row["order_model"] for row in summaries if row.get("order_model")}):
+        yield f"Orders were taken from {' and '.join(sources)}."
+    side = str(labels["players"]).removeprefix("grid")
+    players = f"{side} x {side} patches" if side.isdigit() else f"regions by {labels['players']}"
+    maskings = " or ".join(sorted({str(summary["masking"]) for summary in summaries}))
+    yield f"Each image was divided into {players}, which were hidden with the masking {maskings}."
+    if maskings == "zero":
+        yield "That masking sets the normalised input to 0."
+
+
+def _describe_metric(columns: list[GridColumn]) -> str:
+    """Define a metric by the comment of its preset, or else name its class and its settings."""
+    first = columns[0]
+    maskings = dict.fromkeys(str(column.labels["curve_masking"]) for column in columns)
+    details = [f"over {first.over}"] if first.over else []
+    details += [f"masking {' and '.join(maskings)}"] if first.objective else []
+    name = f"{first.metric} ({', '.join(details)})" if details else first.metric
+    if definition := _find_definition(first.provenance.get("config", {}).get("judge") or {}):
+        return f'The metric {name} is "{definition.removesuffix(".")}".'
+    return f"The metric {name} was computed by {first.labels['judge'] or 'regions'}."
+
+
+def _find_definition(judge: Mapping[str, Any]) -> str | None:
+    """Return the first comment of the preset that has exactly these settings, if there is one."""
+    class_name = str(judge.get("_target_")).rpartition(".")[2]
+    for path in sorted((CONF_DIR / "judge").glob("*.yaml")):
+        text = read_text(path)
+        if f".{class_name}\n" not in text:
+            continue
+        preset = upgrade_settings(yaml.safe_load(fill_in_defaults(text)))
+        if all(judge.get(key) == value for key, value in preset.items() if "${" not in str(value)):
+            return text.splitlines()[0].removeprefix("# ")
+    return None
