@@ -1,30 +1,28 @@
 """Connect to Ray for the duration of a run: join a cluster, or start an embedded Ray."""
 
-import atexit
 import logging
 import os
 import shutil
-import sys
-import threading
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
-from functools import partial
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 import ray
-from ray._private import worker
-from ray.job_config import JobConfig
 
 from ...core.system.credentials import read_ray_token
 from ...core.system.error_messages import format_one_line
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
-from .embedded_ray import kill_embedded_ray, omit_cluster_services, prepare_embedded_ray
+from .embedded_ray import prepare_embedded_ray
 from .errors import ClusterLostError
+from .ray_internals import (
+    abandon_dead_cluster,
+    build_job_config,
+    get_session_directory,
+    kill_embedded_ray,
+    omit_cluster_services,
+)
 from .settings import ClusterSettings
-
-ABANDON_TIMEOUT_S = 5.0
-"""The longest wait for `ray.shutdown` after the cluster has died."""
 
 
 @contextmanager
@@ -62,17 +60,17 @@ def _hold_connection(address: str | None) -> Iterator[None]:
     """Start or join Ray, and leave it after the block."""
     _init_ray(address)
     read_ray_token()  # This also makes the token's file unreadable for other users.
-    embedded_node: Any = worker._global_node if address is None else None
-    disconnect = partial(kill_embedded_ray, embedded_node) if embedded_node else ray.shutdown
+    own_directory = get_session_directory() if address is None else None
+    disconnect = kill_embedded_ray if own_directory else ray.shutdown
     try:
         yield
     except ClusterLostError:
-        disconnect = _abandon_dead_cluster
+        disconnect = abandon_dead_cluster
         raise
     finally:
         disconnect()
-    if embedded_node:
-        shutil.rmtree(embedded_node.get_session_dir_path(), ignore_errors=True)
+    if own_directory:
+        shutil.rmtree(own_directory, ignore_errors=True)
 
 
 def _init_ray(address: str | None) -> None:
@@ -86,9 +84,7 @@ def _init_ray(address: str | None) -> None:
     options: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
     is_ray_client = "://" in str(address)
     if not is_ray_client:
-        job_config = JobConfig()
-        job_config._py_driver_sys_path = _WorkerImportPaths()
-        options["job_config"] = job_config
+        options["job_config"] = build_job_config()
     if address is None:
         options |= prepare_embedded_ray()
     try:
@@ -113,40 +109,3 @@ def _build_connection_error(address: str | None, error: Exception) -> UsageError
     if os.environ.get("RAY_AUTH_MODE") != "token":
         message += " If the cluster requires a token, export RAY_AUTH_MODE=token."
     return UsageError(message)
-
-
-class _WorkerImportPaths(list[str]):
-    """The directories that Ray adds to a worker's `sys.path`, limited to those of this process.
-
-    Ray always adds the working directory. That may be a user's project with its own `pipeline` or
-    `jobs` package, which a worker must not import instead of ours.
-    """
-
-    def extend(self, paths: Iterable[str]) -> None:
-        """Append only the paths that are also on this process's `sys.path`."""
-        driver_paths = {os.path.abspath(path) for path in sys.path}
-        super().extend(path for path in paths if os.path.abspath(path) in driver_paths)
-
-
-def _abandon_dead_cluster() -> None:
-    """Leave a Ray that no longer responds: kill its local processes and avoid any long wait.
-
-    When this process ends later, it skips Python's normal shutdown and exits with status 1.
-    """
-    node: Any = worker._global_node
-    if node is not None:
-        with suppress(Exception):
-            node.kill_all_processes(check_alive=False, allow_graceful=False)
-    shutdown = threading.Thread(target=ray.shutdown, daemon=True)
-    shutdown.start()
-    shutdown.join(timeout=ABANDON_TIMEOUT_S)
-    atexit.unregister(worker.shutdown)
-    atexit.register(_exit_immediately)
-
-
-def _exit_immediately() -> None:
-    """Exit with status 1 and skip Python's shutdown, which may crash while Ray's threads run."""
-    for stream in filter(None, (sys.stdout, sys.stderr)):
-        with suppress(OSError, ValueError):
-            stream.flush()
-    os._exit(1)

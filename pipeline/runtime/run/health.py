@@ -7,10 +7,9 @@ from collections.abc import Collection
 from typing import Any
 
 import ray
-from ray._private import state, worker
-from ray.util.client import ray as client
 
 from .errors import ClusterLostError
+from .ray_internals import list_dead_processes, list_draining_nodes, uses_ray_client
 
 logger = logging.getLogger(__name__)
 
@@ -31,7 +30,7 @@ class HealthMonitor:
         self._fatal_cause: str | None = None
         self._draining_nodes: frozenset[str] = frozenset()
         self._fetch_draining_nodes = (
-            _DrainingNodesTask() if client.is_connected() else state.state.get_draining_nodes
+            _DrainingNodesTask() if uses_ray_client() else list_draining_nodes
         )
         self._stopped = threading.Event()
         threading.Thread(target=self._poll_until_stopped, name="health", daemon=True).start()
@@ -60,19 +59,17 @@ class HealthMonitor:
 
     def _poll_until_stopped(self) -> None:
         """Poll the cluster at regular intervals. `check` decides when failed polls are fatal."""
-        node: Any = worker._global_node
         while not self._stopped.wait(HEALTH_CHECK_INTERVAL_S):
             try:
-                self._fatal_cause = self._find_fatal_cause(node) or self._fatal_cause
+                self._fatal_cause = self._find_fatal_cause() or self._fatal_cause
                 self._last_response_at = time.monotonic()
                 self._draining_nodes = frozenset(self._fetch_draining_nodes())
             except Exception as error:
                 logger.debug("The cluster does not respond: %s", error)
 
-    def _find_fatal_cause(self, node: Any) -> str | None:
+    def _find_fatal_cause(self) -> str | None:
         """Describe a dead Ray process on this machine or the death of the driver's node, if any."""
-        dead_processes = [name for name, _ in node.dead_processes()] if node else []
-        if dead_processes:
+        if dead_processes := list_dead_processes():
             return f"its {', '.join(dead_processes)} ended"
         is_alive_by_id = {entry["NodeID"]: entry["Alive"] for entry in ray.nodes()}
         if not is_alive_by_id.get(self._driver_node_id, True):
@@ -87,7 +84,7 @@ class _DrainingNodesTask:
     """
 
     def __init__(self) -> None:
-        self._task = ray.remote(num_cpus=0, max_retries=0)(_list_draining_nodes)
+        self._task = ray.remote(num_cpus=0, max_retries=0)(list_draining_nodes)
         self._pending_result: Any = None
         self._last_result: Collection[str] = ()
 
@@ -99,8 +96,3 @@ class _DrainingNodesTask:
             self._pending_result = None
             self._last_result = ray.get(finished)
         return self._last_result
-
-
-def _list_draining_nodes() -> list[str]:
-    """Return the IDs of the nodes that will be removed soon. This runs as a task on the cluster."""
-    return list(state.state.get_draining_nodes())

@@ -11,15 +11,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from wandb.proto.wandb_internal_pb2 import Record
-
-from .wandb_log import decode_records, encode_records
+from .wandb_internals import STAGING_FOLDER, replace_staged_paths
 
 logger = logging.getLogger(__name__)
 
 DATA_VARIABLE = "WANDB_DATA_DIR"
-STAGING_FOLDER = "artifacts/staging"
-"""W&B's own folder below `DATA_VARIABLE`."""
 KEPT_FOLDER = "artifacts/kept"
 
 
@@ -45,21 +41,21 @@ def keep_staged_files(run_folder: Path) -> Iterator[None]:
 
 def relocate_staged_files(run_folder: Path) -> None:
     """Make a disposable copy of a run refer to the staged files in that copy."""
-    for log in run_folder.glob("*.wandb"):
+    missing: list[str] = []
+
+    def relocate(path: str) -> str:
         try:
-            records = [Record.FromString(record) for record in decode_records(log.read_bytes())]
+            return str(_find_or_copy(Path(path), run_folder))
+        except (FileNotFoundError, PermissionError):
+            missing.append(path)
+            return path
+
+    for log in run_folder.glob("*.wandb"):
+        missing.clear()
+        try:
+            log.write_bytes(replace_staged_paths(log.read_bytes(), relocate))
         except ValueError as error:
             logger.warning("%s: %s Its tables may be missing in W&B.", log.name, error)
-            continue
-        missing = []
-        for record in records:
-            for entry in record.artifact.manifest.contents:
-                if entry.local_path:
-                    try:
-                        entry.local_path = str(_find_or_copy(Path(entry.local_path), run_folder))
-                    except (FileNotFoundError, PermissionError):
-                        missing.append(entry.local_path)
-        log.write_bytes(encode_records(record.SerializeToString() for record in records))
         if missing:
             logger.warning(
                 "%s: %d tables and images cannot be read, such as %s. If W&B lacks them, delete "

@@ -13,8 +13,6 @@ from typing import Any, Literal
 
 import numpy as np
 import wandb
-from wandb.sdk.artifacts.artifact_manifest_entry import ArtifactManifestEntry
-from wandb.sdk.lib.paths import LogicalPath
 
 from ...analysis.statistics import fill_missing_columns
 from ...core.storage import Storage
@@ -26,6 +24,7 @@ from . import charts, records
 from .metadata import get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
 from .staged_files import KEPT_FOLDER, keep_staged_files
+from .wandb_internals import add_unchecked_reference
 
 logger = logging.getLogger(__name__)
 
@@ -119,9 +118,8 @@ class WandbRun:
                 artifact.add_reference(
                     f"file://{location}", name=path, checksum=False, max_objects=1_000_000
                 )
-            else:  # `add_reference` would query the store, using its own client library.
-                entry = ArtifactManifestEntry(path=LogicalPath(path), ref=location, digest=location)
-                artifact.manifest.add_entry(entry)
+            else:
+                add_unchecked_reference(artifact, path, location)
         self.run.log_artifact(artifact)
 
     def log_study(self, summary: StudySummary, n_samples: int) -> None:

@@ -7,6 +7,7 @@ import tomllib
 from functools import cache
 from importlib.metadata import packages_distributions
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
@@ -93,6 +94,20 @@ def test_the_extras_that_messages_name_exist_and_bring_their_package():
     assert {extra for _, extra in OPTIONAL_MODULES.values()} <= named <= set(extras)
     for distribution, extra in OPTIONAL_MODULES.values():
         assert distribution in parse_names(extras[extra])
+
+
+@pytest.mark.parametrize(
+    ("package", "pattern", "module"),
+    [
+        ("ray", r"\bray(\.| import )_[a-z]|\bray\.util\.client", "run/ray_internals.py"),
+        ("wandb", r"\bwandb(\.| import )(sdk|proto|_[a-z])", "tracking/wandb_internals.py"),
+    ],
+)
+def test_private_interfaces_have_one_module_and_an_upper_bound(package, pattern, module):
+    users = [file for file, source in read_sources().items() if re.search(pattern, source)]
+    assert users == [f"pipeline/runtime/{module}"]
+    requirements = {item.name: item for item in map(Requirement, PROJECT["dependencies"])}
+    assert "<" in {bound.operator for bound in requirements[package].specifier}
 
 
 def test_every_module_can_be_imported_on_windows():

@@ -13,6 +13,7 @@ from ray.exceptions import RayError
 
 from pipeline.errors import UsageError
 from pipeline.runtime.run import health as health_module
+from pipeline.runtime.run import ray_internals
 from pipeline.runtime.run.actors import describe_actor_error
 from pipeline.runtime.run.cluster import connect_to_ray
 from pipeline.runtime.run.embedded_ray import PREPARED_RESOURCE
@@ -153,7 +154,7 @@ def test_embedded_ray_starts_no_agents():
     code = """
 import psutil
 from pipeline.runtime.run.cluster import connect_to_ray
-from pipeline.runtime.run.embedded_ray import IDLE_SCRIPT
+from pipeline.runtime.run.ray_internals import IDLE_SCRIPT
 with connect_to_ray({"address": None}):
     children = psutil.Process().children(recursive=True)
     print(*("idle" if IDLE_SCRIPT in process.cmdline() else process.name() for process in children))
@@ -172,9 +173,9 @@ def cluster_state(monkeypatch):
     node = SimpleNamespace(dead_processes=lambda: state.dead)
     monkeypatch.setattr(health_module.ray, "get_runtime_context", lambda: context)
     monkeypatch.setattr(health_module.ray, "nodes", lambda: state.nodes)
-    monkeypatch.setattr(health_module.worker, "_global_node", node)
+    monkeypatch.setattr(ray_internals.worker, "_global_node", node)
     ray_state = SimpleNamespace(get_draining_nodes=lambda: state.draining)
-    monkeypatch.setattr(health_module.state, "state", ray_state)
+    monkeypatch.setattr(ray_internals.state, "state", ray_state)
     monkeypatch.setattr(health_module, "HEALTH_CHECK_INTERVAL_S", 0.01)
     return state
 
@@ -207,8 +208,8 @@ def test_ray_client_queries_draining_nodes_through_a_task(cluster_state, monkeyp
         finally:
             running_tasks.clear()
 
-    monkeypatch.setattr(health_module.client, "is_connected", lambda: True)
-    monkeypatch.setattr(health_module.state.state, "get_draining_nodes", get_draining_nodes)
+    monkeypatch.setattr(ray_internals.client, "is_connected", lambda: True)
+    monkeypatch.setattr(ray_internals.state.state, "get_draining_nodes", get_draining_nodes)
     monkeypatch.setattr(
         health_module.ray, "remote", lambda **options: lambda f: SimpleNamespace(remote=lambda: f)
     )

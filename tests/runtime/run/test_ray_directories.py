@@ -9,7 +9,7 @@ from ray._private.node import Node
 
 from pipeline.core.system.files import is_writable
 from pipeline.errors import UsageError
-from pipeline.runtime.run import cluster, embedded_ray, worker
+from pipeline.runtime.run import cluster, embedded_ray, ray_internals, worker
 
 
 def test_temporary_directory_unusable_for_sockets_is_replaced(monkeypatch):
@@ -18,7 +18,7 @@ def test_temporary_directory_unusable_for_sockets_is_replaced(monkeypatch):
     monkeypatch.setattr(os, "environ", {})
     monkeypatch.setattr(cluster, "ray", Mock())
     monkeypatch.setattr(cluster, "ensure_writable_cache_dirs", Mock())
-    monkeypatch.setattr(cluster.worker, "_global_node", None)
+    monkeypatch.setattr(ray_internals.worker, "_global_node", None)
 
     def get_socket_dir() -> str | None:
         with cluster.connect_to_ray({"address": None}):
@@ -80,7 +80,7 @@ def test_workers_use_working_directory_of_driver(monkeypatch, tmp_path):
 def test_workers_get_only_import_paths_of_driver(monkeypatch, tmp_path):
     """The user's own directories named pipeline, jobs or conf must not shadow our packages."""
     monkeypatch.setattr(sys, "path", [str(tmp_path / "bin"), "/lib"])
-    paths = cluster._WorkerImportPaths()
+    paths = ray_internals._WorkerImportPaths()
     paths.extend([str(tmp_path / "bin"), str(tmp_path)])
     assert paths == [str(tmp_path / "bin")]
     monkeypatch.chdir(tmp_path)
@@ -92,6 +92,6 @@ def test_workers_get_only_import_paths_of_driver(monkeypatch, tmp_path):
 def test_cluster_services_are_omitted_only_inside_the_block():
     steps = ("start_api_server", "start_monitor", "start_log_monitor")
     before = [getattr(Node, step) for step in steps]
-    with embedded_ray.omit_cluster_services():
+    with ray_internals.omit_cluster_services():
         assert [getattr(Node, step)(None) for step in steps] == [None] * 3
     assert [getattr(Node, step) for step in steps] == before

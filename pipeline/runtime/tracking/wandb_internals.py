@@ -1,19 +1,43 @@
-"""Read and write the records of a `.wandb` file, for which W&B has no Python interface.
+"""All uses of W&B's private interfaces. Check them before raising its bound in `pyproject.toml`.
 
-After a header of seven bytes, the file has LevelDB's log format: each record is split into chunks
-that do not cross the boundaries of 32 KiB blocks.
+W&B has no Python interface for the records of a `.wandb` file. After a header of seven bytes, the
+file has LevelDB's log format: each record is split into chunks that do not cross the boundaries of
+32 KiB blocks. Private modules are imported late, so that a local run does not depend on them.
 """
 
 import struct
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
+STAGING_FOLDER = "artifacts/staging"
+"""W&B's own folder below `WANDB_DATA_DIR`."""
 FILE_HEADER = b":W&B\xe1\xbe\x00"
 """The signature, followed by the only version of the format that this module knows."""
 BLOCK_BYTES = 2**15
 CHUNK_HEADER = struct.Struct("<IHB")
 """The checksum, the length and the kind of a chunk."""
 WHOLE, FIRST, MIDDLE, LAST = 1, 2, 3, 4
+
+
+def add_unchecked_reference(artifact: Any, name: str, url: str) -> None:
+    """Refer to a URL. `add_reference` would query the store, using its own client library."""
+    from wandb.sdk.artifacts.artifact_manifest_entry import ArtifactManifestEntry
+    from wandb.sdk.lib.paths import LogicalPath
+
+    artifact.manifest.add_entry(ArtifactManifestEntry(path=LogicalPath(name), ref=url, digest=url))
+
+
+def replace_staged_paths(content: bytes, relocate: Callable[[str], str]) -> bytes:
+    """Return a `.wandb` file with other paths of its staged files, or raise `ValueError`."""
+    from wandb.proto.wandb_internal_pb2 import Record
+
+    records = [Record.FromString(record) for record in decode_records(content)]
+    for record in records:
+        for entry in record.artifact.manifest.contents:
+            if entry.local_path:
+                entry.local_path = relocate(entry.local_path)
+    return encode_records(record.SerializeToString() for record in records)
 
 
 def decode_records(content: bytes) -> Iterator[bytes]:
