@@ -4,7 +4,10 @@ import re
 
 from .intervals import UNBOUNDED, Range
 
-UNIT_RANGE_MEASURES = ("pointing", "energy", "monotonicity", "mas", "sparseness")
+UNIT_RANGE_MEASURES = (
+    *("pointing", "energy", "mask_pointing", "mask_energy", "mask_ap", "mask_iou"),
+    *("average_drop", "confidence_increase", "monotonicity", "mas", "sparseness"),
+)
 """The measures that lie between 0 and 1, apart from AUCs of probabilities and of top-1 accuracy."""
 
 

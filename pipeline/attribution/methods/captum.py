@@ -2,8 +2,8 @@
 
 import inspect
 import warnings
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from importlib.metadata import version
@@ -11,10 +11,10 @@ from importlib.util import find_spec
 from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
-import torch
 from torch import Tensor, nn
 
 from ...core.components import suggest_names
+from ...core.system.random_state import seed_global_generators
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
@@ -217,7 +217,7 @@ class _CaptumProgram(WholeImageProgram):
         counting = model.module.register_forward_hook(
             lambda _, inputs, logits_BK: batch_sizes.append(len(logits_BK))
         )
-        with counting, _seed_global_generators(row.seed, model.device):
+        with counting, seed_global_generators(row.seed, model.device):
             heat_HW = self.method.attribute(model, image_1CHW, row.regions_HW, row.target)
         return to_host(heat_HW), sum(batch_sizes)
 
@@ -244,19 +244,3 @@ def _find_captum_class(name: str) -> type[Any]:
             "itself. Name a method, such as IntegratedGradients, or write a plugin."
         )
     return classes[name]
-
-
-@contextmanager
-def _seed_global_generators(seed: int, device: torch.device) -> Iterator[None]:
-    """Seed the global generators of NumPy and PyTorch for a block, and then restore them."""
-    numpy_state = np.random.get_state()
-    is_cpu = device.type == "cpu"
-    with torch.random.fork_rng([] if is_cpu else [device], device_type=device.type):
-        np.random.seed(seed)
-        torch.default_generator.manual_seed(seed)
-        if not is_cpu:
-            torch.get_device_module(device).manual_seed(seed)
-        try:
-            yield
-        finally:
-            np.random.set_state(numpy_state)

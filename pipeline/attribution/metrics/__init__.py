@@ -10,6 +10,7 @@ Shared modules:
     full_heatmaps: When a metric needs more than the stored copy of a heatmap.
     traits: Whether a metric has a curve, is over players, and applies to a method.
     localisation: The measures that compare a heatmap with boxes or a mask.
+    quantus_objects: Calls a metric of Quantus for `function`.
     curves: Insertion and deletion curves and their AUC.
     direction: Whether more of a measure is better.
     replay_cache: Shares an expensive computation between the objectives of one image.

@@ -77,9 +77,10 @@ def collect_builtin_directions() -> dict[str, dict[str, bool]]:
 
 
 def _iter_builtin_metric_classes() -> Iterator[type]:
-    """Import every module of this package, and yield the classes that have a method `judge`."""
+    """Import every module of this package, and yield the classes with fixed directions."""
     for module_info in pkgutil.iter_modules([str(Path(__file__).parent)]):
         module = import_module(f".{module_info.name}", __package__)
         for value in vars(module).values():
-            if isinstance(value, type) and hasattr(value, "judge"):
+            is_declared = isinstance(getattr(value, "more_is_better", None), Mapping)
+            if isinstance(value, type) and is_declared:
                 yield value

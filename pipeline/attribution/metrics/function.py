@@ -1,0 +1,221 @@
+"""Run a user's function, or a metric object of Quantus, as a metric."""
+
+import inspect
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property, partial
+from typing import Any, ClassVar, Literal, NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from ...core.components.user_code import UserFunction
+from ...core.components.user_code.functions import get_function_name
+from ...errors import UsageError
+from ...inference.engine import ForwardCounter, ObjectRows, Request
+from ...inference.game import Game, Objective
+from ...inference.masking import WholeImageProgram
+from ...models import Model
+from ..methods import Attribution
+from ..methods.user_calls import call_user_function
+from .direction import collect_builtin_directions
+from .importance import compute_pixel_importance
+from .masks import MaskReader
+from .protocol import Verdict
+from .quantus_objects import QuantusMetric, list_quantus_classes
+from .traits import is_measure_over_players
+
+INPUT_NAMES = ("model", "images", "targets", "heatmaps")
+"""The positional arguments of a metric's function."""
+CURVE_MEASURE_PREFIXES = tuple(
+    f"{area}_{quantity}"
+    for area in ("auc", "mean")
+    for quantity in ("probability", "log_odds", "logit", "top1", "output")
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class FunctionMetric(MaskReader, UserFunction, place="judge"):
+    """Scores heatmaps (B, H, W) with `function(model, images, targets, heatmaps)`.
+
+    Each batch holds one image. A function with a parameter `masks` also gets the objects' masks.
+    """
+
+    component_id: ClassVar[str] = "pipeline.judges.function.FunctionMetric"
+
+    seed: int = 0  # Together with the image's key, it seeds the global random generators.
+    # Which values are better: higher | lower | declared (by the function's `more_is_better`)
+    better: Literal["higher", "lower", "declared"] = "declared"
+    folder: str | None = None  # The directory of the masks.
+    member: str | None = None  # The extension of the mask in a sample, instead of a directory.
+
+    has_curve: ClassVar[bool] = False
+    reads_pixels: ClassVar[bool] = True
+    reads_heatmap_scale: ClassVar[bool] = True
+
+    def __str__(self) -> str:
+        return self.name
+
+    @property
+    def identity(self) -> dict[str, Any]:
+        """The code and its arguments, and the settings that reach the rows or their metadata."""
+        masks = [self.folder, self.member]
+        return super().identity | {"seed": self.seed, "better": self.better, "masks": masks}
+
+    @property
+    def measure(self) -> str:
+        """The metric's name, with a prefix if reports would take it for a built-in measure."""
+        is_taken = self.name in collect_builtin_directions() or is_measure_over_players(self.name)
+        return (
+            f"own_{self.name}"
+            if is_taken or self.name.startswith(CURVE_MEASURE_PREFIXES)
+            else self.name
+        )
+
+    @property
+    def more_is_better(self) -> Mapping[str, bool]:
+        """The direction. A process that may not load it gets UsageError, and reads the metadata."""
+        is_declared = self.better == "declared"
+        return {
+            self.measure: self._declaration.more_is_better
+            if is_declared
+            else self.better == "higher"
+        }
+
+    @property
+    def reads_masks(self) -> bool:
+        """Whether the function takes masks."""
+        return self.is_admitted and self._declaration.reads_masks
+
+    def forwards(self, n_players: int) -> int:
+        """Return 0, because the function's forward passes are unknown before it has run."""
+        return 0
+
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Return the function's result as `value`, or raise ValueError if it is not finite."""
+        heatmap_HW = compute_pixel_importance(attribution, game)
+        assert game.view is not None
+        object_HW = self.read_object(game.view) if self.reads_masks else None
+        seed = int(game.rng(self.seed).integers(2**32))
+        row = _MetricRow(game.view.image_CHW, game.target, heatmap_HW, object_HW, seed)
+        (value,) = yield Request(_MetricProgram(self), ObjectRows([row]))
+        if not math.isfinite(value) and not game.view.blank:
+            raise ValueError(f"The metric {self.name} returned {value} instead of a finite number.")
+        return {"measure": self.measure, "value": value}
+
+    @cached_property
+    def _declaration(self) -> "_Declaration":
+        with self.open() as function:
+            if list_quantus_classes(function):
+                metric = QuantusMetric(function)
+                return _Declaration(metric.more_is_better, metric.reads_masks)
+            masks = _read_parameters(function).get("masks")
+            is_located = bool(self.folder or self.member)
+            reads_masks = masks is not None and (is_located or masks.default is masks.empty)
+            while isinstance(function, partial) and not hasattr(function, "more_is_better"):
+                function = function.func
+            return _Declaration(bool(getattr(function, "more_is_better", True)), reads_masks)
+
+
+def wrap_metric_function(metric: Any) -> Any:
+    """Turn a function into a metric for this process. Any other value is returned unchanged."""
+    if not callable(metric) or hasattr(metric, "judge"):
+        return metric
+    return FunctionMetric(function=metric, name=get_function_name(metric))
+
+
+class _Declaration(NamedTuple):
+    more_is_better: bool
+    reads_masks: bool
+
+
+class _MetricRow(NamedTuple):
+    image_CHW: Tensor
+    target: int
+    heatmap_HW: Tensor
+    object_HW: Tensor | None
+    seed: int
+
+
+@dataclass(frozen=True)
+class _MetricProgram(WholeImageProgram):
+    """An engine program that answers each heatmap with the function's value."""
+
+    metric: FunctionMetric
+    gradients = True
+
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> list[float]:
+        """Score the heatmaps one by one, so that no value depends on the batch."""
+        results = [
+            call_user_function(self.metric, model, row.seed, partial(self._call, model, row))
+            for piece in pieces
+            for row in piece
+        ]
+        count_forwards(sum(n_forwards for _, n_forwards in results))
+        return [value for value, _ in results]
+
+    def _call(self, model: Model, row: _MetricRow, function: Any, network: nn.Module) -> float:
+        def copy_as_batch(values: Tensor, dtype: torch.dtype) -> Tensor:
+            return values[None].to(model.device, dtype, copy=True).contiguous()
+
+        inputs = {
+            "model": network,
+            "images": copy_as_batch(row.image_CHW, model.dtype),
+            "targets": torch.tensor([row.target], device=model.device),
+            "heatmaps": copy_as_batch(row.heatmap_HW, torch.float32),
+        }
+        if row.object_HW is not None:
+            inputs["masks"] = copy_as_batch(row.object_HW, torch.bool)
+        if list_quantus_classes(function):
+            function = QuantusMetric(function)
+        return _read_value(self.metric.name, _call_with_inputs(self.metric.name, function, inputs))
+
+
+def _read_parameters(function: Any) -> Mapping[str, inspect.Parameter]:
+    try:
+        return inspect.signature(function).parameters
+    except ValueError:  # Some compiled functions have no signature.
+        return {}
+
+
+def _call_with_inputs(name: str, function: Any, inputs: Mapping[str, Any]) -> Any:
+    """Pass the inputs by name if the function needs no other names, and otherwise in order."""
+    parameters = _read_parameters(function)
+    required = {
+        key
+        for key, parameter in parameters.items()
+        if parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD
+    }
+    kinds = {parameter.kind for parameter in parameters.values()}
+    if required and required <= inputs.keys() and inspect.Parameter.POSITIONAL_ONLY not in kinds:
+        return function(**{key: value for key, value in inputs.items() if key in parameters})
+    pairs = zip(parameters, INPUT_NAMES, strict=False)
+    is_reordered = any(key in inputs and key != usual for key, usual in pairs)
+    is_short = 0 < len(parameters) < len(INPUT_NAMES)
+    if is_reordered or (is_short and inspect.Parameter.VAR_POSITIONAL not in kinds):
+        raise UsageError(
+            f"The metric {name} takes ({', '.join(parameters)}). Let it take "
+            f"({', '.join(INPUT_NAMES)}) in this order, or some of them by these names."
+        )
+    masks = {"masks": inputs["masks"]} if "masks" in inputs else {}
+    return function(*(inputs[key] for key in INPUT_NAMES), **masks)
+
+
+def _read_value(name: str, result: Any) -> float:
+    """Convert a function's result for one image to a number."""
+    while isinstance(result, list | tuple) and len(result) == 1:
+        (result,) = result
+    if isinstance(result, Tensor):
+        result = result.detach().cpu().double().numpy()
+    is_numeric = isinstance(result, np.ndarray | np.generic | int | float)
+    if not is_numeric or np.size(result) != 1:
+        found = f"{np.size(result)} values" if is_numeric else type(result).__name__
+        raise UsageError(
+            f"The metric {name} returned {found} for one image. Use a function that returns one "
+            "number for each image, such as the mean of a curve."
+        )
+    return float(np.ravel(result)[0])
