@@ -15,7 +15,9 @@ from ..core.components.user_code.snapshot import is_method_object
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.frozen import FrozenRows
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
+from ..curves.report.metric_table import collect_metric_records
 from ..curves.report.notebook import render_notebook_html
+from ..curves.report.protocol import describe_protocol
 from ..curves.report.terminal import format_main_result
 from ..curves.rows import CURVES
 from ..curves.study import build_curves_table
@@ -38,6 +40,9 @@ class MethodComparison:
     Attributes:
         out: The run directory.
         report: The path at which `run` and `aggregate` write the HTML report.
+        table: One row for each method and one column for each metric, as in `tables/results.csv`. A
+            column such as `pointing` has its interval in `pointing/low` and `pointing/high`.
+        protocol: A paragraph on how the table was measured.
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`.
         curves: The points of the mean curves with their intervals, as in `curves.parquet`.
@@ -52,6 +57,10 @@ class MethodComparison:
         summaries = [group.summary for group in aggregate.groups]
         self.out: str = run.out
         self.report: str = run.location("report", "index.html")
+        self.table: pa.Table = build_typed_table(collect_metric_records(aggregate))
+        self.protocol: str = "\n\n".join(
+            describe_protocol(grid, aggregate.confidence) for grid in aggregate.metric_grids
+        )
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)
         self.edits: pa.Table = build_typed_table(aggregate.edits)
