@@ -1,7 +1,7 @@
 """FullGrad (Srinivas & Fleuret, NeurIPS 2019)."""
 
 from dataclasses import dataclass
-from typing import ClassVar
+from typing import Any, ClassVar
 
 import torch
 from torch import Tensor
@@ -14,6 +14,7 @@ from .feature_layer import upsample_maps
 from .gradients import require_gradient
 from .heatmaps import HeatMap
 from .image_copies import select_target_outputs
+from .rule_trials import describe_rules
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,6 +32,10 @@ class FullGrad(HeatMap):
     """
 
     component_id: ClassVar[str] = "pipeline.methods.fullgrad.FullGrad"
+
+    def of_model(self, /, model: Model) -> dict[str, Any]:
+        """Describe the rules that this model needs, for the fingerprint."""
+        return {**super().of_model(model), **describe_rules(model, "lrp")}
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Accumulate the contributions of all layers during one backward pass."""

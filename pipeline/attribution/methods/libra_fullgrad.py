@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar, Literal, NamedTuple
+from typing import Any, ClassVar, Literal, NamedTuple
 
 import torch
 from torch import Tensor
@@ -17,6 +17,7 @@ from ...models.gradients.bias_contributions import (
 from .gradients import require_gradient
 from .heatmaps import HeatMap
 from .image_copies import select_target_outputs
+from .rule_trials import check_conservation, describe_rules
 from .vit_attention import record_block_inputs, require_plain_vit, tokens_to_heatmaps
 
 
@@ -41,9 +42,14 @@ class LibraFullGradPlus(HeatMap, place="libra_fullgrad_plus"):
 
     read: Literal["log_odds", "logit"] = "log_odds"  # The differentiated output: log_odds | logit
 
+    def of_model(self, /, model: Model) -> dict[str, Any]:
+        """Describe the rules that this model needs, for the fingerprint."""
+        return {**super().of_model(model), **describe_rules(model, "lrp")}
+
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return signed heatmaps that are constant on each patch."""
         require_plain_vit(model, "libra_fullgrad_plus")
+        check_conservation(model, "lrp", "libra_fullgrad_plus")
         parts = decompose_output(model, images_BCHW, partial(self._select_outputs, model, targets))
         return tokens_to_heatmaps(model, sum(parts.block_inputs_BL, parts.biases_BL))
 

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
-from torch import Tensor, nn
+from torch import Tensor
 
 from ...core.components.limits import at_least, setting
 from ...inference.engine import ForwardCounter, ProgramWrapper, Request, map_requests
@@ -11,8 +11,10 @@ from ...inference.masking import Masking
 from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
 from ...models.gradients.relevance import use_gamma_rule
+from ...models.questions import QuestionNetwork
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .input_x_gradient import InputXGradient
+from .rule_trials import check_conservation, describe_rules, trace_projections
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,9 +46,10 @@ class LibraGrad(HeatMap, place="libragrad"):
         return self.method.most_forwards(n_players)
 
     def of_model(self, model: Model) -> Any:
-        """Describe how the wrapped method depends on the model, for the fingerprint."""
+        """Describe how the rules and `method` depend on the model, for the fingerprint."""
         describe = getattr(self.method, "of_model", None)
-        return {} if describe is None else describe(model)
+        rules = describe_rules(model, "libragrad", has_linear_gamma=bool(self.linear_gamma))
+        return {**(describe(model) if describe else {}), **rules}
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the wrapped method's heatmap (H, W), computed with the backward pass of `rule`."""
@@ -69,9 +72,17 @@ class _BalancedProgram(ProgramWrapper):
 
     def launch(self, model: Model, pieces: list[Any], count_forwards: ForwardCounter) -> Any:
         """Launch the wrapped program with the modified backward pass."""
-        networks = nn.ModuleList([model.module, model.unmerged_module])  # It may run either.
+        check_conservation(model, "libragrad", self.rule)
+        attention_weights = self._find_attention_weights(model, pieces) if self.linear_gamma else ()
         with (
-            balance_gradients(networks, self.rule),
-            use_gamma_rule(networks, self.conv_gamma, self.linear_gamma),
+            balance_gradients(model.module, self.rule),
+            use_gamma_rule(attention_weights, self.conv_gamma, self.linear_gamma),
         ):
             return self.program.launch(model, pieces, count_forwards)
+
+    def _find_attention_weights(self, model: Model, pieces: list[Any]) -> set[Tensor]:
+        projections = trace_projections(model)
+        if isinstance(model.module, QuestionNetwork) and not projections.used:
+            with projections:  # Such a network runs only with the question of a request.
+                self.program.launch(model, pieces, lambda *_: None)
+        return projections.inside

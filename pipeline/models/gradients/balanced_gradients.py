@@ -10,6 +10,10 @@ changes the forward pass.
   image and of all biases sums to the logit.
 - `attnlrp` (Achtibat et al., ICML 2024) also lets the gradient flow through the attention weights,
   and assigns half of each product to each of its two factors.
+
+In both, each factor of any other element-wise product gets half of the gradient, as in a gated MLP.
+The rules act on PyTorch's functions, whatever the layers are called. `conservation` checks that
+they cover a network.
 """
 
 from collections.abc import Iterator, Sequence
@@ -19,23 +23,21 @@ from typing import Any, Literal
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
-from torch.overrides import wrap_torch_function
 
 from ...errors import UsageError
-from ..layers import enter_all
 from .function_overrides import (
     FunctionOverrides,
     Override,
     TensorFunction,
     check_functions_can_be_overridden,
+    is_in_place,
 )
+from .graphs import add_note, is_gate, varies_with_input
 
 BalanceRule = Literal["libragrad", "attnlrp"]
 
-GATED_MLP_OUTPUT_LAYERS = {"GluMlp": "fc2", "SwiGLU": "fc2", "Dinov2SwiGLUFFN": "weights_out"}
-"""For each class of MLP that multiplies two branches, the layer that reads the product."""
-GATED_MLP_LAYER_NAMES = ("gate_proj", "up_proj", "down_proj")
-"""The two branches and the output layer of other gated MLPs, such as those of language models."""
+RULE_TOPIC = "rule"
+"""The topic of the notes on rules that earlier releases lacked, or chose by a layer's name."""
 
 
 @contextmanager
@@ -45,37 +47,59 @@ def balance_gradients(module: nn.Module, rule: BalanceRule = "libragrad") -> Ite
     The module docstring describes the rules for attention. Saved programs are refused.
     """
     check_functions_can_be_overridden(module)
-    hooks = (
-        layer.register_forward_pre_hook(_halve_input_gradient)
-        for layer in _find_gated_mlp_output_layers(module)
-    )
     overrides = LIBRAGRAD_OVERRIDES if rule == "libragrad" else ATTNLRP_OVERRIDES
-    with enter_all(hooks), FunctionOverrides(overrides):
+    with FunctionOverrides(overrides):
         yield
 
 
-def _find_gated_mlp_output_layers(module: nn.Module) -> Iterator[nn.Module]:
-    """Yield each layer whose input is the product of the two branches of a gated MLP.
+def _balance_product(multiply: TensorFunction) -> TensorFunction:
+    """Override a product of two activations. A gate is constant, and other factors get half."""
 
-    Only blocks with all `GATED_MLP_LAYER_NAMES`, or of a class in `GATED_MLP_OUTPUT_LAYERS`, are
-    recognised.
-    """
-    for block in module.modules():
-        if all(hasattr(block, name) for name in GATED_MLP_LAYER_NAMES):
-            yield block.get_submodule(GATED_MLP_LAYER_NAMES[-1])
-        elif layer_name := GATED_MLP_OUTPUT_LAYERS.get(type(block).__name__):
-            yield block.get_submodule(layer_name)
+    def call(input: Any, other: Any, **kwargs: Any) -> Tensor:
+        if not (varies_with_input(input) and varies_with_input(other)):
+            return multiply(input, other, **kwargs)
+        x, y = (input.clone(), other.clone()) if is_in_place(multiply) else (input, other)
+        if is_gate(x) or is_gate(y):
+            product, rule = x * y.detach() if is_gate(y) else x.detach() * y, "gate"
+        else:  # Each term has a constant factor, so an enclosing override does not halve it again.
+            product, rule = x * y.detach() / 2 + x.detach() * y / 2, "product"
+        if is_in_place(multiply):
+            return input.copy_(add_note(product, RULE_TOPIC, "in place"))
+        return add_note(product, RULE_TOPIC, rule)
+
+    return call
 
 
-def _halve_input_gradient(module: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...]:
-    """Halve the gradient of a layer's first input."""
-    return (split_gated_mlp_gradient(inputs[0]), *inputs[1:])
+def _detach_denominator(divide: TensorFunction) -> TensorFunction:
+    """Override a quotient of two activations, as in a norm that is computed step by step."""
+
+    def call(input: Any, other: Any, **kwargs: Any) -> Tensor:
+        if not (varies_with_input(input) and varies_with_input(other)):
+            return divide(input, other, **kwargs)
+        return add_note(divide(input, other.detach(), **kwargs), RULE_TOPIC, "quotient")
+
+    return call
 
 
-@wrap_torch_function(lambda product: (product,))
-def split_gated_mlp_gradient(product: Tensor) -> Tensor:
-    """Halve the gradient of the product of two branches. `FunctionOverrides` can replace this."""
-    return scale_gradient(product, 0.5)
+def _detach_glu_gate(glu: TensorFunction) -> TensorFunction:
+    def call(x: Tensor, dim: int = -1) -> Tensor:
+        values, gate = x.chunk(2, dim)
+        return add_note(values * gate.detach().sigmoid(), RULE_TOPIC, "gate")
+
+    return call
+
+
+def _linearise_tanh(tanh: TensorFunction) -> TensorFunction:
+    """Override tanh, which is a gate of tokens and maps, and an activation of pooled features."""
+    activate = _note_rule(detach_gate, "tanh")(tanh)
+    return lambda x: tanh(x.detach()) if x.ndim > 2 else activate(x)
+
+
+def _note_rule(override: Override, rule: str) -> Override:
+    def build(func: TensorFunction) -> TensorFunction:
+        return lambda *args, **kwargs: add_note(override(func)(*args, **kwargs), RULE_TOPIC, rule)
+
+    return build
 
 
 def scale_gradient(x: Tensor, fraction: float) -> Tensor:
@@ -195,20 +219,56 @@ def _detach_std(norm: TensorFunction) -> TensorFunction:
     return call
 
 
+def _detach_group_std(group_norm: TensorFunction) -> TensorFunction:
+    """Override group norm so that the standard deviation has no gradient."""
+
+    def call(
+        x: Tensor,
+        groups: int,
+        weight: Tensor | None = None,
+        bias: Tensor | None = None,
+        eps: float = 1e-5,
+    ) -> Tensor:
+        """Normalise each of the G groups of K values with a constant standard deviation."""
+        x_BGK = x.reshape(len(x), groups, -1)
+        centred_BGK = x_BGK - x_BGK.mean(2, keepdim=True)
+        std_BG1 = (centred_BGK.detach().square().mean(2, keepdim=True) + eps).sqrt()
+        output = (centred_BGK / std_BG1).view(x.shape)
+        per_channel_shape = (-1, *[1] * (x.ndim - 2))
+        if weight is not None:
+            output = output * weight.view(per_channel_shape)
+        if bias is not None:
+            output = output + bias.view(per_channel_shape)
+        return output
+
+    return call
+
+
 GATED_ACTIVATIONS = (F.gelu, F.silu, F.hardswish, F.mish)
 SOFTMAX_FUNCTIONS = (F.softmax, torch.softmax, Tensor.softmax)
 FACTOR_FUNCTIONS = (
     *(torch.sigmoid, Tensor.sigmoid, F.sigmoid, F.hardsigmoid),
-    *(torch.tanh, Tensor.tanh, torch.erf, Tensor.erf),
+    *(torch.erf, Tensor.erf),
     *(torch.rsqrt, Tensor.rsqrt),
 )
 """The functions with which networks compute gates, and (with rsqrt) norms, step by step."""
 FUSED_ATTENTION_FUNCTIONS = (F.scaled_dot_product_attention, F.multi_head_attention_forward)
+PRODUCT_FUNCTIONS = (
+    *(torch.mul, Tensor.mul, Tensor.mul_, torch.multiply, Tensor.multiply),
+    *(Tensor.__mul__, Tensor.__rmul__, Tensor.__imul__),
+)
+QUOTIENT_FUNCTIONS = (torch.div, Tensor.div, Tensor.div_, Tensor.__truediv__, Tensor.__itruediv__)
 
 LIBRAGRAD_OVERRIDES: dict[Any, Override] = {
     **dict.fromkeys(GATED_ACTIVATIONS, detach_gate),
     **dict.fromkeys((*SOFTMAX_FUNCTIONS, *FACTOR_FUNCTIONS), detach_factor),
     **dict.fromkeys(FUSED_ATTENTION_FUNCTIONS, _detach_attention_weights),
+    **dict.fromkeys(PRODUCT_FUNCTIONS, _balance_product),
+    **dict.fromkeys(QUOTIENT_FUNCTIONS, _detach_denominator),
+    **dict.fromkeys((torch.tanh, Tensor.tanh), _linearise_tanh),
+    **dict.fromkeys((F.elu, F.celu, F.selu), _note_rule(detach_gate, "cnn")),
+    F.group_norm: _note_rule(_detach_group_std, "cnn"),
+    F.glu: _detach_glu_gate,
     F.layer_norm: _detach_std,
     F.rms_norm: _detach_std,
     F.normalize: _detach_vector_length,

@@ -44,7 +44,7 @@ def expose_attention_biases(vit: nn.Module) -> AbstractContextManager[None]:
     That layer adds them inside a single function, where no override sees them.
     """
     return enter_all(
-        layer.register_forward_hook(_attend_step_by_step, with_kwargs=True)
+        layer.register_forward_hook(_attend_step_by_step, with_kwargs=True, prepend=True)
         for layer in vit.modules()
         if isinstance(layer, nn.MultiheadAttention) and layer.batch_first
     )

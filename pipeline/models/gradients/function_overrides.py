@@ -34,6 +34,13 @@ class FunctionOverrides(TorchFunctionMode):
         return call(*args, **(kwargs or {}))
 
 
+def is_in_place(func: Callable[..., Any]) -> bool:
+    """Return whether a function of PyTorch always writes into its first argument."""
+    name = getattr(func, "__name__", "")
+    is_operator = name in ("__iadd__", "__isub__", "__imul__", "__idiv__", "__setitem__")
+    return is_operator or (name.endswith("_") and not name.endswith("__"))
+
+
 def check_functions_can_be_overridden(module: nn.Module) -> None:
     """Refuse a network whose layers do not call PyTorch's Python functions.
 

@@ -15,8 +15,7 @@ norm are treated as constants, as in `pipeline.models.gradients.balanced_gradien
 product, each factor receives half of the relevance.
 """
 
-import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from functools import partial
 from typing import Any
@@ -27,9 +26,6 @@ from torch.nn import functional as F  # noqa: N812 - the usual abbreviation
 
 from .function_overrides import FunctionOverrides, Override, TensorFunction
 from .local_linearity import LINEARISING_OVERRIDES
-
-ATTENTION_PARAMETER_PATTERN = re.compile(r"(attn|attention)\.")
-"""Matches the names of the parameters in an attention layer, such as `blocks.0.attn.qkv.weight`."""
 
 
 @contextmanager
@@ -49,23 +45,22 @@ def propagate_relevance(gamma: float, epsilon: float) -> Iterator[None]:
 
 @contextmanager
 def use_gamma_rule(
-    module: nn.Module, conv_gamma: float, linear_gamma: float, epsilon: float = 1e-6
+    attention_weights: Collection[Tensor],
+    conv_gamma: float,
+    linear_gamma: float,
+    epsilon: float = 1e-6,
 ) -> Iterator[None]:
     """Give the gamma rule to a transformer's convolutions and linear layers inside the block.
 
-    The projections of the attention keep their gradients, as in the example of AttnLRP's authors
+    The layers with `attention_weights` keep their gradients, as in the example of AttnLRP's authors
     for torchvision's Vision Transformer. So do the layers whose gamma is 0.
     """
-    weights_outside_attention = {
-        weight
-        for name, weight in module.named_parameters()
-        if not ATTENTION_PARAMETER_PATTERN.search(name)
-    }
     linear_with_gamma = _apply_gamma_rule(F.linear, linear_gamma, epsilon)
 
     def apply_linear(x: Tensor, weight: Tensor, bias: Tensor | None = None) -> Tensor:
         """Apply a linear layer, with the gamma rule if it is outside the attention."""
-        linear = linear_with_gamma if weight in weights_outside_attention else F.linear
+        has_gamma = isinstance(weight, nn.Parameter) and weight not in attention_weights
+        linear = linear_with_gamma if has_gamma else F.linear
         return linear(x, weight, bias)
 
     rules: dict[Any, Override] = {}
