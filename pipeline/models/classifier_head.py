@@ -8,7 +8,7 @@ reproduces the network's logits.
 import logging
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import torch
 from timm.models.vision_transformer import VisionTransformer
@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from ..core.system.devices import is_out_of_memory
 from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
+from .customisation import is_customised
 from .layers import replace_submodule, watch_outputs
 from .logits_adapter import LogitsOf, OutputStep
 
@@ -120,7 +121,7 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
         return unsplit
     cause = ""
     for split in (
-        partial(_split_at_path, module, head_path),
+        partial(_split_at_path, module, head_path, x_BCHW),
         partial(_split_at_last_call, module, x_BCHW),
     ):
         try:
@@ -141,8 +142,14 @@ def split_classifier(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) ->
     return unsplit
 
 
-def _split_at_path(module: nn.Module, path: str) -> BodyAndHead:
-    """Split by putting an identity in the place of a layer."""
+def _split_at_path(module: nn.Module, path: str, x_BCHW: Tensor) -> BodyAndHead | None:
+    """Split by putting an identity in the place of a layer, unless a hook changes its outputs."""
+    names = path.split(".")
+    parents = (module.get_submodule(".".join(names[:depth])) for depth in range(len(names)))
+    if any(map(is_customised, parents)):
+        head = _identify_head(module, cast(nn.Linear, module.get_submodule(path)), x_BCHW)
+        if head is None or head.steps:
+            return None
     return BodyAndHead(replace_submodule(module, path, nn.Identity()), module.get_submodule(path))
 
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from itertools import chain
+from types import MethodType
 from typing import Any
 
 import torch
@@ -37,6 +38,15 @@ def make_example_image(input_size: Sequence[int]) -> Tensor:
     return torch.randn(1, *input_size, generator=torch.Generator().manual_seed(0))
 
 
+def copy_shallowly(module: nn.Module) -> Any:
+    """Return a copy that shares all attributes, but whose patched methods are bound to the copy."""
+    copied = copy.copy(module)
+    for name, value in vars(module).items():
+        if isinstance(value, MethodType) and value.__self__ is module:
+            vars(copied)[name] = MethodType(value.__func__, copied)
+    return copied
+
+
 def replace_submodule(module: nn.Module, path: str, replacement: nn.Module | None) -> Any:
     """Return a shallow copy of a module in which one submodule is replaced.
 
@@ -47,7 +57,7 @@ def replace_submodule(module: nn.Module, path: str, replacement: nn.Module | Non
         return replacement
     child_name, _, remaining_path = path.partition(".")
     child = module.get_submodule(child_name)
-    copied = copy.copy(module)
+    copied = copy_shallowly(module)
     copied._modules = dict(module._modules)
     copied._modules[child_name] = replace_submodule(child, remaining_path, replacement)
     return copied

@@ -19,6 +19,7 @@ from torch import Tensor
 from ...core.system.files import write_atomically
 from ...data.cache_files import get_cache_directory, prepend_checksum, strip_checksum
 from ...models import Model
+from ...models.customisation import has_customised_layers
 from ...models.loading import hash_weights
 from ...models.onnx_runtime import import_onnx_runtime, open_session, run_in_threads
 from ..engine.memory import release_freed_memory
@@ -110,6 +111,7 @@ def get_cache_stem(model: Model, *, reads_tokens: bool) -> Path:
         rounded_outputs,
         [model.preprocessing[key] for key in ("input_size", "mean", "std")],
         reads_tokens,
+        *(["customised"] if has_customised_layers(model.body) else []),
     ]
     digest = hashlib.sha256(json.dumps(description, default=str).encode())
     return get_cache_directory("fast-copies") / digest.hexdigest()[:32]
@@ -120,6 +122,8 @@ def _read_or_convert(model: Model, precision: str, reads_tokens: bool) -> bytes:
 
     A damaged file is replaced. If the cache cannot be written, each process converts the model.
     """
+    if has_customised_layers(model.body):  # The name of the file does not identify their code.
+        return _convert(model, precision, reads_tokens)
     path = get_cache_stem(model, reads_tokens=reads_tokens).with_suffix(f".{precision}")
     with ExitStack() as stack:
         with suppress(OSError, NotImplementedError):  # Some file systems have no locks.

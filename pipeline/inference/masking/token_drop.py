@@ -204,11 +204,17 @@ def can_pack_rows(model: Model) -> bool:
     """Check whether rows of different lengths can share a pass.
 
     Such a pass calls the layers of a block itself, and gives them no batch dimension. A network
-    with hooks or a replaced `forward` in its blocks must therefore not be packed.
+    with hooks, a replaced `forward` or the user's own layers in its blocks is therefore not packed.
     """
-    return supports_frozen_tokens(model) and not any(
-        layer._forward_hooks or layer._forward_pre_hooks or "forward" in vars(layer)
-        for layer in model.body.get_submodule("blocks").modules()
+    network = model.transformer and model.transformer.network
+    is_packable = isinstance(network, TimmVit) and network.can_pack_rows
+    return (
+        is_packable
+        and supports_frozen_tokens(model)
+        and not any(
+            layer._forward_hooks or layer._forward_pre_hooks or "forward" in vars(layer)
+            for layer in model.body.get_submodule("blocks").modules()
+        )
     )
 
 
@@ -219,7 +225,8 @@ def require_plain_vit(model: Model) -> Any:
         raise UsageError(
             f"token_drop: {get_network_class_name(model.module)} is not a supported plain Vision "
             "Transformer. Tokens cannot be dropped if windows, convolutions or relative positions "
-            "connect them. Use masking=zero, mean, blur or black."
+            "connect them, or if a hook or a patched layer needs all tokens or the image itself. "
+            "Use masking=zero, mean, blur or black."
         )
     return transformer.network.module
 

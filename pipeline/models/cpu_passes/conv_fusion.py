@@ -5,7 +5,8 @@ is also fused with it into one oneDNN call. That call handles the one-sided padd
 were ported from TensorFlow, too.
 
 Layers are paired by the order in which they are declared, which need not be the order in which they
-run. Every change is therefore verified against the original logits.
+run. Every change is therefore verified against the original logits. A network with hooks or patched
+layers is not changed at all.
 """
 
 import copy
@@ -23,6 +24,7 @@ from torch.nn.functional import conv2d, pad
 from torch.nn.utils.fusion import fuse_conv_bn_eval
 from torch.utils.flop_counter import conv_flop_count
 
+from ..customisation import has_customised_layers, is_stock_layer
 from ..layers import watch_outputs
 
 logger = logging.getLogger(__name__)
@@ -87,12 +89,14 @@ def merge_layers(
     module: nn.Module, x_BCHW: Tensor, logits_BK: Tensor, *, fuses_activations: bool
 ) -> nn.Module:
     """Return a copy of a network with merged layers, or else the unchanged network."""
+    if has_customised_layers(module):
+        return module
     try:
         merged = fold_batch_norms(module, x_BCHW, logits_BK)
         if fuses_activations and any(_find_declared_pairs(merged)):
             merged = _copy_network(module) if merged is module else merged
             merged = fuse_activations(merged, x_BCHW, logits_BK)
-        # If a hook stores features in the original, the copy repeats those of the first image.
+        # If a layer stores features in the original, the copy repeats those of the first image.
         other_BCHW = x_BCHW.flip(-1) / 2
         if merged is module or reproduces_logits(module, other_BCHW, merged(other_BCHW)):
             return merged
@@ -147,6 +151,8 @@ def _fold_children(parent: nn.Module) -> None:
     """
     for (conv_name, conv), (norm_name, norm) in itertools.pairwise(list(parent.named_children())):
         if not (isinstance(conv, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d)):
+            continue
+        if not (is_stock_layer(conv) and is_stock_layer(norm)):
             continue
         if conv.out_channels != norm.num_features or norm.running_mean is None:
             continue

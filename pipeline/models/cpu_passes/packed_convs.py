@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, fx, nn
 from torch.nn.functional import relu
 
+from ..customisation import has_customised_layers
 from .conv_fusion import HAS_FUSED_CONV, FusedConv, reproduces_logits
 from .shared_maps import Window
 
@@ -89,14 +90,15 @@ class _ConvTracer(fx.Tracer):
 def pack_convolutions(body: nn.Module, x_BCHW: Tensor) -> nn.Module | None:
     """Build a faster equivalent of a CNN for forward passes without gradients.
 
-    The result does not follow later changes of the weights, and hooks on `body` do not see it.
+    The result does not follow later changes of the weights, or later hooks on `body`.
 
     `body` must be in eval mode and in fp32 on the CPU. The result is None if it has few
-    convolutions, or if the outputs change for `x_BCHW`, which needs at least two images.
+    convolutions, hooks or patched layers, or if the outputs change for `x_BCHW`, which needs at
+    least two images.
     """
     convs: list[Any] = [layer for layer in body.modules() if _can_be_packed(layer)]
     n_weights = sum(conv.weight.numel() for conv in convs)
-    if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS:
+    if not HAS_FUSED_CONV or n_weights < MIN_CONV_WEIGHTS or has_customised_layers(body):
         return None
     for pack in (_pack_graph, _pack_layers):
         try:

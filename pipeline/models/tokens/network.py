@@ -4,7 +4,9 @@ In shape suffixes, `h` counts the attention heads and `d` is the width of a head
 """
 
 import copy
+import threading
 from abc import ABC, abstractmethod
+from collections import OrderedDict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple
@@ -49,6 +51,7 @@ class TokenNetwork(ABC):
         blocks: The blocks, each an attention and an MLP. Their first input is the tokens (B, L, D).
         n_prefix_tokens: The number of class, distillation and register tokens before the patches.
         patch_hw: The height and width of a patch, in pixels.
+        entry_path: The path of the layer whose output is the result of `embed`.
         last_layer_path: The path of the layer whose output the head reads.
         pool_path: The path of an attention pool that the head may use, or an empty string.
         has_softmax_attention: Whether every block has ordinary attention that can be recorded.
@@ -62,6 +65,7 @@ class TokenNetwork(ABC):
     blocks: Sequence[nn.Module]
     n_prefix_tokens: int
     patch_hw: tuple[int, int]
+    entry_path: str
     last_layer_path: str
     pool_path: str = ""
     has_softmax_attention = True
@@ -131,6 +135,28 @@ class TokenNetwork(ABC):
         """
         raise NotImplementedError
 
+    def embed_in_forward(self, x_BCHW: Tensor) -> Tensor:
+        """Implement `embed` by calling the module itself, so that its hooks and patches run."""
+
+        def stop(x_BLD: Tensor) -> Tensor:
+            raise _EntryReachedError(x_BLD)
+
+        try:
+            with edit_output(self.module.get_submodule(self.entry_path), stop):
+                self.module(x_BCHW)
+        except _EntryReachedError as reached:
+            return reached.args[0]
+        raise ValueError(f"The transformer does not call its layer {self.entry_path}.")
+
+    def run_in_forward(self, x_BLD: Tensor, example_1CHW: Tensor) -> Any:
+        """Implement `run_tokens` by calling the module on blank images, and swapping the tokens."""
+        unused = [x_BLD]
+        with edit_output(self.module.get_submodule(self.entry_path), lambda _: unused.pop()):
+            output = self.module(example_1CHW.new_zeros(x_BLD.shape[0], *example_1CHW.shape[1:]))
+        if unused:
+            raise ValueError(f"The transformer does not call its layer {self.entry_path}.")
+        return output
+
     def compute_grid_size(self, height: int, width: int) -> tuple[int, int]:
         """Compute how an image is divided into patches.
 
@@ -142,6 +168,18 @@ class TokenNetwork(ABC):
             The number of rows and columns of patches.
         """
         return height // self.patch_hw[0], width // self.patch_hw[1]
+
+
+class _EntryReachedError(Exception):
+    """Stops a forward pass before the first block. Its argument is the tokens."""
+
+
+def edit_output(layer: nn.Module, edit: Callable[[Tensor], Tensor]) -> AbstractContextManager[Any]:
+    """Return a context in which a function changes a layer's output, on this thread only."""
+    thread = threading.get_ident()
+    return layer.register_forward_hook(
+        lambda _, __, output: edit(output) if threading.get_ident() == thread else None
+    )
 
 
 @contextmanager
@@ -204,7 +242,9 @@ def record_fused_heads(
 
 
 def replace_forward(module: nn.Module, forward: Callable) -> Any:
-    """Return a shallow copy of a module with another `forward`.
+    """Return a shallow copy of a module with another `forward`, and without its hooks.
+
+    The new function calls the original or returns its result, so the hooks would run twice.
 
     Args:
         module: The original, which is not changed.
@@ -215,6 +255,8 @@ def replace_forward(module: nn.Module, forward: Callable) -> Any:
     """
     copied: Any = copy.copy(module)
     copied.forward = forward
+    for name in ("_forward_hooks", "_forward_pre_hooks", "_backward_hooks", "_backward_pre_hooks"):
+        setattr(copied, name, OrderedDict())
     return copied
 
 

@@ -6,6 +6,7 @@ from typing import Any
 
 from torch import Tensor, nn
 
+from ..customisation import is_customised
 from .network import (
     AttentionCallback,
     ExampleGetter,
@@ -20,9 +21,11 @@ class OpenClipVit(TokenNetwork):
     """Adapts open_clip's Vision Transformer, which has one class token and absolute positions."""
 
     n_prefix_tokens = 1
+    entry_path = "ln_pre"
     last_layer_path = "transformer"
 
-    def __init__(self, vit: Any):
+    def __init__(self, vit: Any, x_1CHW: Tensor):
+        self._example_1CHW = x_1CHW
         self.module = vit
         self.patch_hw = tuple(vit.patch_size)
         self.blocks = vit.transformer.resblocks
@@ -34,10 +37,14 @@ class OpenClipVit(TokenNetwork):
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Return the tokens (B, L, D) that the first block reads: the class token, then patches."""
+        if is_customised(self.module):
+            return self.embed_in_forward(x_BCHW)
         return self.module._embeds(x_BCHW)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
         """Return the network's output for these tokens. The network itself is not changed."""
+        if is_customised(self.module):
+            return self.run_in_forward(x_BLD, self._example_1CHW)
         vit: Any = copy.copy(self.module)
         vit._embeds = lambda _: x_BLD
         return vit(x_BLD)
@@ -63,5 +70,5 @@ def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TokenNetwork
     """
     class_path = f"{type(module).__module__}.{type(module).__name__}"
     if class_path == "open_clip.transformer.VisionTransformer" and module.pool_type == "tok":
-        return OpenClipVit(module)
+        return OpenClipVit(module, get_example())
     return None

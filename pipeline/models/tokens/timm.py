@@ -1,10 +1,12 @@
 """Token adapters for timm's `VisionTransformer` and `Eva` (EVA-02, DINOv3, Perception Encoder)."""
 
-from contextlib import AbstractContextManager
+import threading
+from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from typing import Any
 
 import torch
-from timm.layers import AttentionPoolLatent, AttentionRope, apply_keep_indices_nlc
+from timm.layers import AttentionPoolLatent, AttentionRope, DropPath, apply_keep_indices_nlc
 from timm.layers.attention import Attention
 from timm.models.eva import Eva, EvaAttention
 from timm.models.vision_transformer import Block, VisionTransformer
@@ -12,12 +14,14 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 
 from ...core.compat.old_members import serve_old_members
+from ..customisation import is_customised, is_stock_layer
 from .network import (
     AttentionCallback,
     ExampleGetter,
     HeadsCallback,
     TokenNetwork,
     append_zero_token,
+    edit_output,
     record_fused_heads,
     record_unfused_attention,
 )
@@ -29,9 +33,14 @@ SOFTMAX_ATTENTION_CLASSES = (Attention, AttentionRope, EvaAttention)
 class TimmNetwork(TokenNetwork):
     """The parts that the adapters for `VisionTransformer` and `Eva` share."""
 
+    entry_path = "norm_pre"
     last_layer_path = "norm"
 
-    def __init__(self, vit: Any):
+    def __init__(self, vit: Any, x_1CHW: Tensor):
+        self._example_1CHW = x_1CHW
+        # The direct path calls the layers between these modules, but not these modules.
+        skipped = [vit, vit.blocks, *([] if vit.patch_drop is None else [vit.patch_drop])]
+        self._needs_own_forward = not all(map(is_stock_layer, skipped))
         self.module = vit
         self.blocks = vit.blocks
         self.n_prefix_tokens = vit.num_prefix_tokens
@@ -69,13 +78,18 @@ class TimmVit(TimmNetwork):
     Attributes:
         can_freeze_tokens: Whether the head reads only prefix tokens and all blocks are plain, as
             `pipeline.attribution.searches.probes.frozen_tokens` requires.
+        can_pack_rows: Whether, in addition, all layers but attention are known to treat each token
+            alone, so that they can be given any tokens in any shape.
     """
 
-    def __init__(self, vit: Any):
-        super().__init__(vit)
+    def __init__(self, vit: Any, x_1CHW: Tensor):
+        super().__init__(vit, x_1CHW)
         reads_prefix_only = vit.global_pool == "token" and vit.attn_pool is None
-        self._can_shorten_last_block = reads_prefix_only and is_plain_block(vit.blocks[-1])
-        self.can_freeze_tokens = reads_prefix_only and all(map(is_plain_block, vit.blocks))
+        can_skip = reads_prefix_only and not self._needs_own_forward and is_stock_layer(vit.norm)
+        are_stock = [all(map(is_stock_layer, block.modules())) for block in vit.blocks]
+        self._can_shorten_last_block = can_skip and is_plain_block(vit.blocks[-1]) and are_stock[-1]
+        self.can_freeze_tokens = can_skip and all(map(is_plain_block, vit.blocks))
+        self.can_pack_rows = self.can_freeze_tokens and all(are_stock)
         if reads_prefix_only:
             self.head_token_slices = [slice(0, 1)]
         elif vit.global_pool and vit.attn_pool is None:
@@ -84,6 +98,8 @@ class TimmVit(TimmNetwork):
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Return the tokens (B, L, D) that the first block reads, with their positions added."""
+        if self._needs_own_forward:
+            return self.embed_in_forward(x_BCHW)
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW)))
 
@@ -99,12 +115,17 @@ class TimmVit(TimmNetwork):
         if x_BLD.shape[1] == self.n_prefix_tokens and vit.global_pool != "token":
             if vit.attn_pool is None:
                 # Nothing is visible, so the average over the patches is defined as zero.
+                if self._needs_own_forward:
+                    with edit_output(vit.norm, torch.zeros_like):
+                        return self.run_in_forward(append_zero_token(x_BLD), self._example_1CHW)
                 return vit.head(vit.fc_norm(x_BLD.new_zeros(len(x_BLD), x_BLD.shape[2])))
             if not isinstance(vit.attn_pool, AttentionPoolLatent):
                 raise ValueError(
                     "The model's pooling layer has nothing to pool when every patch is dropped. "
                     "Use a masking that replaces pixels, such as masking=zero."
                 )
+        if self._needs_own_forward:
+            return self.run_in_forward(x_BLD, self._example_1CHW)
         x_BLD = vit.blocks[:-1](x_BLD)
         last_block = vit.blocks[-1]
         if self._can_shorten_last_block:
@@ -126,13 +147,15 @@ class TimmEva(TimmNetwork):
     """
 
     def __init__(self, vit: Any, x_1CHW: Tensor):
-        super().__init__(vit)
+        super().__init__(vit, x_1CHW)
         with torch.no_grad():
             _, self._rotary_table = vit._pos_embed(vit.patch_embed(x_1CHW))
         self.has_rotary_positions = self._rotary_table is not None
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Return the tokens (B, L, D) that the first block reads, with any absolute positions."""
+        if self._needs_own_forward:
+            return self.embed_in_forward(x_BCHW)
         vit = self.module
         return vit.norm_pre(vit._pos_embed(vit.patch_embed(x_BCHW))[0])
 
@@ -143,14 +166,38 @@ class TimmEva(TimmNetwork):
         patches.
         """
         vit = self.module
+        if self._needs_own_forward:
+            return self._run_with_rotations(x_BLD, patch_BL)
         rotations_by_block = self._select_rotations(x_BLD, patch_BL)
         if x_BLD.shape[1]:
             for index, block in enumerate(vit.blocks):
                 x_BLD = block(x_BLD, rope=rotations_by_block[index])
-        x_BLD = vit.norm(x_BLD)
-        if x_BLD.shape[1] == self.n_prefix_tokens and not self.pool_path:
+        return vit.forward_head(self._fill_empty_mean(vit.norm(x_BLD)))
+
+    def _fill_empty_mean(self, x_BLD: Tensor) -> Tensor:
+        is_empty = x_BLD.shape[1] == self.n_prefix_tokens and not self.pool_path
+        return append_zero_token(x_BLD) if is_empty else x_BLD
+
+    def _run_with_rotations(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
+        """Run the module's own `forward`, with the rotations of the remaining patches."""
+        n_tokens, thread = x_BLD.shape[1], threading.get_ident()
+        if not n_tokens:  # The blocks cannot run on zero tokens. This filler is discarded.
             x_BLD = append_zero_token(x_BLD)
-        return vit.forward_head(x_BLD)
+            patch_BL = x_BLD.new_zeros(len(x_BLD), 1, dtype=torch.long)
+
+        def pass_rope(rope: Any, _: nn.Module, args: Any, kwargs: Any) -> Any:
+            return (args, kwargs | {"rope": rope}) if threading.get_ident() == thread else None
+
+        with ExitStack() as stack:
+            for block, rope in zip(
+                self.blocks, self._select_rotations(x_BLD, patch_BL), strict=True
+            ):
+                hook = partial(pass_rope, rope)
+                stack.enter_context(
+                    block.register_forward_pre_hook(hook, prepend=True, with_kwargs=True)
+                )
+            with edit_output(self.module.norm, lambda x: self._fill_empty_mean(x[:, :n_tokens])):
+                return self.run_in_forward(x_BLD, self._example_1CHW)
 
     def _select_rotations(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
         """Return the `rope` argument of each block for the patches with the indices `patch_BL`.
@@ -180,7 +227,7 @@ def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TimmNetwork 
     # A subclass with its own forward_features may compute anything, so it is not supported.
     forward: Any = getattr(type(module), "forward_features", None)
     if isinstance(module, VisionTransformer) and forward is VisionTransformer.forward_features:
-        return TimmVit(module)
+        return TimmVit(module, get_example())
     if forward is Eva.forward_features:
         return TimmEva(module, get_example())
     return None
@@ -193,10 +240,19 @@ def is_plain_block(block: Any) -> bool:
         block: A block of a timm Vision Transformer.
 
     Returns:
-        True for timm's standard block with its standard attention and no gate.
+        True for timm's standard block with its standard attention and no gate, if nothing
+        has changed the modules that are then not called.
     """
-    is_standard = type(block) is Block and type(block.attn) is Attention
-    return is_standard and getattr(block.attn, "gate", None) is None
+    if type(block) is not Block or type(block.attn) is not Attention:
+        return False
+    attn = block.attn
+    inactive = (block.drop_path1, block.drop_path2, attn.attn_drop, attn.proj_drop)
+    return (
+        getattr(attn, "gate", None) is None
+        and (attn.fused_attn or attn.scale == attn.head_dim**-0.5)
+        and all(type(layer) in (nn.Identity, nn.Dropout, DropPath) for layer in inactive)
+        and not any(map(is_customised, (block, attn, *inactive)))
+    )
 
 
 def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
@@ -211,14 +267,7 @@ def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
         The output (B, count, D), which equals `block(x_BLD)[:, :count]`.
     """
     attn = block.attn
-    width = attn.qkv.weight.shape[0] // 3
-    query_bias = key_value_bias = None
-    if attn.qkv.bias is not None:
-        query_bias, key_value_bias = attn.qkv.bias.split([width, 2 * width])
-
-    normed_BLD = block.norm1(x_BLD)
-    q_BLD = linear(normed_BLD[:, :count], attn.qkv.weight[:width], query_bias)
-    k_BLD, v_BLD = linear(normed_BLD, attn.qkv.weight[width:], key_value_bias).chunk(2, 2)
+    q_BLD, k_BLD, v_BLD = _project_tokens(attn.qkv, block.norm1(x_BLD), count)
     attended_BhLd = scaled_dot_product_attention(
         attn.q_norm(_split_heads(q_BLD, attn.num_heads)),
         attn.k_norm(_split_heads(k_BLD, attn.num_heads)),
@@ -226,6 +275,19 @@ def run_block_on_first_tokens(block: Any, x_BLD: Tensor, count: int) -> Tensor:
     )
     attended_BLD = attended_BhLd.transpose(1, 2).flatten(2)
     return finish_block(block, x_BLD[:, :count], attended_BLD)
+
+
+def _project_tokens(qkv: Any, x_BLD: Tensor, n_queries: int) -> tuple[Tensor, ...]:
+    """Return the queries of the first tokens, and the keys and values of all tokens."""
+    if type(qkv) is not nn.Linear or is_customised(qkv):  # LoRA, for example, is not in `weight`.
+        q_BLD, k_BLD, v_BLD = qkv(x_BLD).chunk(3, 2)
+        return q_BLD[:, :n_queries], k_BLD, v_BLD
+    width = qkv.weight.shape[0] // 3
+    query_bias = key_value_bias = None
+    if qkv.bias is not None:
+        query_bias, key_value_bias = qkv.bias.split([width, 2 * width])
+    q_BLD = linear(x_BLD[:, :n_queries], qkv.weight[:width], query_bias)
+    return q_BLD, *linear(x_BLD, qkv.weight[width:], key_value_bias).chunk(2, 2)
 
 
 def record_block_attention(vit: Any, callback: AttentionCallback) -> AbstractContextManager[None]:

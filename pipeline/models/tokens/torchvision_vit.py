@@ -9,6 +9,7 @@ from torch import Tensor, nn
 from torch.nn.functional import linear, scaled_dot_product_attention
 from torchvision.models import VisionTransformer
 
+from ..customisation import is_patched, is_stock_layer
 from ..layers import enter_all
 from .network import (
     AttentionCallback,
@@ -23,21 +24,36 @@ class TorchvisionVit(TokenNetwork):
     """Adapts torchvision's Vision Transformer, which has one class token and absolute positions."""
 
     n_prefix_tokens = 1
+    entry_path = "encoder.dropout"
     last_layer_path = "encoder.ln"
 
-    def __init__(self, vit: Any):
+    def __init__(self, vit: Any, x_1CHW: Tensor):
         self.module = vit
         self.patch_hw = (vit.patch_size, vit.patch_size)
         self.blocks = vit.encoder.layers
+        self._example_1CHW = x_1CHW
+        skipped = (vit, vit.encoder, vit.encoder.dropout)
+        self._needs_own_forward = not all(map(is_stock_layer, skipped))
+        layers = (getattr(block, "self_attention", None) for block in self.blocks)
+        self.has_softmax_attention = all(
+            isinstance(layer, nn.MultiheadAttention)
+            and type(layer).forward is nn.MultiheadAttention.forward
+            and not is_patched(layer)
+            for layer in layers
+        )
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Return the class token and the patch tokens (B, L, D), with their positions added."""
+        if self._needs_own_forward:
+            return self.embed_in_forward(x_BCHW)
         vit = self.module
         class_B1D = vit.class_token.expand(len(x_BCHW), -1, -1)
         return vit.encoder.pos_embedding + torch.cat([class_B1D, vit._process_input(x_BCHW)], 1)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Tensor:
         """Return the network's output for these tokens, which it reads from the class token."""
+        if self._needs_own_forward:
+            return self.run_in_forward(x_BLD, self._example_1CHW)
         encoder = self.module.encoder
         return self.module.heads(encoder.ln(encoder.layers(x_BLD))[:, 0])
 
@@ -76,7 +92,10 @@ class TorchvisionVit(TokenNetwork):
             qkv_3BhLd = qkv_BLD.unflatten(2, (3, layer.num_heads, -1)).permute(2, 0, 3, 1, 4)
             return layer.out_proj(attend(*qkv_3BhLd).transpose(1, 2).flatten(2)), None
 
-        hooks = (block.self_attention.register_forward_hook(recompute) for block in self.blocks)
+        hooks = (
+            block.self_attention.register_forward_hook(recompute, prepend=True)
+            for block in self.blocks
+        )
         with enter_all(hooks):
             yield
 
@@ -91,4 +110,4 @@ def adapt_network(module: nn.Module, get_example: ExampleGetter) -> TokenNetwork
     Returns:
         The adapter, or None for any other module.
     """
-    return TorchvisionVit(module) if isinstance(module, VisionTransformer) else None
+    return TorchvisionVit(module, get_example()) if isinstance(module, VisionTransformer) else None

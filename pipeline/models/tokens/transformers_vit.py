@@ -10,6 +10,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from ..customisation import is_customised
 from ..layers import enter_all, override_attribute, replace_submodule
 from .network import (
     AttentionCallback,
@@ -48,6 +49,8 @@ class HuggingFaceVit(TokenNetwork):
         x_1CHW: An example input of the module.
     """
 
+    entry_path = "embeddings"
+
     def __init__(self, vit: Any, last_layer_path: str, x_1CHW: Tensor):
         self.module = vit
         self.last_layer_path = last_layer_path.format(vit.config.num_hidden_layers - 1)
@@ -69,6 +72,8 @@ class HuggingFaceVit(TokenNetwork):
 
     def embed(self, x_BCHW: Tensor) -> Tensor:
         """Return the tokens (B, L, D) that the first block reads: prefix tokens, then patches."""
+        if is_customised(self.module):
+            return self.embed_in_forward(x_BCHW)
         return self.module.embeddings(x_BCHW)
 
     def run_tokens(self, x_BLD: Tensor, patch_BL: Tensor | None) -> Any:
