@@ -97,7 +97,7 @@ def test_report_shows_box_region_and_escaped_words(run):
     assert sorted(entry["said"].split("; ")) == sorted(
         view["answer"]["title"] for view in image["views"]
     )
-    assert "<img" not in html
+    assert html.count("<img") == html.count('<img src="data:image/')
     assert MARKUP in json.dumps(read_json_element(html, "image-0"), ensure_ascii=False)
 
 

@@ -99,7 +99,7 @@ def test_malformed_table_setting_is_rejected(change, message):
 def test_tables_escape_special_characters_in_each_format():
     table = Table(["method", "AUC ↓"], [["a_b & c", "1 | 2"]], title="50 % of $x$")
     assert set(table.to_all_formats()) == {"txt", "csv", "md", "tex"}
-    assert r"a\_b \& c & 1 | 2 \\" in table.to_latex()
+    assert r"a\_b \& c & 1 \textbar{} 2 \\" in table.to_latex()
     assert r"\caption{50 \% of \$x\$}" in table.to_latex()
     assert r"AUC $\downarrow$" in table.to_latex()
     assert r"| a_b & c | 1 \| 2 |" in table.to_markdown()

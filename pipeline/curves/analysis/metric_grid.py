@@ -403,7 +403,9 @@ def _get_other_masking(column: GridColumn) -> str:
 def _explain_gap(
     column: GridColumn, method: str, inapplicable: Mapping[str, Mapping[str, str]]
 ) -> GridCell:
-    reason = inapplicable.get(column.metric, {}).get(method)
+    # Any further sentences advise on a refused run, which does not suit the caption of a table.
+    reason = inapplicable.get(column.metric, {}).get(method, "").partition(". ")[0]
+    reason = reason.replace(f"but {method} ", "but the method ")
     if not reason and method in column.provenance.get("fingerprints", {}) and column.objective:
         reason = f"There is no {column.objective} order."
     return GridCell(reason=reason or "It has not been computed.")

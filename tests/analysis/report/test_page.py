@@ -62,7 +62,7 @@ def render_page(run: RunDir, section=None) -> str:
 
 def test_markup_in_keys_and_errors_is_escaped(run):
     html = render_page(run)
-    assert "<img src=x" not in html and "<img" not in html
+    assert "<img src=x" not in html and html.count("<img") == html.count('<img src="data:image/')
     assert (
         MARKUP
         in json.dumps(read_image_index(html)[0]["errors"]) + read_image_index(html)[1]["errors"][0]
