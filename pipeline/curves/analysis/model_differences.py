@@ -230,13 +230,17 @@ def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]
 
 def _read_classes(cell: Cell, reference: Cell) -> np.ndarray:
     """Return a cell's predictions and targets (2, I), as the reference's model numbers them."""
-    own, other = (
-        rows.provenance.get(rows.keys[0]["fingerprint"], {})
-        for rows in (cell.scored_rows, reference.scored_rows)
+    mapping = map_classes(
+        _find_provenance(cell), _find_provenance(reference), cell.scored_rows.plugins
     )
-    mapping = map_classes(own, other, cell.scored_rows.plugins)
     columns = (_read_column(cell, column).tolist() for column in ("prediction", "target"))
     return np.array([[mapping.get(index, index) for index in column] for column in columns], float)
+
+
+def _find_provenance(cell: Cell) -> Mapping[str, Any]:
+    fingerprint = cell.scored_rows.keys[0]["fingerprint"]
+    latest_first = reversed(cell.scored_rows.provenance)
+    return next((x for x in latest_first if fingerprint in x.get("fingerprints", {}).values()), {})
 
 
 def _read_column(cell: Cell, column: str) -> np.ndarray:
