@@ -5,11 +5,18 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 
+import numpy as np
+from PIL import Image
+
 from .content import MASKS_INPUT, add_inputs
+from .decoding.image_limits import check_image_size
+from .decoding.images import open_image
 from .keyed_files import KeyedFile
 from .map_folders import MapFolder
 from .samples import Sample
 
+READER_VERSION = 2
+"""Increase it to have stored rows compared with their masks once more."""
 _MASK_WORD = r"(masks?|seg|segmentation|gt|trimap|label|matte)"
 _AFFIX = re.compile(rf"[-_. ]{_MASK_WORD}([-_ ]?\d+)?$|(?<![^/]){_MASK_WORD}[-_](?!.*/)", re.I)
 
@@ -23,10 +30,14 @@ class MaskFolder(MapFolder):
     def add_to_content(self, sample: Sample) -> Sample:
         """Record a sample's masks in its `content`, so that its rows go stale when they change."""
         try:
-            masks = b"".join(self.read(sample).values())
+            masks = b"".join(map(_mark_if_reread, self.read(sample).values()))
         except ValueError:  # The code that needs the masks reports the cause.
             masks = b""
         return add_inputs(sample, {MASKS_INPUT: masks})
+
+    def compute_stamp(self) -> str:
+        """Return a text that changes with the files, and with the way in which they are read."""
+        return f"{READER_VERSION} {super().compute_stamp()}"
 
     def _list_files(self) -> list[KeyedFile]:
         """List the masks under each name that their image may have."""
@@ -46,6 +57,24 @@ class MaskFolder(MapFolder):
         return [
             replace(parts[0], stem=stem, parts=tuple(parts)) for (_, stem), parts in groups.items()
         ]
+
+
+def has_reordered_grey_palette(mask: Image.Image) -> bool:
+    """Return whether a palette only stores grey levels, and its index 0 is not the darkest."""
+    if mask.mode != "P":
+        return False
+    palette_K3 = np.reshape(mask.getpalette() or [0, 0, 0], (-1, 3))
+    return bool((palette_K3 == palette_K3[:, :1]).all() and palette_K3[0, 0] > palette_K3.min())
+
+
+def _mark_if_reread(content: bytes) -> bytes:
+    """Change the hashed bytes of a mask whose background earlier releases took for the object."""
+    try:
+        with open_image(content) as mask:
+            check_image_size(*mask.size)
+            return content + b"grey" if has_reordered_grey_palette(mask) else content
+    except (OSError, ValueError, SyntaxError):  # It is an .npz file, or its row reports the damage.
+        return content
 
 
 def _find_shared_suffix(stems: Sequence[str]) -> str:

@@ -8,7 +8,7 @@ from torch import Tensor
 
 from ...data.decoding.image_limits import check_image_size
 from ...data.decoding.images import open_image, read_image_size
-from ...data.mask_files import MaskFolder
+from ...data.mask_files import MaskFolder, has_reordered_grey_palette
 from .label_maps import align_class_map, get_member, parse_label_map
 from .view import View
 
@@ -77,6 +77,8 @@ def find_object_pixels(mask: Image.Image) -> np.ndarray:
     Alpha channels, compression noise, trimaps and void labels are recognised. In any other mask,
     every value but 0 is the object.
     """
+    if has_reordered_grey_palette(mask):
+        mask = mask.convert("L")
     values_HWC = np.atleast_3d(np.asarray(mask))
     if mask.mode in ("LA", "RGBA"):
         values_HWC, alpha_HW = values_HWC[..., :-1], values_HWC[..., -1]

@@ -40,9 +40,17 @@ def locate(folder: Path, files: dict[str, bytes]):
     return Image.fromarray(np.asarray(object_HW)).getbbox()
 
 
+def draw_with_palette(levels) -> Image.Image:
+    mask = draw("P", len(levels) - 1, 0)
+    mask.putpalette(np.repeat(levels, 3).tolist())
+    return mask
+
+
 PLAIN = draw("L", 0, 255)
 NOISE_HW = np.random.default_rng(0).integers(0, 4, (SIDE, SIDE), np.uint8)
 MASKS = {
+    "reversed grey palette": draw_with_palette(range(255, -1, -1)),
+    "white before black": draw_with_palette([255, 0]),
     "one bit": draw("1", 0, 1),
     "16 bits": Image.fromarray(np.asarray(PLAIN).astype(np.uint16) * 4),
     "pet trimap": draw("L", 2, 3, 1),
