@@ -10,6 +10,7 @@ from types import MappingProxyType
 from typing import Any
 
 from ..attribution.methods.function import wrap_function
+from ..attribution.metrics.function import wrap_metric_function
 from ..core.components import build_component
 from ..errors import UsageError
 from ..inference.answers import Answer, check_answer_fits_model
@@ -44,7 +45,8 @@ def build_preset(group: str, name: str) -> Any:
 def resolve_component(group: str, component_or_name: Any) -> Any:
     """Turn an argument that is either a component or the name of a preset into a component."""
     if not isinstance(component_or_name, str):
-        return wrap_function(component_or_name) if group == "methods" else component_or_name
+        wrap = {"methods": wrap_function, "judge": wrap_metric_function}.get(group)
+        return wrap(component_or_name) if wrap else component_or_name
     component = build_preset(group, component_or_name)
     if component is None:
         from ..runtime.config.composition import list_presets

@@ -1,10 +1,10 @@
 """Run a user's function, or an instance of a user's class, as a method."""
 
 import io
+import re
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import partial
 from typing import Any, ClassVar, NamedTuple
 
 import numpy as np
@@ -56,10 +56,8 @@ class FunctionMethod(UserFunction, HeatMap):
         """Compute the heatmap, and derive one order that serves both objectives."""
         assert game.view is not None and game.regions_HW is not None
         seed = int(game.rng(self.seed).integers(2**32))
-        row = _FunctionRow(game.view.image_CHW, game.target, seed)
-        ((heat_hw, n_forwards),) = yield Request(_FunctionProgram(self), ObjectRows([row]))
-        if game.view.blank:  # An empty map of the synthetic image may have been divided by 0.
-            heat_hw = heat_hw.nan_to_num(0, 0, 0)
+        row = _FunctionRow(self, game.view.image_CHW, game.target, seed, game.view.blank)
+        ((heat_hw, n_forwards),) = yield Request(_FunctionProgram(self.name), ObjectRows([row]))
         resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
         heat_HW = resize(heat_hw, game.regions_HW.shape)
         attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
@@ -68,8 +66,8 @@ class FunctionMethod(UserFunction, HeatMap):
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of an image without a key, whose pixels then give the seed."""
         seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
-        row = _FunctionRow(image_CHW, target, seed)
-        ((heat_hw, _),) = yield Request(_FunctionProgram(self), ObjectRows([row]))
+        row = _FunctionRow(self, image_CHW, target, seed)
+        ((heat_hw, _),) = yield Request(_FunctionProgram(self.name), ObjectRows([row]))
         return upsample_heatmap(heat_hw, image_CHW.shape[1:])
 
 
@@ -105,34 +103,49 @@ def wrap_function(method: Any) -> Any:
 
 
 class _FunctionRow(NamedTuple):
+    method: FunctionMethod
     image_CHW: Tensor
     target: int
     seed: int
+    is_trial: bool = False
 
 
 @dataclass(frozen=True)
 class _FunctionProgram(WholeImageProgram):
-    """An engine program that answers each image with its heatmap and its forward passes."""
+    """An engine program that answers each image with its heatmap and its forward passes.
 
-    method: FunctionMethod
+    An engine remembers its programs, so this one must not hold the method's copy of the network.
+    """
+
+    name: str
     gradients = True
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
     ) -> list[tuple[Tensor, int]]:
         """Explain the images one by one."""
-        results = [
-            call_user_function(self.method, model, row.seed, partial(self._call, model, row))
-            for piece in pieces
-            for row in piece
-        ]
+        results = [_explain_row(model, row) for piece in pieces for row in piece]
         count_forwards(sum(n_forwards for _, n_forwards in results))
         return results
 
-    def _call(self, model: Model, row: _FunctionRow, function: Any, network: nn.Module) -> Tensor:
+
+def _explain_row(model: Model, row: _FunctionRow) -> tuple[Tensor, int]:
+    def call(function: Any, network: nn.Module) -> Tensor:
         images_1CHW = row.image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
         result = function(network, images_1CHW, torch.tensor([row.target], device=model.device))
-        return _read_heatmap(self.method.name, result, len(row.image_CHW))
+        heat_hw = _read_heatmap(row.method.name, result, len(row.image_CHW))
+        # An empty map of the synthetic image may have been divided by its maximum.
+        return heat_hw.nan_to_num(0, 0, 0) if row.is_trial else heat_hw
+
+    try:
+        return call_user_function(row.method, model, row.seed, call)
+    except UsageError as error:
+        needs_gpu = model.device.type == "cpu" and re.search(
+            "(?i)cuda|nvidia", str(error.__cause__)
+        )
+        if row.is_trial and needs_gpu:  # A worker with a GPU repeats the driver's trial.
+            return torch.zeros(model.input_hw), 0
+        raise
 
 
 def _read_heatmap(name: str, result: Any, n_channels: int) -> Tensor:

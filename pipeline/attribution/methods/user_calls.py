@@ -4,6 +4,7 @@ import copy
 import gc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import torch
@@ -32,11 +33,13 @@ def call_user_function(
     while isinstance(source, LogitsOf):
         source = source.network
     if source not in component.state_by_network:
-        component.state_by_network[source] = _Sandbox()
+        # A function may remember its network, so each network gets a newly loaded function.
+        component.state_by_network[source] = replace(component), _Sandbox()
+    loader, sandbox = component.state_by_network[source]
 
     def run(network: nn.Module) -> Result:
         with (
-            component.open(model.device) as function,
+            loader.open(model.device) as function,
             _restore_torch_state(),
             seed_global_generators(seed, model.device),
         ):
@@ -52,7 +55,7 @@ def call_user_function(
                 ) from error
 
     with torch.inference_mode(False):
-        return component.state_by_network[source].call(source, run)
+        return sandbox.call(source, run)
 
 
 class _Sandbox:

@@ -34,7 +34,8 @@ def apply_function_choice(
     else:
         key = key.rpartition("@")[2]
         settings = build_function_settings(FUNCTION_METRIC, text, unquote(key.partition(".")[2]))
-        settings |= {"seed": 0}
+        settings |= {"seed": 0, "better": "declared"}
+        settings |= {name: f"${{oc.select:masks.{name},null}}" for name in ("folder", "member")}
     with open_dict(config):
         OmegaConf.update(config, key, settings, merge=False)
 

@@ -282,7 +282,9 @@ def _read_closure(function: FunctionType) -> dict[str, Any]:
 
 def _list_state(value: Any) -> list[Any]:
     """Return what a pickle of an object would hold, or else the object's attributes."""
-    if "__wrapped__" in getattr(value, "__dict__", {}) and not isinstance(value, partial):
+    if isinstance(value, partial):  # Its pickle depends on whether `__dict__` was ever read.
+        return [value.func, value.args, sorted(value.keywords.items()), _select_attributes(value)]
+    if "__wrapped__" in getattr(value, "__dict__", {}):
         return _select_attributes(value)
     try:
         reduce = copyreg.dispatch_table.get(type(value))
@@ -291,8 +293,6 @@ def _list_state(value: Any) -> list[Any]:
         return _select_attributes(value)
     if isinstance(reduction, str):
         return [getattr(value, "__module__", None), reduction]
-    if isinstance(value, partial):  # Its pickle depends on whether `__dict__` was ever read.
-        return [value.func, value.args, sorted(value.keywords.items())]
     return [list(item) if isinstance(item, Iterator) else item for item in reduction]
 
 

@@ -32,8 +32,9 @@ FUNCTIONS_FLAG = "--functions="
 """The start of the argument in which `submit` sends snapshots to a job."""
 Directory = Any
 """A `Storage`, which belongs to a higher layer."""
+_DIGEST = "[0-9a-f]{16}"
 _REFERENCE = re.compile(r"(?:.+\.py|[\w.]+):[\w.]+")
-_STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/([0-9a-f]{{16}})\.zip:([\w%.~-]+)")
+_STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/({_DIGEST})\.zip:([\w%.~-]+)")
 _ADMITTED: dict[str, Snapshot] = {}
 _CAPTURED: dict[str, Snapshot] = {}
 """The snapshot of each reference in this command, so that all cells of a sweep get the same."""
@@ -54,7 +55,10 @@ class UserFunction(Component):
     @property
     def identity(self) -> dict[str, Any]:
         """What enters the fingerprint. A subclass adds its own settings."""
-        return {"code": self.code_version or self.snapshot, "arguments": self.arguments}
+        code = self.code_version or self.snapshot
+        if not re.fullmatch(_DIGEST, str(code)):  # Different functions may declare one version.
+            code = [self.name, code]
+        return {"code": code, "arguments": self.arguments}
 
     @property
     def is_admitted(self) -> bool:

@@ -165,21 +165,31 @@ def _build_snapshot(value: Any, description: CodeDescription, importer: SourceIm
             "**" if parameter.kind is parameter.VAR_KEYWORD else name
             for name, parameter in signature.parameters.items()
         ]
-    version = getattr(value, VERSION_ATTRIBUTE, None)
-    if isinstance(value, partial) and hasattr(value.func, VERSION_ATTRIBUTE) and version is None:
-        declared = getattr(value.func, VERSION_ATTRIBUTE)
-        version = describe_code([declared, value.args, value.keywords]).digest
     settings = None
     with suppress(TypeError):
         settings = _convert_to_settings(value) if is_method else None
     return Snapshot(
         settings=settings,
         parts=dict(description.parts),
-        declared_version=None if version is None else str(version),
+        declared_version=_read_declared_version(value),
         parameters=parameters,
         traits=_read_traits(value) if is_method else None,
         sources=importer.sources,
     )
+
+
+def _read_declared_version(value: Any) -> str | None:
+    """Return `code_version`. If it is inherited, the object's own arguments still count."""
+    state = getattr(value, "__dict__", {})
+    owner = value.func if isinstance(value, partial) else value
+    version = state.get(VERSION_ATTRIBUTE, getattr(owner, VERSION_ATTRIBUTE, None))
+    if version is None:
+        return None
+    if isinstance(value, partial):
+        return f"{version}-{describe_code([value.args, value.keywords]).digest}"
+    if isinstance(value, type) or VERSION_ATTRIBUTE in state:
+        return str(version)
+    return f"{version}-{describe_code(state).digest}"
 
 
 def _convert_to_settings(value: Any) -> Any:
