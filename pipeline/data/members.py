@@ -6,13 +6,18 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import fsspec
+import numpy as np
 
+from .array_cache import ArrayCache
 from .byte_ranges import read_range, read_with_retries
+from .locations import to_local_path
 from .samples import SampleRef
 from .table_files import is_binary_type, read_cached_group
 
 MAX_MERGED_GAP_BYTES = 4096
 """Members this close share one request, because reading headers and padding is cheaper."""
+
+_downloads = ArrayCache("checked-samples", max_bytes=1 << 28)
 
 
 class WholeFile(NamedTuple):
@@ -70,7 +75,7 @@ def read_sample_members(ref: SampleRef, names: Iterable[str]) -> dict[str, bytes
     locations |= {name: at.original or b"{}" for name, at in extended.items()}
     # `isinstance` would also match the named tuples.
     spans = {name: span for name, span in locations.items() if type(span) is tuple}
-    from_tar = dict(zip(spans, read_tar_members(ref.url, list(spans.values())), strict=True))
+    from_tar = _read_spans(ref, spans)
     contents = {
         name: from_tar[name] if name in from_tar else read_external_member(location)
         for name, location in locations.items()
@@ -124,6 +129,21 @@ def read_external_member(location: WholeFile | TableCell | bytes) -> bytes:
     if isinstance(location, WholeFile):
         return read_with_retries(lambda: _read_whole_file(location.url), location.url)
     return _read_table_cell(location)
+
+
+def _read_spans(ref: SampleRef, spans: dict[str, Any]) -> dict[str, bytes]:
+    """Read members from a sample's tar, or from the cache if an earlier download was kept."""
+    keys = {}
+    if ref.stamp and to_local_path(ref.url) is None:
+        keys = {name: [repr((ref.url, ref.stamp, span)).encode()] for name, span in spans.items()}
+    cached = {name: _downloads.read(key) for name, key in keys.items()}
+    contents = {name: values.tobytes() for name, values in cached.items() if values is not None}
+    missing = {name: span for name, span in spans.items() if name not in contents}
+    contents.update(zip(missing, read_tar_members(ref.url, list(missing.values())), strict=True))
+    if ref.keeps_download:
+        for name in keys.keys() & missing:
+            _downloads.write(keys[name], np.frombuffer(contents[name], np.uint8))
+    return contents
 
 
 def _add_fields(content: bytes, fields: bytes) -> bytes:

@@ -37,6 +37,7 @@ class ShardIndex:
         get_members: For a shard that is not a tar, returns the `members.MemberLocation` of each
             member of the sample at a position, by extension.
         source: If `url` is a copy in the cache, the archive from which it was made.
+        tar_stamp: The stamp of a tar's bytes alone, without its annotations and how it is read.
     """
 
     shard: str
@@ -48,6 +49,7 @@ class ShardIndex:
     skipped_files_warning: str = ""
     get_members: Callable[[int], Mapping[str, Any]] | None = field(default=None, repr=False)
     source: str = ""
+    tar_stamp: str = ""
 
     @property
     def keys(self) -> pa.StringArray:
@@ -83,6 +85,7 @@ class ShardIndex:
                 members=members,
                 error=error,
                 source=self.source,
+                stamp=self.tar_stamp,
             )
 
 

@@ -2,6 +2,7 @@
 
 import time
 from collections import Counter
+from dataclasses import replace
 from itertools import islice
 
 import numpy as np
@@ -77,7 +78,9 @@ class ClassifiedSample:
         self._images = {}
         for ref, class_size in self._drawn:
             try:
-                self._add(self.data.read(ref), class_size, variants)
+                # The workers and every later command need the same images.
+                sample = self.data.read(replace(ref, keeps_download=True))
+                self._add(sample, class_size, variants)
             except Exception as error:  # The run stores this error in the row of the image.
                 self.failures[format_one_line(error)] += 1
             may_have_labels = self.labels or any((self.classes.model_indices or {}).values())

@@ -49,6 +49,7 @@ def load_tar_index(url: str, shard: str, *, by_file: bool = False) -> ShardIndex
         shard=shard,
         url=url,
         stamp=file.stamp or "",
+        tar_stamp=file.stamp or "",
         problems=tuple(metadata["problems"]),
         samples=samples,
         extensions=tuple(metadata["extensions"]),
