@@ -1,17 +1,14 @@
 """Measure whole commands with all their processes, and keep the finished measurements."""
 
 import json
-import multiprocessing
 import os
 import signal
 import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
-from concurrent.futures import ProcessPoolExecutor
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
-from pkgutil import resolve_name
 from typing import Any
 
 import psutil
@@ -27,18 +24,6 @@ def use_checkout(checkout: Path) -> None:
     torch.set_num_threads(1)
     sys.path.insert(0, str(checkout))
     assert Path(str(import_module("pipeline").__file__)).is_relative_to(checkout)
-
-
-def call_in_checkout(checkout: Path, function: str, *arguments: Any) -> Any:
-    """Call a benchmark's `module:function` in a new process, with the library of a checkout."""
-    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as process:
-        return process.submit(_import_and_call, checkout.resolve(), function, *arguments).result()
-
-
-def _import_and_call(checkout: Path, function: str, *arguments: Any) -> Any:
-    import_module(function.rpartition(".")[0])  # The checkout may have a benchmark of that name.
-    use_checkout(checkout)
-    return resolve_name(function)(*arguments)
 
 
 def measure_command(

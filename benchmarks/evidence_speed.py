@@ -50,6 +50,8 @@ def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
         choice = settle_ranking(RunDir(out, work.kind), settings, work, lambda: layout)
     if choice.message:
         print(choice.message, flush=True)
+    if (requested := settings["engine"]["ranking"]) not in (None, "auto", choice.precision):
+        raise RuntimeError(f"engine.ranking={requested} had no effect.")
     settings["engine"]["ranking"] = choice.precision
     work = build_work("audit", settings, model=model)
     if work.model.fast_copy:

@@ -41,6 +41,7 @@ from benchmarks.turns import (
 )
 from pipeline.attribution.scores.target import TIE_TOLERANCES
 from pipeline.attribution.searches import argmax_with_ties, build_candidate_sets
+from pipeline.core.system.devices import has_tf32
 from pipeline.inference.engine import Engine
 from pipeline.inference.engine.batching import interpolate_flops
 from pipeline.inference.engine.memory import keep_freed_memory
@@ -323,6 +324,8 @@ def main() -> None:
     """Compare the schedules for each precision and objective, and print the measurements."""
     options = _parse_options()
     device = torch.device(options.device)
+    if "tf32" in options.precision and not has_tf32(device):
+        raise SystemExit(f"--precision tf32 has no effect on the device {device}.")
     if device.type == "cpu":
         keep_freed_memory()
     print(

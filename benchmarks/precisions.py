@@ -2,9 +2,9 @@
 
     python -m benchmarks.precisions --data /data/imagenet-val --model vit_tiny_patch16_224
 
-`precision` computes everything in bf16, and `ranking` only ranks candidates in it. Each order is
-then scored in fp32, beside the order of fp32. TF32 has three more bits than bf16, so it should
-change less. The images and --model are chosen as in `benchmarks.screened`.
+`--setting precision` computes everything in bf16, and `--setting ranking` only ranks candidates in
+it. Each order is then scored in fp32, beside the order of fp32. The program fails for a method on
+which the setting has no effect. The images and --model are chosen as in `benchmarks.screened`.
 """
 
 from itertools import islice
@@ -12,6 +12,7 @@ from itertools import islice
 import numpy as np
 import torch
 
+from benchmarks.effects import require_fast_copy
 from benchmarks.orders import build_parser, draw_correct_images, format_mean, read_model_component
 from benchmarks.screened import parse_method
 from pipeline.api.heatmaps import PrecomputedHeatmaps
@@ -29,6 +30,11 @@ def list_orders(result: Explained, objective: Objective) -> list[list[int]]:
     return [attributions[objective].order for attributions in result.attributions]
 
 
+def collect_aucs(result: Explained, objective: Objective) -> np.ndarray:
+    """Return each image's AUC for an objective."""
+    return np.array([curves[objective].auc_probability for curves in result.curves])
+
+
 def build_replays(result: Explained, objective: Objective) -> list[Method]:
     """Return for each image a method that gives its order again."""
     heatmaps = [
@@ -39,9 +45,11 @@ def build_replays(result: Explained, objective: Objective) -> list[Method]:
 
 
 def main() -> None:
-    """Print a row of a Markdown table for each method, objective and arithmetic."""
+    """Print a row of a Markdown table for each method and objective."""
     methods = ["moxi_fast", "moxi_insertion", "moxi_robust"]
-    options = build_parser(__doc__, stores_rows=False, images=8, methods=methods).parse_args()
+    parser = build_parser(__doc__, stores_rows=False, images=8, methods=methods)
+    parser.add_argument("--setting", choices=["precision", "ranking"], default="precision")
+    options = parser.parse_args()
     component = read_model_component(options.model)
     exact, half = (component.load("cpu", precision) for precision in ("fp32", "bf16"))
     images = list(islice(draw_correct_images(exact, options.data), options.images))
@@ -53,29 +61,30 @@ def main() -> None:
             model, items, len(items), options.grid, None, masking, "regions", ranking=ranking
         )
 
-    print("| method | objective | bf16 for | equal orders | first five shared | change of AUC |")
+    print("| method | objective | equal orders | first five shared | change of AUC |")
     for name in options.methods:
         searches = [parse_method(name)] * len(images)
         reference = explain(exact, searches)
-        results = {
-            "precision": explain(half, searches),
-            "ranking": explain(exact, searches, "bf16"),
-        }
-        for setting, result in results.items():
-            for objective in searches[0].objectives:
-                orders = [list_orders(side, objective) for side in (result, reference)]
-                pairs = list(zip(*orders, strict=True))
-                shared = np.mean([len({*x[:N_FIRST]} & {*y[:N_FIRST]}) for x, y in pairs])
-                scored = explain(exact, build_replays(result, objective))
-                changes = [
-                    own[objective].auc_probability - other[objective].auc_probability
-                    for own, other in zip(scored.curves, reference.curves, strict=True)
-                ]
-                print(
-                    f"| {name} | {objective} | {setting} | {sum(x == y for x, y in pairs)} of "
-                    f"{len(pairs)} | {shared:.1f} | {format_mean(changes, signed=True)} |",
-                    flush=True,
-                )
+        if options.setting == "ranking":
+            with require_fast_copy(name):
+                result = explain(exact, searches, "bf16")
+        else:
+            result = explain(half, searches)
+        for objective in searches[0].objectives:
+            reference_N = collect_aucs(reference, objective)
+            has_equal_aucs = np.array_equal(collect_aucs(result, objective), reference_N)
+            if options.setting == "precision" and has_equal_aucs:
+                raise SystemExit(f"{name}: engine.precision=bf16 had no effect.")
+            orders = [list_orders(side, objective) for side in (result, reference)]
+            pairs = list(zip(*orders, strict=True))
+            shared = np.mean([len({*x[:N_FIRST]} & {*y[:N_FIRST]}) for x, y in pairs])
+            scored = explain(exact, build_replays(result, objective))
+            changes = (collect_aucs(scored, objective) - reference_N).tolist()
+            print(
+                f"| {name} | {objective} | {sum(x == y for x, y in pairs)} of {len(pairs)} | "
+                f"{shared:.1f} | {format_mean(changes, signed=True)} |",
+                flush=True,
+            )
 
 
 if __name__ == "__main__":

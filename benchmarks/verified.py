@@ -10,6 +10,7 @@ from itertools import islice
 import numpy as np
 import torch
 
+from benchmarks.effects import require_fast_copy
 from benchmarks.orders import TargetImage, build_parser, draw_correct_images, read_model_component
 from benchmarks.screened import parse_method
 from pipeline.api.presets import build_preset
@@ -66,12 +67,9 @@ def main() -> None:
         for name in options.methods:
             method = parse_method(name)
             exact = search_image(exact_model, image, method, masking, options.grid)
-            verified = search_image(verified_model, image, method, masking, options.grid)
-            if verified.details is None or "recomputed" not in verified.details:
-                raise SystemExit(
-                    f"--methods {name}: A fast copy works only with a search. Use a "
-                    "method such as moxi_insertion."
-                )
+            with require_fast_copy(name):
+                verified = search_image(verified_model, image, method, masking, options.grid)
+            assert verified.details is not None
             assert exact.path is not None and verified.path is not None
             recomputed_fractions.append(verified.details["recomputed"])
             is_equal = exact.order == verified.order

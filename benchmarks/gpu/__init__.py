@@ -1,9 +1,10 @@
-"""Measure what a search sends to a GPU and what it costs the host, with or without a GPU.
+"""Estimate the speed of the default `run` on a GPU, without a GPU.
 
-    python -m benchmarks.gpu /data/imagenet-val vit_tiny --images 500
-    python -m benchmarks.gpu /data/imagenet-val vit_tiny --images 64 --real  # Check the replay.
-    python -m benchmarks.gpu /data/imagenet-val resnet18 --baseline ../an-earlier-checkout
-    python -m benchmarks.gpu /data/imagenet-val vit_tiny --pixels 224 --device cuda
+    python -m benchmarks.gpu /data/imagenet-val vit_tiny
+    python -m benchmarks.gpu /data/imagenet-val vit_tiny --images 8 --stride 1  # No replay.
+
+The command's own planner chooses the workers, their memory and the precision. The defaults describe
+an A100 in a job of `submit=slurm`.
 
 The answers of the model are recorded once, and an interrupted recording continues. A replay runs
 the real searches through the real engine, with a GPU's batching, and answers them from the
@@ -13,8 +14,8 @@ difference between its values and the recorded values.
 
 Such a call is then launched again without its arithmetic. Its time on the host is the CPU time of
 that launch, including the interception of each operation, plus `--launch-us` for each operation.
-The estimate assumes that the card does the arithmetic of `--rate` whole images in a second, that a
-kernel takes at least `--launch-us`, and that `--cores` workers take turns on it without a loss.
+The estimate is optimistic: it assumes that the card reaches `--tflops`, that a kernel takes at
+least `--launch-us`, and that the workers take turns on the card without a loss.
 
-With `--device cuda`, one worker runs for real, and its speed and busy share are measured.
+On a real card, `pixel-quorum run` itself prints its speed and the card's busy share.
 """

@@ -1,37 +1,36 @@
-"""The command line of the benchmark. Each checkout is measured in a process of its own."""
+"""The command line of the benchmark."""
 
 import argparse
 from collections.abc import Mapping
 from pathlib import Path
 
-from benchmarks import gpu
-from benchmarks.commands import call_in_checkout
-from benchmarks.turns import restart_in_worker_environment
+import torch
 
-ROOT = Path(__file__).resolve().parents[2]
-MODELS = {
-    "vit_tiny": "model=vit_tiny_patch16_224 model.kwargs.img_size={pixels} masking=token_drop",
-    "resnet18": "model=resnet18 masking=zero",
-}
-RATES = {"vit_tiny": 17_666, "resnet18": 13_537}
-"""Images of 224 pixels per second on an RTX 4090 with mixed precision, from timm's results."""
+from benchmarks import gpu
+from benchmarks.gpu.layout import Allocation, plan_workers
+from benchmarks.gpu.recording import MODELS, list_overrides, record_images
+from benchmarks.gpu.replay import replay_images
+from benchmarks.turns import restart_in_worker_environment
+from pipeline.core.components import compute_fingerprint
+from pipeline.runtime.submission.sbatch_options import CORES_PER_GPU, MEMORY_GB_PER_GPU
 
 
 def estimate_speed(
-    costs: Mapping[str, float], rate: float, launch_us: float, cores: int
+    costs: Mapping[str, float], tflops: float, launch_us: float, n_workers: int
 ) -> dict[str, float]:
     """Return the lines of the table: the costs of one image, and the estimates for a card."""
     kernels_s = costs["operations"] * launch_us / 1e6
     host_s = costs["decoding_s"] + costs["search_s"] + costs["launches_s"] + kernels_s
-    arithmetic_s = costs["passes"] / rate
+    arithmetic_s = costs["flops"] / (1e12 * tflops)
     card_s = max(arithmetic_s, kernels_s)
-    lines = {
+    return {
+        "workers": n_workers,
         "most images in flight": costs["in_flight"],
         "calls": costs["calls"],
         "median rows of a call": costs["median_rows"],
         "tensor operations": costs["operations"],
         "waits for the device": costs["waits"],
-        "arithmetic, in whole passes": costs["passes"],
+        "arithmetic (GFLOP)": costs["flops"] / 1e9,
         "host: decoding (ms)": 1e3 * costs["decoding_s"],
         "host: searches and engine (ms)": 1e3 * costs["search_s"],
         "host: launches (ms)": 1e3 * (costs["launches_s"] + kernels_s),
@@ -40,12 +39,8 @@ def estimate_speed(
         "largest difference of log-odds": costs["difference"],
         "the same for the estimates of probes": costs["probe_difference"],
         "estimate: arithmetic on the card (ms)": 1e3 * arithmetic_s,
+        "estimate: images/s": 1 / max(card_s, host_s / n_workers),
     }
-    for n_workers in sorted({1, cores}):
-        image_s = max(card_s, host_s / n_workers)
-        lines[f"estimate: images/s, workers={n_workers}"] = 1 / image_s
-        lines[f"estimate: busy (%), workers={n_workers}"] = 100 * arithmetic_s / image_s
-    return lines
 
 
 def parse_options() -> argparse.Namespace:
@@ -55,58 +50,37 @@ def parse_options() -> argparse.Namespace:
     )
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("model", choices=MODELS)
-    parser.add_argument("--method", default="moxi_fast", help="A search of MoXI.")
-    parser.add_argument("--grid", type=int, default=7, help="The patches along each side.")
-    parser.add_argument("--pixels", type=int, default=112, help="The side of the input.")
-    parser.add_argument("--images", type=int, default=500)
-    parser.add_argument("--recorded", type=int, help="Record only so many images, and repeat them.")
-    parser.add_argument("--stride", type=int, default=24, help="Compute one in so many calls.")
-    parser.add_argument("--tokens", type=int, help="The tokens of a batch (default: a GPU's).")
-    parser.add_argument("--real", action="store_true", help="Also run without the recording.")
-    parser.add_argument("--baseline", type=Path, help="Another checkout to measure too.")
-    parser.add_argument("--rate", type=float, help="The card's images/s (default: an RTX 4090).")
+    parser.add_argument("settings", nargs="*", help="Further settings of `run`.")
+    parser.add_argument("--pixels", type=int, default=224, help="The side of the input.")
+    parser.add_argument("--images", type=int, nargs="+", default=[500, 50_000])
+    parser.add_argument("--recorded", type=int, default=8, help="The images that are repeated.")
+    parser.add_argument("--replayed", type=int, default=500, help="The most images of a worker.")
+    parser.add_argument("--stride", type=int, default=100, help="Compute one in so many calls.")
+    parser.add_argument("--tflops", type=float, default=19.5, help="The card's peak in fp32.")
     parser.add_argument("--launch-us", type=float, default=5.0, help="The time of one launch.")
-    parser.add_argument("--cores", type=int, default=8, help="The host's cores for the card.")
-    parser.add_argument("--device", help="Measure this CUDA device instead of estimating.")
+    parser.add_argument("--cores", type=int, default=CORES_PER_GPU)
+    parser.add_argument("--host-gb", type=int, default=MEMORY_GB_PER_GPU)
+    parser.add_argument("--gpu-gb", type=int, default=40)
     parser.add_argument("--out", type=Path, default=Path("runs/gpu"), help="For the recordings.")
     return parser.parse_args()
 
 
 def main() -> None:
-    """Print a Markdown table with a column for each measurement."""
+    """Print a Markdown table with a column for each size of the run."""
     options = parse_options()
-    overrides = [
-        *MODELS[options.model].format(pixels=options.pixels).split(),
-        f"model.preprocessing.input_size=[3,{options.pixels},{options.pixels}]",
-        f"dataset={options.data.resolve()}",
-        f"dataset.limit={options.recorded or options.images}",
-        f"methods=[{options.method}]",
-        f"players.grid={options.grid}",
-        "target=prediction",
-    ]
-    if options.device:
-        speed, busy = call_in_checkout(
-            ROOT, "benchmarks.gpu.replay:measure_on_gpu", overrides, options.device
-        )
-        print(f"One worker computes {speed:.1f} images/s, and keeps the card {busy:.0%} busy.")
-        return
-    case = f"{options.model}-{options.method}-grid{options.grid}-{options.pixels}"
-    folder = options.out / options.data.resolve().name / case
-    call_in_checkout(
-        options.baseline or ROOT, "benchmarks.gpu.recording:record_images", overrides, folder
-    )
-    runs = {"replay": (ROOT, options.stride)}
-    if options.real:
-        runs["real run"] = (ROOT, 1)
-    if options.baseline:
-        runs["baseline"] = (options.baseline, options.stride)
-    rate = options.rate or RATES[options.model]
+    torch.set_num_threads(1)
+    overrides = list_overrides(options.data, options.model, options.pixels, options.recorded)
+    overrides += options.settings
+    allocation = Allocation(options.cores, options.host_gb << 30, options.gpu_gb << 30)
+    plans = {n_images: plan_workers(overrides, n_images, allocation) for n_images in options.images}
+    folder = options.out / compute_fingerprint(overrides)
+    record_images(overrides, folder)
     columns = []
-    for checkout, stride in runs.values():
-        arguments = (overrides, folder, options.images, stride, options.tokens)
-        costs = call_in_checkout(checkout, "benchmarks.gpu.replay:replay_images", *arguments)
-        columns.append(estimate_speed(costs, rate, options.launch_us, options.cores))
-    print(f"| {case}, for each image | {' | '.join(runs)} |\n|---|{'---|' * len(runs)}")
+    for n_images, (n_workers, free_bytes) in plans.items():
+        n_replayed = min(n_images // n_workers, options.replayed)
+        costs = replay_images(overrides, folder, n_replayed, options.stride, free_bytes)
+        columns.append(estimate_speed(costs, options.tflops, options.launch_us, n_workers))
+    print(f"| images | {' | '.join(map(str, plans))} |\n|---|{'---|' * len(plans)}")
     for name in columns[0]:
         print(f"| {name} | {' | '.join(f'{column[name]:.5g}' for column in columns)} |")
 

@@ -5,26 +5,44 @@ import zlib
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from jobs import evaluate
+from jobs import run
+from pipeline.curves.run import list_evaluations
 from pipeline.inference.engine import Engine, Request, Task
-from pipeline.inference.game import Outputs
 from pipeline.studies.base.registry import build_work
 from pipeline.studies.base.work import load_configured_model
 
 IMAGES_IN_FLIGHT = 16
+MODELS = {
+    "vit_tiny": "model=vit_tiny_patch16_224 model.kwargs.img_size={pixels} masking=token_drop",
+    "resnet18": "model=resnet18 masking=zero",
+}
 
 
 class Recording(NamedTuple):
-    """The checksum and the answer of each request for coalitions, and the resulting orders."""
+    """The checksum and the answer of each request, and the resulting orders."""
 
-    checksums: list[int]
-    answers: list[Outputs]
+    checksums: list[int | None]
+    answers: list[Any]
     orders: list[list[int]]
 
 
+def list_overrides(data: Path, model: str, pixels: int, n_images: int) -> list[str]:
+    """Return the arguments of a default run of one of `MODELS` on a random sample of images."""
+    return [
+        *MODELS[model].format(pixels=pixels).split(),
+        f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
+        *(f"dataset={data.resolve()}", f"dataset.limit={n_images}", "dataset.seed=0"),
+    ]
+
+
+def compose_settings(overrides: list[str]) -> dict[str, Any]:
+    """Return the settings that `pixel-quorum run` gives to its workers."""
+    return list_evaluations(run.main.settings(overrides))[0]
+
+
 def load_work(overrides: list[str], device: str = "cpu") -> Any:
-    """Build the computation that a worker of `pixel-quorum evaluate` runs."""
-    settings = evaluate.main.settings(overrides)
+    """Build the computation of a worker."""
+    settings = compose_settings(overrides)
     return build_work("evaluate", settings, model=load_configured_model(settings, device))
 
 
@@ -64,9 +82,8 @@ def record_images(overrides: list[str], folder: Path) -> None:
 
 
 def read_recording(folder: Path, index: int) -> Recording:
-    """Read the recording of one image, which may be from another checkout."""
-    checksums, answers, orders = pickle.loads((folder / f"{index}.pickle").read_bytes())
-    return Recording(checksums, [Outputs(*fields) for fields in answers], orders)
+    """Read the recording of one image."""
+    return Recording(*pickle.loads((folder / f"{index}.pickle").read_bytes()))
 
 
 def _record_task(task: Task, path: Path) -> Task:
@@ -79,9 +96,5 @@ def _record_task(task: Task, path: Path) -> Task:
             path.write_bytes(pickle.dumps((checksums, answers, list_orders(stop.value))))
             return
         reply = yield request
-        if (checksum := compute_checksum(request)) is not None:
-            outputs = reply.answer
-            checksums.append(checksum)
-            answers.append(
-                (outputs.classes, outputs.read_CR, outputs.n_classes, None, outputs.has_entropy)
-            )
+        checksums.append(compute_checksum(request))
+        answers.append(reply.answer)

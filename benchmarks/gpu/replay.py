@@ -2,14 +2,13 @@
 
 import gc
 import time
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 
 from benchmarks.gpu.operations import OperationCounter, WithoutArithmetic
 from benchmarks.gpu.recording import (
@@ -20,14 +19,8 @@ from benchmarks.gpu.recording import (
     read_recording,
     start_task,
 )
-from pipeline.inference.engine import Engine, Request, Task, batching
+from pipeline.inference.engine import Engine, Request, Task, image_limit
 from pipeline.inference.game.program import CoalitionProgram
-from pipeline.inference.masking.token_drop import EmbedProgram
-
-try:
-    from pipeline.inference.engine import image_limit
-except ImportError:  # A baseline may be older than this module, and than `Model.imitates_gpu`.
-    image_limit = None
 
 
 @dataclass(eq=False)
@@ -120,10 +113,9 @@ class Replay:
                 self.n_equal_orders += list_orders(stop.value) == recording.orders
                 return
             reply = yield Request(self._get_sampled_program(request.program), request.rows)
-            if (checksum := compute_checksum(request)) is None:
-                continue
+            checksum = compute_checksum(request)
             recorded_checksum, answer = next(recorded, (None, None))
-            if checksum == recorded_checksum and reply.answer is not None:
+            if checksum and checksum == recorded_checksum and reply.answer is not None:
                 is_exact = type(request.program) is CoalitionProgram
                 self.compared_values.append((is_exact, reply.answer, answer))
             if self.stride > 1:
@@ -142,20 +134,15 @@ class Replay:
 
     def _get_sampled_program(self, program: Any) -> Any:
         if (sampled := self.programs.get(program)) is None:
-            stride = 1 if isinstance(program, EmbedProgram) else self.stride
-            sampled = self.programs[program] = SampledProgram(program, stride)
+            sampled = self.programs[program] = SampledProgram(program, self.stride)
         return sampled
 
 
-def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task]) -> int:
+def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task], free_bytes: float) -> int:
     """Run tasks with a worker's default number of images in flight, and return its maximum."""
     n_planned = engine.choose_images_in_flight(*work.measure_smallest_request())
-    if image_limit is None:
-        deque(engine.run(tasks, in_flight=n_planned), 0)
-        return n_planned
     # The arithmetic on a CPU says nothing about the work that a kill of a GPU's worker would lose.
     clock = (lambda: 0.0) if work.model.imitates_gpu else time.monotonic
-    free_bytes = image_limit.measure_usable_memory(work.model)
     max_images = image_limit.count_fitting_images(work.model, free_bytes)
     limit = image_limit.AdaptiveImageLimit(engine, n_planned, max_images, clock)
     max_in_flight = 0
@@ -170,18 +157,13 @@ def run_like_a_worker(work: Any, engine: Engine, tasks: Iterable[Task]) -> int:
 
 
 def replay_images(
-    overrides: list[str], folder: Path, n_images: int, stride: int, tokens: int | None
+    overrides: list[str], folder: Path, n_images: int, stride: int, free_bytes: float
 ) -> dict[str, float]:
     """Return the costs of one image. The recorded images repeat until there are `n_images`."""
     work = load_work(overrides)
-    if image_limit is not None:
-        work = replace(work, model=replace(work.model, imitates_gpu=True))
-    engine = Engine(work.model, tokens_per_batch=tokens or batching.GPU_TOKENS_PER_BATCH)
-    engine._max_launched = batching.GPU_QUEUED_BATCHES
+    work = replace(work, model=replace(work.model, imitates_gpu=True))
+    engine = Engine(work.model)
     work.check_settings()
-    whole_image = Counter()
-    with torch.inference_mode(), OperationCounter(whole_image):
-        work.model.logits(torch.zeros(1, *work.model.preprocessing["input_size"]))
     refs = list(work.data.index())
     recordings = [read_recording(folder, index) for index in range(len(refs))]
     gc.freeze()  # A worker does the same after its imports.
@@ -191,35 +173,16 @@ def replay_images(
     indices = (index % len(refs) for index in range(n_images))
     tasks = [replay.run_task(start_task(work, refs[index]), recordings[index]) for index in indices]
     decoded_at = time.thread_time()
-    max_in_flight = run_like_a_worker(work, engine, tasks)
+    max_in_flight = run_like_a_worker(work, engine, tasks, free_bytes)
     programs = replay.programs.values()
     search_s = time.thread_time() - decoded_at - sum(program.excluded_s for program in programs)
 
     totals = sum((program.estimate_totals() for program in programs), Counter())
     totals.update(search_s=search_s, decoding_s=decoded_at - started_at)
-    totals.update(passes=totals["flops"] / whole_image["flops"], equal=replay.n_equal_orders)
+    totals.update(equal=replay.n_equal_orders)
     return {name: total / n_images for name, total in totals.items()} | {
         "in_flight": max_in_flight,
         "median_rows": float(np.median([rows for program in programs for rows in program.rows])),
         "difference": replay.find_largest_difference(exact=True),
         "probe_difference": replay.find_largest_difference(exact=False),
     }
-
-
-def measure_on_gpu(overrides: list[str], device: str) -> tuple[float, float]:
-    """Return one worker's images per second, and the share of the time in which kernels ran."""
-    work = load_work(overrides, device)
-    work.check_settings()
-    refs = list(work.data.index())
-
-    def run_images() -> None:
-        run_like_a_worker(work, Engine(work.model), (start_task(work, ref) for ref in refs))
-
-    # The profiler slows the host down, so the speed comes from a second run.
-    with torch.profiler.profile(activities=[torch.profiler.ProfilerActivity.CUDA]) as profile:
-        run_images()
-    kernels_s = sum(event.self_device_time_total for event in profile.key_averages()) / 1e6
-    started_at = time.monotonic()
-    run_images()
-    seconds = time.monotonic() - started_at
-    return len(refs) / seconds, kernels_s / seconds

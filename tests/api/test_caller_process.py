@@ -212,6 +212,14 @@ def test_the_callers_module_is_explained_in_full_precision(spelling, device, swi
     assert precisions == {"ieee"}
 
 
+def test_cudnn_attention_is_off_only_while_a_module_on_a_gpu_is_explained():
+    network, states = build_network(), set()
+    network.register_forward_hook(lambda *_: states.add(torch.backends.cuda.cudnn_sdp_enabled()))
+    with use_computing_gpus():
+        explain(network.to("cuda"), torch.rand(3, 32, 32), grid=2)
+    assert states == {False} and torch.backends.cuda.cudnn_sdp_enabled()
+
+
 @pytest.mark.parametrize("device", ["cpu", "cuda"])
 def test_restored_switches_still_follow_the_switch_for_all(device):
     without_override = read_switches()

@@ -74,14 +74,14 @@ def test_a_replay_makes_the_calls_of_a_real_run(tmp_path, monkeypatch):
     for index, pixels in enumerate(np.random.default_rng(0).integers(256, size=(2, 80, 80, 3))):
         Image.fromarray(pixels.astype(np.uint8)).save(images / f"{index}.png")
     overrides = [f"dataset={images}", "model=test_vit", "model.weights=random", "players.grid=5"]
-    overrides += ["model.kwargs.depth=2", "masking=token_drop", "methods=[moxi_fast]"]
+    overrides += ["model.kwargs.depth=2", "masking=token_drop"]
     recording.record_images(overrides, tmp_path)
     real, replayed = (
-        replay.replay_images(overrides, tmp_path, 2, stride, None) for stride in (1, 3)
+        replay.replay_images(overrides, tmp_path, 2, stride, 2**30) for stride in (1, 3)
     )
     assert real["equal"] == replayed["equal"] == 1 and real["difference"] < 1e-4
     assert replayed["calls"] == real["calls"] == real["waits"]
-    for name in ("passes", "operations"):
+    for name in ("flops", "operations"):
         assert replayed[name] == pytest.approx(real[name], rel=0.15)
     with pytest.raises(RuntimeError, match="left its recording"):
-        replay.replay_images([*overrides, "methods.moxi_fast.quality=draft"], tmp_path, 2, 3, None)
+        replay.replay_images([*overrides, "methods.moxi_fast.quality=draft"], tmp_path, 2, 3, 2**30)

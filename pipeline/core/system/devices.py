@@ -116,6 +116,12 @@ def get_widest_float(device: torch.device) -> torch.dtype:
     return torch.float32 if device.type in ("mps", "xpu") else torch.float64
 
 
+def has_tf32(device: torch.device) -> bool:
+    """Check whether a device is one of NVIDIA's GPUs from Ampere on."""
+    is_nvidia = device.type == "cuda" and not torch.version.hip
+    return is_nvidia and torch.cuda.get_device_properties(device).major >= 8
+
+
 def has_fast_bfloat16(device: torch.device) -> bool:
     """Check whether a device is a GPU that computes in bfloat16.
 

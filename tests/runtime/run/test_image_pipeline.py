@@ -244,6 +244,23 @@ def test_writer_cannot_seal_after_takeover(run):
     assert run.read(["key"])["key"].to_pylist() == ["000"]
 
 
+def test_a_single_image_starts_again_once_a_memory_limit_is_lifted(run):
+    limits = [True]
+
+    class HungryWork(ToyWork):
+        def compute_rows(self, ref, wanted, known):
+            if limits:
+                return self.build_failed_rows(ref.shard, ref.key, wanted, "CUDA out of memory.")
+            return (yield from super().compute_rows(ref, wanted, known))
+
+    pipeline = start_pipeline(run, HungryWork(), in_engine=1)
+    pipeline.on_out_of_memory = limits.pop
+    pipeline.add_leases(make_numbered_leases(1))
+    wait_for_images(pipeline, 1)
+    pipeline.close()
+    assert run.read(["status"]).to_pylist() == [{"status": "ok"}]
+
+
 def test_images_that_run_out_of_memory_are_repeated_with_fewer_in_flight(run):
     class HungryWork(ToyWork):
         def compute_rows(self, ref, wanted, known):

@@ -1,0 +1,42 @@
+"""Ask the planner of `pixel-quorum run` how it would use a job with one GPU."""
+
+import tempfile
+from typing import NamedTuple
+
+from benchmarks.gpu.recording import compose_settings, load_work
+from pipeline.core.storage import RunDir
+from pipeline.runtime.run.placement import plan_actor_layout
+from pipeline.runtime.run.ranking import settle_ranking
+from pipeline.runtime.run.workload import GPU_CONTEXT_BYTES, build_workload
+
+
+class Allocation(NamedTuple):
+    """The cores and the memory of a job, and the memory of its card."""
+
+    cores: int
+    host_bytes: int
+    gpu_bytes: int
+
+
+def plan_workers(overrides: list[str], n_images: int, allocation: Allocation) -> tuple[int, float]:
+    """Return the number of workers, and the free bytes that each of them finds for its images.
+
+    The program exits unless the command would compute everything in fp32, as the replay does.
+    """
+    settings, work = compose_settings(overrides), load_work(overrides)
+    layout = plan_actor_layout(
+        settings["cluster"] | {"address": "auto"},  # The limits of this machine do not apply.
+        {"CPU": allocation.cores, "GPU": 1, "memory": allocation.host_bytes},
+        workload=build_workload(work, n_images, work.estimate_forwards(work.expected_rows, ())),
+        free_gpu_bytes=allocation.gpu_bytes,
+    )
+    with tempfile.TemporaryDirectory() as out:
+        ranking = settle_ranking(RunDir(out, work.kind), settings, work, lambda: layout, n_images)
+    if others := {settings["engine"]["precision"], ranking.precision} - {"fp32"}:
+        raise SystemExit(f"This run would use {others.pop()}, but the estimate is for fp32.")
+    n_workers = layout.groups[0].actors
+    # `measure_free_memory` grants half of a job's limit.
+    free_bytes = min(
+        allocation.host_bytes / 2, allocation.gpu_bytes - n_workers * GPU_CONTEXT_BYTES
+    )
+    return n_workers, free_bytes / n_workers
