@@ -1,6 +1,6 @@
 """The functions `explain` and `judge`."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from itertools import repeat
 from typing import Any
 
@@ -36,12 +36,12 @@ def explain(
     model: ModelLike,
     images: Images,
     target: int | str | Sequence[int | str] | None = None,
-    method: str | Method = "moxi_fast",
+    method: str | Method | Callable[..., Any] = "moxi_fast",
     grid: int | None = None,
     *,
     players: Players | None = None,
     masking: str | Masking = "zero",
-    metric: str | Judge | None = None,
+    metric: str | Judge | Callable[..., Any] | None = None,
     by: str | Judge = DEFAULT_METRIC,
     transform: Transform | None = None,
     output: OutputKind | None = None,
@@ -78,14 +78,15 @@ def explain(
             - A batch from a `DataLoader`. Its labels are ignored.
         target: The class to explain, as an index or a name. Pass one class for all images, or a
             sequence with a class for each image. None explains the predicted class.
-        method: The attribution method, as a name from `conf/methods` or as a method object.
+        method: The attribution method, as a name from `conf/methods`, a method object, or a
+            function `(model, images, targets) -> heatmaps`.
         grid: The number of patches along each side of the image. None chooses 7, or the nearest
             number from 4 to 14 that divides the model's input size if there is such a number.
         players: Another way to divide the image, such as superpixels. It replaces `grid`.
         masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
             masking object.
-        metric: The metric that scores the ranking, as a name from `conf/judge` or as a metric
-            object. The default, `"regions"`, computes insertion and deletion curves.
+        metric: The metric that scores the ranking, as a name from `conf/judge`, a function or a
+            metric object. The default, `"regions"`, computes insertion and deletion curves.
         by: The older name of `metric`.
         transform: A function from a PIL image to a normalised tensor (C, H, W). A module needs it
             unless the module has a timm configuration or a saved image processor. For a
@@ -115,7 +116,7 @@ def explain(
 
     Raises:
         UsageError: If an argument is invalid, or does not fit the model or the other arguments.
-        ValueError: If an image cannot be explained, for example because its heatmap is constant.
+        ValueError: If an image cannot be explained, for example because its heatmap is not finite.
 
     Example:
         Explain the prediction of a pretrained model:
@@ -187,7 +188,7 @@ def judge(
     *,
     players: Players | None = None,
     masking: str | Masking = "zero",
-    metric: str | Judge | None = None,
+    metric: str | Judge | Callable[..., Any] | None = None,
     by: str | Judge = DEFAULT_METRIC,
     transform: Transform | None = None,
     output: OutputKind | None = None,
@@ -212,8 +213,8 @@ def judge(
         players: Another way to divide the image, such as superpixels. It replaces `grid`.
         masking: The rule that fills in hidden players, as a name from `conf/masking` or as a
             masking object.
-        metric: The metric that scores the heatmaps, as a name from `conf/judge` or as a metric
-            object. The default, `"regions"`, computes insertion and deletion curves.
+        metric: The metric that scores the heatmaps, as a name from `conf/judge`, a function or a
+            metric object. The default, `"regions"`, computes insertion and deletion curves.
         by: The older name of `metric`.
         transform: A function from a PIL image to a normalised tensor (C, H, W). See `explain`.
         output: The meaning of the model's output: `"softmax"`, `"sigmoid"` or `"scalar"`. None
@@ -228,7 +229,7 @@ def judge(
     Raises:
         UsageError: If the number or size of the heatmaps does not match the images, or if another
             argument is invalid.
-        ValueError: If a heatmap cannot rank the players, for example because it is constant.
+        ValueError: If a heatmap cannot rank the players, for example because it is not finite.
 
     Example:
         >>> from captum.attr import Saliency
@@ -256,7 +257,7 @@ def judge(
 evaluate_heatmaps = judge
 
 
-def _choose_metric(metric: str | Judge | None, by: str | Judge) -> str | Judge:
+def _choose_metric(metric: Any, by: str | Judge) -> Any:
     """Return the metric that the caller chose under either name of the argument.
 
     Raises UsageError if `metric` is given and `by` differs from its default.

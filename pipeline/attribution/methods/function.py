@@ -5,7 +5,8 @@ import re
 import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, NamedTuple
+from functools import partial
+from typing import Any, ClassVar
 
 import numpy as np
 import torch
@@ -15,16 +16,15 @@ from ...core.components.user_code import UserFunction
 from ...core.components.user_code.functions import get_function_name
 from ...core.components.user_code.snapshot import is_method_object
 from ...errors import UsageError
-from ...inference.engine import ForwardCounter, ObjectRows, Request
+from ...inference.engine import ObjectRows, Request
 from ...inference.game import Game
-from ...inference.masking import WholeImageProgram
 from ...inference.players import upsample_heatmap
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
 from .heatmap_alignment import average_areas
 from .heatmap_files import decode_heatmap_file
 from .heatmaps import HeatMap, HeatmapCoroutine
-from .user_calls import call_user_function
+from .user_calls import UserCallProgram, call_user_function
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,8 +56,10 @@ class FunctionMethod(UserFunction, HeatMap):
         """Compute the heatmap, and derive one order that serves both objectives."""
         assert game.view is not None and game.regions_HW is not None
         seed = int(game.rng(self.seed).integers(2**32))
-        row = _FunctionRow(self, game.view.image_CHW, game.target, seed, game.view.blank)
-        ((heat_hw, n_forwards),) = yield Request(_FunctionProgram(self.name), ObjectRows([row]))
+        row = partial(
+            self._compute_heatmap, game.view.image_CHW, game.target, seed, game.view.blank
+        )
+        ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
         heat_HW = resize(heat_hw, game.regions_HW.shape)
         attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
@@ -66,9 +68,29 @@ class FunctionMethod(UserFunction, HeatMap):
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of an image without a key, whose pixels then give the seed."""
         seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
-        row = _FunctionRow(self, image_CHW, target, seed)
-        ((heat_hw, _),) = yield Request(_FunctionProgram(self.name), ObjectRows([row]))
+        row = partial(self._compute_heatmap, image_CHW, target, seed, False)
+        ((heat_hw, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         return upsample_heatmap(heat_hw, image_CHW.shape[1:])
+
+    def _compute_heatmap(
+        self, image_CHW: Tensor, target: int, seed: int, is_trial: bool, model: Model
+    ) -> tuple[Tensor, int]:
+        def call(function: Any, network: nn.Module) -> Tensor:
+            images_1CHW = image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
+            result = function(network, images_1CHW, torch.tensor([target], device=model.device))
+            heat_hw = _read_heatmap(self.name, result, len(image_CHW))
+            # An empty map of the synthetic image may have been divided by its maximum.
+            return heat_hw.nan_to_num(0, 0, 0) if is_trial else heat_hw
+
+        try:
+            return call_user_function(self, model, seed, call)
+        except UsageError as error:
+            needs_gpu = model.device.type == "cpu" and re.search(
+                "(?i)cuda|nvidia", str(error.__cause__)
+            )
+            if is_trial and needs_gpu:  # A worker with a GPU repeats the driver's trial.
+                return torch.zeros(model.input_hw), 0
+            raise
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,52 +122,6 @@ def wrap_function(method: Any) -> Any:
     if not callable(method) or is_method_object(method):
         return method
     return FunctionMethod(function=method, name=get_function_name(method))
-
-
-class _FunctionRow(NamedTuple):
-    method: FunctionMethod
-    image_CHW: Tensor
-    target: int
-    seed: int
-    is_trial: bool = False
-
-
-@dataclass(frozen=True)
-class _FunctionProgram(WholeImageProgram):
-    """An engine program that answers each image with its heatmap and its forward passes.
-
-    An engine remembers its programs, so this one must not hold the method's copy of the network.
-    """
-
-    name: str
-    gradients = True
-
-    def launch(
-        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
-    ) -> list[tuple[Tensor, int]]:
-        """Explain the images one by one."""
-        results = [_explain_row(model, row) for piece in pieces for row in piece]
-        count_forwards(sum(n_forwards for _, n_forwards in results))
-        return results
-
-
-def _explain_row(model: Model, row: _FunctionRow) -> tuple[Tensor, int]:
-    def call(function: Any, network: nn.Module) -> Tensor:
-        images_1CHW = row.image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
-        result = function(network, images_1CHW, torch.tensor([row.target], device=model.device))
-        heat_hw = _read_heatmap(row.method.name, result, len(row.image_CHW))
-        # An empty map of the synthetic image may have been divided by its maximum.
-        return heat_hw.nan_to_num(0, 0, 0) if row.is_trial else heat_hw
-
-    try:
-        return call_user_function(row.method, model, row.seed, call)
-    except UsageError as error:
-        needs_gpu = model.device.type == "cpu" and re.search(
-            "(?i)cuda|nvidia", str(error.__cause__)
-        )
-        if row.is_trial and needs_gpu:  # A worker with a GPU repeats the driver's trial.
-            return torch.zeros(model.input_hw), 0
-        raise
 
 
 def _read_heatmap(name: str, result: Any, n_channels: int) -> Tensor:

@@ -4,7 +4,7 @@ import copy
 import gc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
 import torch
@@ -15,10 +15,41 @@ from ...core.components.user_code.snapshot import locate_own_line
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.random_state import seed_global_generators
 from ...errors import UsageError
+from ...inference.engine import ForwardCounter, ObjectRows
+from ...inference.masking import WholeImageProgram
 from ...models import Model
 from ...models.logits_adapter import LogitsOf
 
 Result = TypeVar("Result", Tensor, float)
+
+
+@dataclass(frozen=True)
+class UserCallProgram(WholeImageProgram):
+    """An engine program whose rows take the model and return a result of `call_user_function`.
+
+    An engine remembers its programs, so this one holds only the name of the function, and not its
+    copy of the network.
+    """
+
+    name: str
+    gradients = True
+
+    def launch(
+        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
+    ) -> list[Any]:
+        """Make the calls one by one. An error becomes the answer to its own request."""
+        answers: list[Any] = []
+        for piece in pieces:
+            try:
+                answers.append([call(model) for call in piece])
+                count_forwards(sum(n_forwards for _, n_forwards in answers[-1]))
+            except UsageError as error:
+                answers.append(error)
+        return answers
+
+    def answer(self, outputs: Any, pieces: list[ObjectRows], /) -> list[Any]:
+        """Return the answers of `launch`."""
+        return outputs
 
 
 def call_user_function(
