@@ -37,6 +37,7 @@ from .module_files import SAVED_MODULE_ARGUMENT, find_release, save_for_workers,
 from .modules import adapt_module
 from .preprocessing_settings import Preprocessing, choose_preprocessing, read_overrides
 from .references import Example, compute_reference, pair_own_inputs, transform_first_samples
+from .tensor_transforms import are_unit_pixels
 from .transformed_inputs import check_files_of_images, warn_of_assumed_colours
 from .transforms import Transform
 
@@ -214,9 +215,15 @@ def _list_examples(
     stored: StoredDataset, preprocessing: Preprocessing, settings: Sequence[str]
 ) -> list[Example]:
     """Return a few samples with the inputs that the caller expects for them."""
-    if stored.own_inputs and not preprocessing.is_overridden:
+    # No caller can mean to replace a normalisation that we have only assumed.
+    replaces_guess = stored.guesses_normalisation and {"mean", "std"} & set(
+        preprocessing.changed_keys
+    )
+    if replaces_guess and not are_unit_pixels(list(stored.own_inputs.values())):
         return pair_own_inputs(stored)
-    transform = None if preprocessing.is_overridden else preprocessing.transform
+    if stored.own_inputs and not preprocessing.changed_keys:
+        return pair_own_inputs(stored)
+    transform = None if preprocessing.changed_keys else preprocessing.transform
     return transform_first_samples(
         stored, settings, transform or ImagePreprocessor(preprocessing.config)
     )

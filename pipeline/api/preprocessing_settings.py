@@ -26,13 +26,13 @@ class Preprocessing(NamedTuple):
         config: The data config that results, with the caller's settings.
         arguments: The arguments that give it if they precede the caller's settings.
         transform: The caller's transform or the module's image processor, if there is one.
-        is_overridden: Whether a setting changes the inputs that the caller's objects give.
+        changed_keys: The keys for which a setting overrides the caller's objects.
     """
 
     config: DataConfig
     arguments: list[str]
     transform: Transform | None
-    is_overridden: bool
+    changed_keys: list[str]
 
 
 def read_overrides(settings: Sequence[str]) -> DataConfig:
@@ -87,7 +87,7 @@ def choose_preprocessing(
         f"{SETTING}.{key}={list(value) if isinstance(value, tuple | list) else value}"
         for key, value in passed.items()
     ]
-    return Preprocessing(own | overrides, arguments, transform, bool(changed))
+    return Preprocessing(own | overrides, arguments, transform, changed)
 
 
 def _read_module_config(
