@@ -117,11 +117,6 @@ def build_command(
     return PreparedCommand(arguments, run, stored, transform, reference)
 
 
-def prepare_command(*arguments: Any) -> list[str]:
-    """Return only the arguments of `build_command`."""
-    return build_command(*arguments).arguments
-
-
 def list_paths(dataset: Any) -> list[str]:
     """Return the paths that a dataset consists of, or no paths if it is a Python object."""
     entries = dataset if isinstance(dataset, list | tuple) else [dataset]

@@ -157,6 +157,7 @@ def test_each_pair_of_forms_gives_the_plain_aucs_or_a_refusal(case, tmp_path, mo
     arguments = [str(tmp_path / "run"), *SETTINGS[settings]]
     if case in (*ON_RAY, IN_NOTEBOOK):
         request.getfixturevalue("forked_processes")
+        monkeypatch.setenv("RAY_AUTH_MODE", "token")
         arguments.append(request.getfixturevalue("shared_ray"))
     else:
         use_inline_commands(monkeypatch)

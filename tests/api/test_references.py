@@ -143,7 +143,9 @@ def test_a_stated_normalisation_that_changes_finished_tensors_is_noticed(load, m
 
 @pytest.mark.thorough
 @pytest.mark.usefixtures("forked_processes")
-def test_a_worker_that_computes_something_else_stores_no_row(shared_ray, tmp_path):
+def test_a_worker_that_computes_something_else_stores_no_row(shared_ray, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAY_AUTH_MODE", "token")
+
     def negate_on_workers(layer, inputs, logits):
         import ray
 

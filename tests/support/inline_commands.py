@@ -11,6 +11,7 @@ import pytest
 
 from pipeline.api import commands
 from pipeline.core.system.reference_location import REFERENCE_VARIABLE
+from pipeline.runtime.config import history
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 
@@ -21,6 +22,7 @@ def use_inline_commands(monkeypatch: pytest.MonkeyPatch) -> None:
     def run(reference: str, *arguments: str) -> str:
         with redirect_stdout(io.StringIO()) as output, monkeypatch.context() as patch:
             patch.setenv(REFERENCE_VARIABLE, reference)
+            patch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", *arguments])
             status = run_job_inline(*arguments)
         return f"print({output.getvalue()!r}); raise SystemExit({status})"
 

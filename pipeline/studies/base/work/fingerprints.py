@@ -67,11 +67,12 @@ def select_model_identity(model_settings: Mapping[str, Any]) -> dict[str, Any]:
 def get_architecture_name(model: Model, model_settings: Mapping[str, Any]) -> str:
     """Return a name for the network that does not depend on the alias or folder it was loaded from.
 
-    This is the timm architecture. Other models use `model.name`, or else their class name.
+    This is the timm architecture. Other models use the hash of their saved code, `model.name`, or
+    else their class name.
     """
     module: Any = model.module
     if isinstance(module, LogitsOf) and not hasattr(module, "pretrained_cfg"):
         module = module.network
     timm_config = getattr(module, "pretrained_cfg", None) or {}
-    name = timm_config.get("architecture") or model_settings.get("name") or type(module).__name__
-    return str(name)
+    given = model_settings.get("code") or model_settings.get("name")
+    return str(timm_config.get("architecture") or given or type(module).__name__)
