@@ -21,6 +21,7 @@ from ..core.system.counts import format_count
 from ..inference.game import OBJECTIVES
 from ..studies.base import AggregationOptions, CellScore, Chart, Study, StudySummary
 from ..studies.base.summary import Panel
+from ..studies.base.titles import shorten_title
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
     OBJECTIVE_SPECIFIC_COLUMNS,
@@ -120,7 +121,11 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     result = aggregate.sufficiency[0]
     if not result.n:
         return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
-    format_title = aggregate.styles.format_title
+    styles = aggregate.styles
+
+    def format_title(title: str) -> str:
+        return styles.format_title(shorten_title(title, list(styles.metric_names)))
+
     basis = (
         f"median of {format_count(result.n, 'images')}, in the order of "
         f"{format_title(result.best.name)}; {result.whole_probability:.2f} for the whole image"

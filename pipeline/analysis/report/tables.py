@@ -149,7 +149,7 @@ class Table:
         lines = [
             rf"\begin{{{environment}}}",
             r"\centering",
-            *([r"\footnotesize\setlength{\tabcolsep}{3pt}"] if self.is_wide else []),
+            *([r"\footnotesize\setlength{\tabcolsep}{2pt}"] if self.is_wide else []),
             *caption,
             rf"\begin{{tabular}}{{{alignment}}}",
             r"\toprule",

@@ -70,7 +70,7 @@ class GridColumn:
         metric: The metric's name in the setting `metrics`, or else its measure.
         heading: A name that no other column of the grid has.
         objective: The curve, or None for a metric without curves.
-        sign: +1 if more is better, -1 if less is, and 0 if the metric applies to no method.
+        sign: +1 if more is better, -1 if less is, and 0 if no method has a value.
         over: `patches` or `regions` if the metric scores these instead of pixels.
         labels: The values of `GROUP_LABELS`.
         provenance: The metadata of its rows.
@@ -211,7 +211,7 @@ class _GridBuilder:
             metric=metric,
             heading=f"{objective} {name}" if has_curve else name,
             objective=objective if has_curve else None,
-            sign=group.sign,
+            sign=group.sign if any(cell.n for cell in cells.values()) else 0,
             over=summary["scored_over"],
             labels=labels,
             provenance=provenance,

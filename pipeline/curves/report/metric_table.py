@@ -208,5 +208,6 @@ def _format_cell(cell: GridCell, *, is_narrow: bool, is_text: bool) -> str:
         values = {"mean": cell.mean, "mean_low": cell.low, "mean_high": cell.high}
         return format_interval(values, "mean") + marks
     spec = choose_number_format([cell.mean], ".3f")
+    # A bootstrap of equal values has no width, which does not make the mean certain.
     radius = max(cell.mean - cell.low, cell.high - cell.mean)
-    return f"{cell.mean:{spec}}{marks}" + ("" if math.isnan(radius) else f"\n±{radius:{spec}}")
+    return f"{cell.mean:{spec}}{marks}" + (f"\n±{radius:{spec}}" if radius > 0 else "")

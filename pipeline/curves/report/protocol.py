@@ -21,10 +21,14 @@ def describe_protocol(grid: MetricGrid, confidence: float) -> str:
             columns_by_metric.setdefault((column.metric, column.labels["judge"]), []).append(column)
     sentences = [
         *_describe_setup(grid),
+        "The table has these metrics.",
         *(_describe_metric(columns) for columns in columns_by_metric.values()),
     ]
     if any(column.cells and not column.objective for column in grid.columns):
-        sentences.append("A metric without a curve scores a method's insertion order, if any.")
+        sentences.append(
+            "Of a method with two orders, a metric without a curve scores the insertion order. "
+            "Without a heatmap, each pixel has the score of its patch, or else its rank."
+        )
     sentences.append(
         f"The means have {100 * confidence:g}% bootstrap intervals. Within each column, the "
         "methods are compared with the best method by paired tests on the same images, with a "
@@ -67,12 +71,14 @@ def _describe_metric(columns: list[GridColumn]) -> str:
     """Define a metric by the comment of its preset, or else name its class and its settings."""
     first = columns[0]
     maskings = dict.fromkeys(str(column.labels["curve_masking"]) for column in columns)
-    details = [f"over {first.over}"] if first.over else []
+    judge = first.provenance.get("config", {}).get("judge") or {}
+    definition = _find_definition(judge)
+    text = definition or f"The column {first.metric} is {first.labels['judge'] or 'regions'}"
+    details = [f"over {first.over}"] if first.over and f"over {first.over}" not in text else []
     details += [f"masking {' and '.join(maskings)}"] if first.objective else []
-    name = f"{first.metric} ({', '.join(details)})" if details else first.metric
-    if definition := _find_definition(first.provenance.get("config", {}).get("judge") or {}):
-        return f'The metric {name} is "{definition.removesuffix(".")}".'
-    return f"The metric {name} was computed by {first.labels['judge'] or 'regions'}."
+    if "pointing" in first.labels["measure"] and "tolerance" in judge:
+        details.append(f"with a tolerance of {judge['tolerance']} pixels")
+    return text.removesuffix(".") + (f" ({', '.join(details)})." if details else ".")
 
 
 def _find_definition(judge: Mapping[str, Any]) -> str | None:
