@@ -48,7 +48,7 @@ RECOMMENDED = {
 
 PAPERS = {
     "dataset": "composite digits setsum",
-    "judge": "moxi rise smdl_iclr smdl_region",
+    "judge": "moxi rise rise_authors smdl_iclr smdl_region",
     "methods": "gradcam_moxi hsic_grid8 kernel_shap_slico lime_slico mda rise_1000 rise_400 "
     "shapley_moxi moxi_beam moxi_bidirectional moxi_joint moxi_phase_window moxi_stale_scope "
     "moxi_windowed smdl_beam smdl_bidirectional smdl_eagle smdl_iclr smdl_joint smdl_lima "
@@ -302,7 +302,9 @@ HANDWRITTEN = {
     "rules": "the thresholds of verdicts, shortcuts, evidence, repairs and regression checks",
     "data-formats": "folders, lists, boxes, masks, images, tars and archives",
     "model-formats": "checkpoints, adapters, exported networks, and models without classes",
+    "python-objects": "modules, data sets and transforms from Python, and the check of the workers",
     "attribution": "how attribution methods work, and the statistics that compare them",
+    "metrics": "what the metrics read, your own metrics, and how ours compare with other tools",
     "files": "the files of a run directory, and how to query them",
     "execution": "devices, the cache, fast arithmetic, faults and Optuna",
 }

@@ -1,4 +1,4 @@
-# RISE (BMVC 2018): 224 pixels per step, inserted into a blurred image or deleted to the mean colour.
+# The steps of RISE (BMVC 2018), 224 pixels each, inserted into a Gaussian blur that differs from its authors' blur, or deleted to the mean colour.
 _target_: pipeline.attribution.metrics.pixel_steps.PixelSteps
 pixels: 224
 insertion_masking:

@@ -9,6 +9,7 @@ subtrees:
   - caption: Guides to the pipeline
     entries:
       - file: docs/attribution-methods.md
+      - file: docs/own-method.md
       - file: docs/datasets.md
       - file: docs/models.md
       - file: docs/running.md

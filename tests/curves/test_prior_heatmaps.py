@@ -61,7 +61,7 @@ def test_method_that_differs_from_the_prior_computes_its_own_heatmap(tiny_model)
     assert rows["other", "insertion"]["evaluations"] == 2 * RISE.forwards
 
 
-def test_sharp_own_players_are_scored_like_the_players_of_the_run(tiny_model):
+def test_own_players_are_scored_like_the_players_of_the_run(tiny_model):
     groups = SaliencyGroups(prior=RISE, cells=3, size=3)
     pooled = OwnPlayers(method=build_moxi("insertion"), players=groups, masking=Zero())
     methods = {
@@ -75,4 +75,4 @@ def test_sharp_own_players_are_scored_like_the_players_of_the_run(tiny_model):
     )
     curves = {name: rows[name, "insertion"]["log_odds"] for name in methods}
     np.testing.assert_array_equal(curves["sharp"], curves["run"])
-    assert not np.array_equal(curves["pooled"], curves["run"])
+    np.testing.assert_array_equal(curves["pooled"], curves["run"])

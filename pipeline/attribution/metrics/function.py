@@ -2,6 +2,7 @@
 
 import inspect
 import math
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -14,12 +15,12 @@ from torch import Tensor, nn
 from ...core.components.user_code import UserFunction
 from ...core.components.user_code.functions import get_function_name
 from ...errors import UsageError
-from ...inference.engine import ForwardCounter, ObjectRows, Request
+from ...inference.engine import ObjectRows, Request
 from ...inference.game import Game, Objective
-from ...inference.masking import WholeImageProgram
+from ...inference.players import View
 from ...models import Model
 from ..methods import Attribution
-from ..methods.user_calls import call_user_function
+from ..methods.user_calls import UserCallProgram, call_user_function
 from .direction import collect_builtin_directions
 from .importance import compute_pixel_importance
 from .masks import MaskReader
@@ -99,8 +100,8 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         assert game.view is not None
         object_HW = self.read_object(game.view) if self.reads_masks else None
         seed = int(game.rng(self.seed).integers(2**32))
-        row = _MetricRow(game.view.image_CHW, game.target, heatmap_HW, object_HW, seed)
-        (value,) = yield Request(_MetricProgram(self), ObjectRows([row]))
+        row = _MetricCall(self, game.view, game.target, heatmap_HW, object_HW, seed)
+        ((value, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         if not math.isfinite(value) and not game.view.blank:
             raise ValueError(f"The metric {self.name} returned {value} instead of a finite number.")
         return {"measure": self.measure, "value": value}
@@ -131,45 +132,37 @@ class _Declaration(NamedTuple):
     reads_masks: bool
 
 
-class _MetricRow(NamedTuple):
-    image_CHW: Tensor
+class _MetricCall(NamedTuple):
+    """A row of `UserCallProgram`, which scores one heatmap."""
+
+    metric: FunctionMetric
+    view: View
     target: int
     heatmap_HW: Tensor
     object_HW: Tensor | None
     seed: int
 
+    def __call__(self, model: Model) -> tuple[float, int]:
+        try:
+            return call_user_function(self.metric, model, self.seed, partial(self._score, model))
+        except UsageError as error:
+            needs_gpu = re.search("(?i)cuda|nvidia", str(error.__cause__))
+            if needs_gpu and self.view.blank and model.device.type == "cpu":
+                return 0.0, 0  # A worker with a GPU repeats the driver's dry run.
+            raise
 
-@dataclass(frozen=True)
-class _MetricProgram(WholeImageProgram):
-    """An engine program that answers each heatmap with the function's value."""
-
-    metric: FunctionMetric
-    gradients = True
-
-    def launch(
-        self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
-    ) -> list[float]:
-        """Score the heatmaps one by one, so that no value depends on the batch."""
-        results = [
-            call_user_function(self.metric, model, row.seed, partial(self._call, model, row))
-            for piece in pieces
-            for row in piece
-        ]
-        count_forwards(sum(n_forwards for _, n_forwards in results))
-        return [value for value, _ in results]
-
-    def _call(self, model: Model, row: _MetricRow, function: Any, network: nn.Module) -> float:
+    def _score(self, model: Model, function: Any, network: nn.Module) -> float:
         def copy_as_batch(values: Tensor, dtype: torch.dtype) -> Tensor:
             return values[None].to(model.device, dtype, copy=True).contiguous()
 
         inputs = {
             "model": network,
-            "images": copy_as_batch(row.image_CHW, model.dtype),
-            "targets": torch.tensor([row.target], device=model.device),
-            "heatmaps": copy_as_batch(row.heatmap_HW, torch.float32),
+            "images": copy_as_batch(self.view.image_CHW, model.dtype),
+            "targets": torch.tensor([self.target], device=model.device),
+            "heatmaps": copy_as_batch(self.heatmap_HW, torch.float32),
         }
-        if row.object_HW is not None:
-            inputs["masks"] = copy_as_batch(row.object_HW, torch.bool)
+        if self.object_HW is not None:
+            inputs["masks"] = copy_as_batch(self.object_HW, torch.bool)
         if list_quantus_classes(function):
             function = QuantusMetric(function)
         return _read_value(self.metric.name, _call_with_inputs(self.metric.name, function, inputs))

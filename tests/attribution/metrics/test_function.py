@@ -1,0 +1,122 @@
+"""A user's function, or a metric object of Quantus, scores the heatmaps of any method."""
+
+from functools import partial
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import torch
+from PIL import Image
+
+from pipeline.analysis.statistics.directions import read_metric_directions
+from pipeline.api import judge
+from pipeline.attribution.metrics.function import wrap_metric_function
+from pipeline.core.components.user_code import functions
+from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
+from tests.support.inline_workers import run_job_inline, use_inline_workers
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+IMAGES = torch.randn(2, 3, 160, 160, generator=torch.Generator().manual_seed(0))
+HEATMAPS = 7 * IMAGES[:, 0]
+
+
+def score(model, metric):
+    result = judge(HEATMAPS, model, IMAGES, [1, 2], grid=2, metric=metric)
+    return [curve.value for curve in result.curve]
+
+
+def test_function_gets_the_network_and_copies_of_the_exact_heatmaps(tiny_model):
+    def weighted_logit(net, x, y, maps):
+        return net(x.mul_(maps.abs_()[:, None])).gather(1, y[:, None])
+
+    expected = weighted_logit(
+        tiny_model.module, IMAGES.clone(), torch.tensor([1, 2]), HEATMAPS.clone()
+    )
+    assert score(tiny_model, weighted_logit) == pytest.approx(expected[:, 0].tolist(), abs=1e-4)
+    assert HEATMAPS.min() < 0
+    by_name = score(tiny_model, lambda heatmaps, targets: heatmaps.amax((1, 2)) * targets)
+    assert by_name == [HEATMAPS[0].max(), 2 * HEATMAPS[1].max()]
+
+
+@pytest.mark.parametrize(
+    ("metric", "message"),
+    [
+        (lambda heatmaps: heatmaps[:, 0], "returned 160 values"),
+        (lambda heatmaps: None, "returned NoneType"),
+        (lambda heatmaps: np.nan, "returned nan"),
+        (lambda heatmaps: 1 / 0, "raised ZeroDivisionError"),
+        (lambda maps: 1, r"takes \(maps\)"),
+        (lambda net, heatmaps, x, y: 1, "in this order"),
+        (lambda heatmaps, masks: 1, "needs the masks of a dataset"),
+    ],
+)
+def test_unusable_function_names_its_fault(tiny_model, metric, message):
+    with pytest.raises(ValueError, match=message):
+        score(tiny_model, metric)
+
+
+def test_function_declares_its_direction_and_never_passes_for_a_builtin_measure():
+    def sparseness(heatmaps, power): ...
+
+    assert wrap_metric_function(sparseness).more_is_better == {"own_sparseness": True}
+    vars(sparseness)["more_is_better"] = False
+    metric = wrap_metric_function(partial(sparseness, power=2))
+    assert metric.more_is_better == {"own_sparseness": False}
+
+
+class Flipping:
+    """Has the interface of a metric of Quantus 0.6, which is no dependency of the tests."""
+
+    __module__ = "quantus.metrics"
+    score_direction = SimpleNamespace(name="LOWER")
+
+    def __init__(self, category="FAITHFULNESS"):
+        self.evaluation_category = SimpleNamespace(name=category)
+        self.all_evaluation_scores = []
+
+    def __call__(self, *, model, x_batch, y_batch, a_batch, s_batch, channel_first, device):
+        assert isinstance(x_batch, np.ndarray) and channel_first
+        self.all_evaluation_scores.extend(a_batch[:, 0, 0].tolist())
+        return self.all_evaluation_scores
+
+    @property
+    def get_auc_score(self):
+        return np.mean(self.all_evaluation_scores)
+
+
+def test_quantus_object_gives_its_own_auc_and_direction_and_keeps_no_state(tiny_model):
+    metric = Flipping()
+    assert score(tiny_model, metric) == pytest.approx(HEATMAPS[:, 0].double().mean(1).tolist())
+    assert not metric.all_evaluation_scores
+    assert wrap_metric_function(metric).more_is_better == {"Flipping": False}
+    assert wrap_metric_function(Flipping("LOCALISATION")).reads_masks
+    with pytest.raises(ValueError, match="computes further explanations"):
+        score(tiny_model, Flipping("ROBUSTNESS"))
+
+
+@pytest.mark.thorough
+def test_command_passes_masks_and_arguments_and_stores_the_direction(tmp_path, monkeypatch):
+    use_inline_workers(monkeypatch)
+    monkeypatch.chdir(tmp_path)
+    for name in ("photos", "masks"):
+        (tmp_path / name).mkdir()
+    Image.new("RGB", (80, 80)).save("photos/a.png")
+    Image.fromarray(np.tile(np.arange(80) < 40, (80, 1))).save("masks/a.png")
+    (tmp_path / "scores.py").write_text(
+        "def outside(heatmaps, masks, unit=1):\n"
+        "    return unit * heatmaps[~masks].sum() / heatmaps.sum()\n"
+        "outside.more_is_better = False\n"
+    )
+    status = run_job_inline(
+        *("evaluate", "photos/", "model=timm", "model.name=test_resnet", "model.weights=random"),
+        *("methods=[center_gaussian]", "players=patch2", "masks.folder=masks", "out=run"),
+        *(
+            "judge=scores.py:outside",
+            "judge.unit=100",
+        ),
+    )
+    run = RunDir("run", CURVES)
+    assert status == 0 and run.read(["value"])["value"].to_pylist() == pytest.approx([50, 50])
+    monkeypatch.setattr(functions, "_ADMITTED", {})  # A reader does not run the user's code.
+    assert list(read_metric_directions(run.read_all_metadata()).values()) == [{"outside": False}]
