@@ -63,7 +63,7 @@ faults: setup ## kill processes of real runs, which takes a while
 hosts: setup ## test faults of simulated hosts, their network and their object store; needs root
 	@$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/runtime/run/test_hosts.py
-	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_audit_on_hosts.py
+	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_*_on_hosts.py
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/runtime/run/test_gpu_utilisation.py
 
 cluster: setup ## submit jobs to a Ray head on this machine, and to Slurm where it is installed
