@@ -211,16 +211,15 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
 def _build_panels(
     aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
 ) -> dict[str, Panel]:
-    """Build a tracker's tables of the metrics, a sweep, the interactions and the maskings."""
-    panels = {}
-    for name, metric_table in build_metric_tables(aggregate).items():
-        panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
-        panels[f"{name}/values"] = Panel("table", metric_table.list_records())
-    panels |= {
+    """Build a tracker's tables of a sweep, the metrics, the interactions and the maskings."""
+    panels = {
         f"{name}/methods": Panel("table", view.table.records)
         for name, view in build_sweep_views(aggregate).items()
         if view.table.records
     }
+    for name, metric_table in build_metric_tables(aggregate).items():
+        panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
+        panels[f"{name}/values"] = Panel("table", metric_table.list_records())
     panels |= build_interaction_panels(aggregate, options.plugins, n_images)
     panels |= build_pair_panels(aggregate, options.plugins, n_images)
     for name, table in build_masking_tables(aggregate).items():

@@ -96,7 +96,8 @@ def _drop_repeated_orders(rows: pa.Table) -> pa.Table:
     columns = ("dataset", "shard", "key", "order_fingerprint", "objective")
     orders = list(zip(*(rows[column].to_pylist() for column in columns), strict=True))
     has_curve_R = np.asarray(rows["fraction"].is_valid())
-    with_curve = set(compress(orders, has_curve_R))
+    is_identified_R = np.asarray(rows["order_fingerprint"].is_valid())  # Old rows lack it.
+    with_curve = set(compress(orders, has_curve_R & is_identified_R))
     is_new_R = np.array([order not in with_curve for order in orders], bool)
     return rows.filter(has_curve_R | is_new_R | np.asarray(rows["error"].is_valid()))
 

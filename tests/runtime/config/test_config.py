@@ -196,9 +196,9 @@ def test_experiments_compose_for_the_jobs_that_they_name(path):
     assert preset_fingerprints.fingerprint_experiment(settings[0]) == expected
 
 
-def test_plan_and_evaluate_compose_same_experiment_settings():
+def test_plan_and_run_compose_same_experiment_settings():
     overrides = ["experiment=moxi_fig4", "engine.precision=bf16"]
-    settings = evaluate.main.settings(overrides)
+    settings = run.main.settings(overrides)
     assert settings["target"] == "label"
     assert plan.main.settings(overrides) == settings | {"timed_images": 4}
 
