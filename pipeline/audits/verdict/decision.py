@@ -10,6 +10,7 @@ from ...errors import UsageError
 from .checks.base import Check, CheckResult, Problem, Question, Severity
 from .checks.failure_groups import FailureGroups
 from .checks.registry import CHECKS, build_checks
+from .checks.shortcuts import ShortcutCheck
 from .gate import RequirementResult, RequirementStatus, judge_requirements
 from .measurements import Measurements
 
@@ -89,9 +90,14 @@ class Assessment:
         found = "No problem was found"
         if self.decision == "risks":
             found = "Nothing blocks it, but risks remain"
+        elif self.problems:
+            verb = "remains" if len(self.problems) == 1 else "remain"
+            found = f"Nothing blocks it, but {format_count(len(self.problems), 'notes')} {verb}"
         if n_untested := sum(result.status == "not_tested" for result in self.results.values()):
-            conjunction = "but" if self.decision == "clear" else "and"
-            found += f", {conjunction} {format_count(n_untested, 'checks')} could not be made"
+            conjunction = "and" if self.problems else "but"
+            found += f", {conjunction} {format_count(n_untested, 'checks')} gave no answer"
+        if self.decision == "clear" and (shortcuts := self._name_untested_shortcuts()):
+            found += f", so the model may still rely on {shortcuts}"
         if is_met:
             return f"{found}. It meets your requirements."
         return f"{found}. Ship it only if this accuracy is enough for your use."
@@ -100,6 +106,14 @@ class Assessment:
         """Say what the passed checks could have missed, or return an empty string."""
         effects = [result.could_miss for result in self.results.values() if result.could_miss]
         return f"The passed checks could have missed {'; '.join(effects)}." if effects else ""
+
+    def _name_untested_shortcuts(self) -> str:
+        """List the kinds of shortcut that no check has ruled out, or return an empty string."""
+        untested = {name for name, result in self.results.items() if result.status == "not_tested"}
+        kinds = [
+            x.kinds for x in self.checks if isinstance(x, ShortcutCheck) and x.name in untested
+        ]
+        return " or ".join(filter(None, [", ".join(kinds[:-1]), *kinds[-1:]]))
 
     def _explain_indecision(self) -> str:
         """Return a sentence on what prevents a decision, or an empty string."""

@@ -17,6 +17,7 @@ MAX_PROBLEMS = 5
 MAX_CLASSES = 6
 MAX_FINDING_IDS = 8
 MAX_STEPS = 3
+INCONCLUSIVE = "Inconclusive"
 STATUS_WORDS: dict[Status, str] = {
     "failed": "Failed",
     "not_tested": "Not tested",
@@ -70,12 +71,11 @@ def _format_classes(verdict: Verdict) -> str:
 
 
 def _format_checks(verdict: Verdict) -> list[str]:
-    lines = []
-    for status, word in STATUS_WORDS.items():
-        if titles := [
-            result.title for result in verdict.checks.values() if result.status == status
-        ]:
-            lines.append(_wrap(f"{word}: {', '.join(titles)}."))
+    titles: dict[str, list[str]] = {word: [] for word in (*STATUS_WORDS.values(), INCONCLUSIVE)}
+    for result in verdict.checks.values():
+        is_measured = result.status == "not_tested" and result.problems
+        titles[INCONCLUSIVE if is_measured else STATUS_WORDS[result.status]].append(result.title)
+    lines = [_wrap(f"{word}: {', '.join(titles[word])}.") for word in titles if titles[word]]
     if limits := verdict.assessment.state_limits():
         lines.append(_wrap(limits))
     stored = verdict.stored

@@ -13,6 +13,7 @@ from pipeline.analysis.statistics.intervals import Interval
 from pipeline.audits.findings.effects.stress import Stress
 from pipeline.audits.verdict.audited_data import TRAINING_WARNING
 from pipeline.audits.verdict.checks.shortcuts import Marks
+from pipeline.audits.verdict.next_steps import list_advice
 from pipeline.audits.verdict.records import (
     JSON_PATH,
     build_json,
@@ -20,6 +21,7 @@ from pipeline.audits.verdict.records import (
     read_verdict_record,
 )
 from pipeline.audits.verdict.sentences import state_headline
+from pipeline.audits.verdict.terminal import format_screen
 from pipeline.core.storage import Storage
 from tests.audits.verdict.generated_rows import (
     describe_images,
@@ -129,6 +131,24 @@ def test_a_confounder_blocks_only_if_it_can_explain_the_accuracy():
     assert judge_sizes(TWO_CLASSES, TWO_CLASSES).decision == "blocked"
     weak = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 44))
     assert (weak.decision, list_severities(weak, "giveaways")) == ("clear", ["note"])
+
+
+@pytest.mark.parametrize("cue", ["size", "light"])
+def test_a_measured_confounder_is_stated_once_and_leads_the_advice(cue):
+    has_cue_n = TWO_CLASSES ^ (np.arange(200) < 24)
+    pixels = np.random.default_rng(0).integers(0, 100, (200, 16, 16, 3), dtype=np.uint8)
+    pixels[has_cue_n == 1] += 120
+    verdict = judge_sizes(TWO_CLASSES, has_cue_n) if cue == "size" else judge_thumbnails(pixels)
+    screen = " ".join(format_screen(verdict).split())
+    assert verdict.decision == "clear" and "No problem" not in screen
+    assert screen.count("88%, where guessing gives 50%. That may be enough to explain") == 1
+    assert "Inconclusive: confounders." in screen
+    assert list_advice(verdict)[0].text.startswith("First audit images from another source")
+
+
+def test_another_source_comes_before_retraining_if_only_the_data_was_tested():
+    step = list_advice(judge_sizes(TWO_CLASSES, TWO_CLASSES))[0].text
+    assert step.index("another source") < step.index("retrain")
 
 
 def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():

@@ -68,7 +68,10 @@ def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     verdict, _ = judge(tmp_path)
     passed = [name for name, result in verdict.checks.items() if result.status == "passed"]
     assert passed == ["setup", "labels", "chance", "threshold", "classes"]
-    assert "but 8 checks could not be made" in format_screen(verdict)
+    assert (
+        "but 8 checks gave no answer, so the model may still rely on backgrounds, stamps and "
+        "tints, the edge of the image or other things beside the object."
+    ) in " ".join(format_screen(verdict).split())
 
 
 @pytest.mark.thorough

@@ -26,6 +26,10 @@ DOUBT = (
     "The centre tells the class as well as the corners do, so a texture or a scene that fills the "
     "picture cannot be told from a difference of the camera, the light or the stain."
 )
+OTHER_SOURCE_ADVICE = (
+    "First audit images from another source, such as another camera or site. They show whether the "
+    "model depends on {}."
+)
 
 
 class Giveaways(Check):
@@ -48,8 +52,15 @@ class Giveaways(Check):
         bound = max((entry.balanced_accuracy.high for entry in properties), default=None)
         reason = DOUBT if doubtful else _explain_gap(verdict)
         details = [Statement(describe_giveaway(giveaway)) for giveaway in verdict.giveaways]
+        problems += [_weigh_giveaway(verdict, entry) for entry in doubtful]
+        stated_sources = {*strongest, *(entry.source for entry in doubtful)}
+        for entry in properties:
+            is_open = entry.balanced_accuracy.low > entry.chance and _may_explain(verdict, entry)
+            if entry.source not in stated_sources and (entry.is_predictive or is_open):
+                stated_sources.add(entry.source)
+                problems.append(_note_giveaway(verdict, entry))
         return CheckResult(
-            problems=[*problems, *(_weigh_giveaway(verdict, entry) for entry in doubtful)],
+            problems=problems,
             reason="" if is_failed else reason,
             could_miss=f"a confounder that tells {bound:.0%} of the labels" if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
@@ -90,7 +101,7 @@ def _explain_gap(verdict: Measurements) -> str:
     if n_classes < 2:
         return "The search for confounders needs images of two classes."
     for entry in verdict.measured_properties:
-        if entry.balanced_accuracy.high >= _compute_harmful_accuracy(verdict, entry):
+        if _may_explain(verdict, entry):
             return f"{describe_giveaway(entry)} That may be enough to explain the model's accuracy."
     return ""
 
@@ -101,12 +112,40 @@ def _compute_harmful_accuracy(verdict: Measurements, giveaway: Giveaway) -> floa
     return giveaway.chance + MIN_EXPLAINED_SHARE * lead
 
 
+def _may_explain(verdict: Measurements, giveaway: Giveaway) -> bool:
+    """Return whether the upper end of a property's interval could explain the accuracy."""
+    return giveaway.balanced_accuracy.high >= _compute_harmful_accuracy(verdict, giveaway)
+
+
 def _explains_all(verdict: Measurements, giveaway: Giveaway) -> bool:
     return giveaway.balanced_accuracy.value >= _compute_harmful_accuracy(verdict, giveaway)
 
 
 def _can_explain(verdict: Measurements, giveaway: Giveaway) -> bool:
     return _explains_all(verdict, giveaway) or giveaway.singled_out_class is not None
+
+
+def _state_measurement(giveaway: Giveaway) -> str:
+    return (
+        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
+        f"balanced accuracy of {giveaway.balanced_accuracy.value:.0%}, where guessing gives "
+        f"{giveaway.chance:.0%}."
+    )
+
+
+def _note_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
+    """State a measurement that is too weak or too uncertain to be a risk."""
+    meaning = "That is too little to explain the model's accuracy, but it may contribute."
+    if _may_explain(verdict, giveaway):
+        meaning = "That may be enough to explain the model's accuracy."
+    return Problem(
+        severity="note",
+        title="the data partly gives the label away",
+        text=f"{_state_measurement(giveaway)} {meaning}",
+        cost=giveaway.balanced_accuracy.value - giveaway.chance,
+        pictures=[Picture(*example) for example in giveaway.examples],
+        step=Statement(OTHER_SOURCE_ADVICE.format(giveaway.description)),
+    )
 
 
 def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
@@ -116,10 +155,10 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     is_used = giveaway.source == "corners" and any(
         finding.kind in CORNER_SHORTCUTS for finding in verdict.findings
     )
-    text = (
-        f"{giveaway.description[0].upper()}{giveaway.description[1:]} alone tells the class with a "
-        f"balanced accuracy of {accuracy:.0%}, where guessing gives {chance:.0%}."
-    )
+    if not can_explain and not is_used:
+        return _note_giveaway(verdict, giveaway)
+    text = _state_measurement(giveaway)
+    first_step = OTHER_SOURCE_ADVICE.format(giveaway.description)
     if giveaway.singled_out_class is not None and not explains_all:
         text += f" It sets {quote_class(verdict, giveaway.singled_out_class)} apart."
     pictures = [Picture(*example) for example in giveaway.examples]
@@ -130,23 +169,23 @@ def _weigh_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
             text=f"{text} {DOUBT}",
             cost=accuracy - chance,
             pictures=pictures,
-            step=Statement("Check that all classes were recorded under the same conditions."),
+            step=Statement(
+                f"{first_step} Also check that all classes were recorded under the same conditions."
+            ),
         )
     severity: Severity = "risk"
-    if not can_explain and not is_used:
-        severity = "note"
-        text += " That cannot explain the model's accuracy, and the model is not shown to use it."
-    else:
-        text += f" {MEANINGS[giveaway.source]}"
-        # Scenery goes with the classes of most photographs, and a column may restate the label.
-        is_artefact = is_used or (giveaway.is_backdrop and accuracy >= MIN_BACKDROP_ACCURACY)
-        if (giveaway.source == "file" and can_explain) or (is_artefact and explains_all):
-            severity = "blocker"
+    text += f" {MEANINGS[giveaway.source]}"
+    # Scenery goes with the classes of most photographs, and a column may restate the label.
+    is_artefact = is_used or (giveaway.is_backdrop and accuracy >= MIN_BACKDROP_ACCURACY)
+    if (giveaway.source == "file" and can_explain) or (is_artefact and explains_all):
+        severity = "blocker"
     classes = "both classes" if len(verdict.class_accuracies) == 2 else "all classes"
     step = (
         f"Collect {classes} from one source and under the same conditions, so that "
         f"{giveaway.description} no longer gives the label away. Retrain, and audit again."
     )
+    if not is_used:  # Only the data has been tested, and not the model.
+        step = f"{first_step} If it does, collect {classes} under the same conditions, and retrain."
     if giveaway.source == "column":
         step = f"Check whether {giveaway.description} restates the label."
     return Problem(

@@ -45,6 +45,8 @@ class ShortcutCheck(Check):
     section = "Why?"
     subject: ClassVar[str]
     """One shortcut of the family, with its article."""
+    kinds: ClassVar[str]
+    """The whole family, as words that can follow "rely on"."""
     steps: ClassVar[Sequence[str]] = ()
     """The steps of the search whose unreached tests leave this check not tested."""
 
@@ -96,6 +98,7 @@ class Backgrounds(ShortcutCheck):
     name = "backgrounds"
     title = "reliance on backgrounds"
     subject = "a background"
+    kinds = "backgrounds"
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
         """Return the context of each class."""
@@ -144,6 +147,7 @@ class Marks(ShortcutCheck):
     name = "marks"
     title = "reliance on stamps and tints"
     subject = "a mark or a colour"
+    kinds = "stamps and tints"
     steps = ("screenings", "trials")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -182,6 +186,7 @@ class Edge(ShortcutCheck):
     name = "edge"
     title = "reliance on the edge"
     subject = "an edge"
+    kinds = "the edge of the image"
     steps = ("swaps",)
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -199,6 +204,7 @@ class OtherShortcuts(ShortcutCheck):
     name = "other_shortcuts"
     title = "reliance on other things"
     subject = "another thing beside the object"
+    kinds = "other things beside the object"
     steps = ("concepts", "swaps")
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
