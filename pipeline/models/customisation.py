@@ -25,7 +25,9 @@ def is_customised(layer: nn.Module) -> bool:
 
 def is_patched(layer: nn.Module) -> bool:
     """Return whether a method was replaced in a layer, or in its class if that is a library's."""
-    is_library_class = type(layer).__module__.partition(".")[0] in LIBRARIES
+    # A patch of a class reaches the workers as a subclass with the same name.
+    namesakes = (cls for cls in type(layer).__mro__[:2] if cls.__name__ == type(layer).__name__)
+    is_library_class = any(cls.__module__.partition(".")[0] in LIBRARIES for cls in namesakes)
     is_generated = isinstance(layer, torch.jit.ScriptModule | torch.fx.GraphModule)
     return not is_generated and (
         not vars(layer).keys().isdisjoint(BYPASSED_METHODS)

@@ -30,7 +30,7 @@ Rules = Literal["libragrad", "lrp"]
 OVERRIDES = {"libragrad": LIBRAGRAD_OVERRIDES, "lrp": LINEARISING_OVERRIDES}
 """AttnLRP and the gamma rule build on these rules, so they have the same gaps."""
 TOLERANCE = 0.005
-LOW_PRECISION_TOLERANCE = 0.15
+LOW_PRECISION_TOLERANCE = 0.05
 CORRECTED_RULES = {"rules": "by function"}
 """A part of the fingerprint of the results for which earlier releases have applied other rules."""
 

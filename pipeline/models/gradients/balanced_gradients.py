@@ -95,6 +95,18 @@ def _linearise_tanh(tanh: TensorFunction) -> TensorFunction:
     return lambda x: tanh(x.detach()) if x.ndim > 2 else activate(x)
 
 
+def _copy_single_gradient(batch_norm: TensorFunction) -> TensorFunction:
+    """Override batch norm, whose CPU kernel misreads a transposed gradient of a single image."""
+
+    def call(*args: Any, **kwargs: Any) -> Tensor:
+        output = batch_norm(*args, **kwargs)
+        if output.requires_grad and len(output) == 1:
+            output.register_hook(lambda grad: grad.clone(memory_format=torch.contiguous_format))
+        return output
+
+    return call
+
+
 def _note_rule(override: Override, rule: str) -> Override:
     def build(func: TensorFunction) -> TensorFunction:
         return lambda *args, **kwargs: add_note(override(func)(*args, **kwargs), RULE_TOPIC, rule)
@@ -268,6 +280,7 @@ LIBRAGRAD_OVERRIDES: dict[Any, Override] = {
     **dict.fromkeys((torch.tanh, Tensor.tanh), _linearise_tanh),
     **dict.fromkeys((F.elu, F.celu, F.selu), _note_rule(detach_gate, "cnn")),
     F.group_norm: _note_rule(_detach_group_std, "cnn"),
+    F.batch_norm: _copy_single_gradient,
     F.glu: _detach_glu_gate,
     F.layer_norm: _detach_std,
     F.rms_norm: _detach_std,

@@ -150,3 +150,10 @@ def test_the_networks_of_libraries_pass_and_keep_their_rows(family):
 @pytest.mark.parametrize("activation", [nn.Softmax(1), nn.LogSoftmax(1)])
 def test_the_activation_after_the_logits_needs_no_rule(activation):
     check_conservation(wrap_as_model(nn.Sequential(build_vit(), activation)), "lrp", "lrp")
+
+
+def test_a_batch_norm_before_the_tokens_conserves_relevance_for_a_single_image():
+    xcit = timm.create_model("xcit_nano_12_p8_224", depth=1, embed_dim=32, num_classes=5)
+    for weight in xcit.patch_embed.parameters():
+        weight.data *= 4
+    check_conservation(wrap_as_model(xcit.eval().requires_grad_(False)), "lrp", "lrp")
