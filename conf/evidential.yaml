@@ -11,7 +11,7 @@ training:
   batch: 256  # The number of images per step.
   rate: 0.01  # The learning rate of Adam.
   scale: 1.0  # The factor a in evidence = exp(clamp(a * logits, -10, 10)).
-  annealing: 10  # The number of epochs over which the weight of the KL term grows from 0 to 1. With many classes, try 1000, because the full weight can ruin the accuracy.
+  annealing: null  # null minimises the log loss, as SMDL's authors do. A number minimises the squared error plus a KL term, whose weight grows from 0 to 1 over that many epochs.
 held_out: 0.2  # The fraction of the images on which the head is tested instead of trained.
 seed: 0  # The seed of the held-out split and of the order of the batches.
 plugins: []  # Your packages whose classes the settings may name, as in plugins=[mypkg].

@@ -31,7 +31,7 @@ class HeadTrainingConfig:
     batch: int = setting(256, at_least(1))
     rate: float = setting(1e-2, above(0))
     scale: float = setting(1.0, above(0))
-    annealing: int = setting(10, at_least(1))
+    annealing: int | None = setting(None, at_least(1))
 
 
 @dataclass

@@ -55,6 +55,11 @@ def compute_uncertainty(alpha_BK: Tensor) -> Tensor:
     return alpha_BK.shape[1] / alpha_BK.sum(1)
 
 
+def compute_log_loss(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
+    """Compute the negative logarithm of the label's expected probability, log S - log alpha."""
+    return alpha_BK.sum(1).log() - (target_BK * alpha_BK.log()).sum(1)
+
+
 def compute_squared_error(alpha_BK: Tensor, target_BK: Tensor) -> Tensor:
     """Compute the expected squared error under each Dirichlet distribution (Eq. 5 of the paper).
 
@@ -92,6 +97,8 @@ class HeadTraining:
         rate: The learning rate.
         scale: The factor a of the logits. SMDL-Attribution's code uses 5 for faces and 1 for birds.
         annealing: The number of epochs over which the weight of the KL term grows from 0 to 1.
+            That term is added to the squared error. None minimises the log loss alone, because
+            the KL term keeps a head with many classes from learning.
         seed: The seed of the order of the images.
     """
 
@@ -99,7 +106,7 @@ class HeadTraining:
     batch: int = 256
     rate: float = 1e-2
     scale: float = 1.0
-    annealing: int = 10
+    annealing: int | None = None
     seed: int = 0
 
     def fit(
@@ -109,7 +116,7 @@ class HeadTraining:
 
         Returns:
             The head, which takes raw features, and the mean loss of each epoch. The loss includes
-            the KL term with that epoch's weight.
+            any KL term with that epoch's weight.
         """
         mean_D = features_MD.mean(0)
         std_D = features_MD.std(0)
@@ -122,14 +129,11 @@ class HeadTraining:
         generator = torch.Generator().manual_seed(self.seed)
         losses = []
         for epoch in range(self.epochs):
-            kl_weight = min(1.0, epoch / self.annealing)
             total_loss = 0.0
             for indices_B in torch.randperm(len(inputs_MD), generator=generator).split(self.batch):
                 logits_BK = inputs_MD[indices_B] @ weight_KD.T + bias_K
                 alpha_BK = compute_dirichlet_alpha(logits_BK, self.scale)
-                target_BK = target_MK[indices_B]
-                loss_B = compute_squared_error(alpha_BK, target_BK)
-                loss_B = loss_B + kl_weight * compute_kl_divergence(alpha_BK, target_BK)
+                loss_B = self._compute_loss(alpha_BK, target_MK[indices_B], epoch)
                 optimiser.zero_grad()
                 loss_B.mean().backward()
                 optimiser.step()
@@ -138,6 +142,12 @@ class HeadTraining:
         raw_weight_KD = weight_KD.detach() * inverse_std_D
         raw_bias_K = bias_K.detach() - raw_weight_KD @ mean_D
         return EvidentialHead(raw_weight_KD, raw_bias_K, self.scale), losses
+
+    def _compute_loss(self, alpha_BK: Tensor, target_BK: Tensor, epoch: int) -> Tensor:
+        if self.annealing is None:
+            return compute_log_loss(alpha_BK, target_BK)
+        penalty_B = min(1.0, epoch / self.annealing) * compute_kl_divergence(alpha_BK, target_BK)
+        return compute_squared_error(alpha_BK, target_BK) + penalty_B
 
 
 def split_train_test(count: int, *, held_out: float, seed: int) -> tuple[Tensor, Tensor]:

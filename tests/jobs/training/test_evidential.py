@@ -8,6 +8,7 @@ from safetensors import safe_open
 from torch.distributions import Dirichlet, kl_divergence
 from torch.testing import assert_close
 
+from benchmarks.evidential_head import compare_heads
 from jobs.evidential import main
 from jobs.training.evidential import (
     EvidentialHead,
@@ -157,3 +158,13 @@ def test_evidential_writes_a_loadable_head_with_metadata(digits, backbone, tmp_p
         main.job(main.settings([*arguments, "held_out=0.01"]))
     with pytest.raises(UsageError, match=r"out=a\.pt: The output must be the path"):
         main.job(main.settings([*arguments[:2], "out=a.pt"]))
+
+
+@pytest.mark.thorough
+def test_the_default_head_learns_many_classes_as_well_as_a_linear_head():
+    torch.manual_seed(0)
+    labels_M = torch.arange(1200) % 60
+    accuracies = compare_heads(
+        torch.randn(60, 48)[labels_M] + 1.5 * torch.randn(1200, 48), labels_M
+    )
+    assert 0.7 < accuracies["linear"] < accuracies["default"] + 0.05
