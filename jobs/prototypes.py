@@ -3,7 +3,7 @@
 With train=true, the means are then trained as a classifier head. Choose a model.scale of about 30
 for that, because a larger scale fits the training images too closely.
 
-The classes must be numbered from 0 without gaps. To classify with the prototypes, pass the file to
+Without names=true, every class needs an image. To classify with the prototypes, pass the file to
 another command, together with the same settings of the model:
 
     pixel-quorum prototypes model.name=vit_small_patch14_dinov2 dataset.name=mine \\
@@ -12,6 +12,7 @@ another command, together with the same settings of the model:
         model.prototypes=prototypes.safetensors dataset.name=mine ...
 """
 
+import json
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,7 @@ class PrototypesConfig:
     centre: bool = True
     plugins: list[str] = field(default_factory=list)
     train: bool = False
+    names: bool = False
 
 
 @entry_point("prototypes", PrototypesConfig)
@@ -45,6 +47,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.models.dual_encoder import DualEncoder
+    from pixel_quorum.models.prototypes import CLASS_NAMES_KEY
 
     from .training.features import extract_labelled_features
     from .training.prototypes import compute_prototypes, train_prototypes
@@ -62,12 +65,20 @@ def main(settings: dict[str, Any]) -> None:
     data = build_dataset(settings)
     print(summarize_dataset(data), flush=True)
     embeddings_MD, labels_M, n_skipped = extract_labelled_features(embedder, data, embedder.logits)
+    metadata = None
+    if config.names:
+        classes_K, labels_M = labels_M.unique(return_inverse=True)
+        if classes_K.max() >= len(names := data.names() or ()):
+            raise UsageError("names=true: Some classes have no name. Set dataset.class_names.")
+        metadata = {CLASS_NAMES_KEY: json.dumps([names[label] for label in classes_K.tolist()])}
     prototypes_KD = compute_prototypes(embeddings_MD, labels_M, centre=config.centre)
     if config.train:
         prototypes_KD = train_prototypes(
             prototypes_KD, embeddings_MD, labels_M, scale=dual_encoder.scale
         )
-    Storage(str(out.parent)).write(str(out), safetensors.torch.save({"prototypes": prototypes_KD}))
+    Storage(str(out.parent)).write(
+        str(out), safetensors.torch.save({"prototypes": prototypes_KD}, metadata)
+    )
     n_classes, width = prototypes_KD.shape
     skipped = f", {n_skipped} left out" if n_skipped else ""
     print(f"{out}: {n_classes} prototypes of size {width} from {len(labels_M)} images{skipped}")

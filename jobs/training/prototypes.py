@@ -31,7 +31,7 @@ def compute_prototypes(embeddings_MD: Tensor, labels_M: Tensor, *, centre: bool)
     if len(empty_classes):
         raise UsageError(
             f"dataset: {len(empty_classes)} of classes 0 to {n_classes - 1} have no image, such as "
-            f"{empty_classes[0]}. Number the classes from 0 without gaps (see dataset.label)."
+            f"{empty_classes[0]}. Number the classes from 0 without gaps, or set names=true."
         )
     if n_classes < 2:
         raise UsageError("dataset: Every image has class 0. Use images of at least two classes.")

@@ -1,6 +1,6 @@
 """Turn any image encoder into a classifier, with class prototypes from a file."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from torch import nn
@@ -13,7 +13,7 @@ from .classifier_head import split_classifier
 from .layers import make_example_image
 from .loading import hash_weights, prepare_model, run_trial_forward
 from .model import Model
-from .prototypes import Prototypes, read_prototypes
+from .prototypes import Prototypes, read_prototype_names, read_prototypes
 from .settings import Device, OutputKind, Plugins, check_model_settings
 
 
@@ -80,6 +80,8 @@ class DualEncoder:
             # The architecture then identifies the network, independently of its directory.
             module.pretrained_cfg = encoder.pretrained_cfg
         model = self._prepare(module, preprocessing, device, precision)
+        if names := read_prototype_names(self.prototypes):
+            model = replace(model, class_names=names)
         return check_prototype_head(model, self.name)
 
     def embedder(

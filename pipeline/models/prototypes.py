@@ -4,10 +4,12 @@ A prototype is an embedding that represents a class. This module reads prototype
 as one computed from labelled images. `pipeline.models.text_prototypes` computes them from names.
 """
 
+import json
 from pathlib import Path
 
 import numpy as np
 import torch
+from safetensors import safe_open
 from safetensors.torch import load_file
 from torch import Tensor, nn
 from torch.nn.functional import normalize
@@ -15,6 +17,7 @@ from torch.nn.functional import normalize
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
 
+CLASS_NAMES_KEY = "prototype_names"
 PROTOTYPE_FILE_ADVICE = "Give a .npy, .npz, .safetensors or .pt file with one (K, D) float matrix."
 
 
@@ -77,6 +80,14 @@ def read_prototypes(path: str) -> Tensor:
             "prototype."
         )
     return rows_KD
+
+
+def read_prototype_names(path: str) -> list[str]:
+    """Return the class names that `pixel-quorum prototypes names=true` has stored, if any."""
+    if Path(path).suffix != ".safetensors":
+        return []
+    with safe_open(path, "pt") as file:
+        return json.loads((file.metadata() or {}).get(CLASS_NAMES_KEY, "[]"))
 
 
 def _load_tensors(path: str) -> dict[str, Tensor]:

@@ -18,6 +18,7 @@ from ..models.prediction_table import TableModel
 from ..studies.base import load_row_kinds
 from .checks import check_batching, check_label_range, check_softmax
 from .classified_sample import ClassifiedSample
+from .known_people import describe_unknown_people
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup, is_at_chance
 from .report import CheckReport
 
@@ -79,6 +80,11 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
         alternative = find_better_setup(sample, tries_preprocessing=not is_release)
     # A list of keys may select the model's mistakes, on which any change is an improvement.
     may_stop = settings["label_check"] == "stop" and data.keys is None
+    # A general model may be explained on any faces, as long as their labels are not the target.
+    needs_people = alternative is None and settings.get("target") == "label"
+    is_untrained = settings["model"].get("weights") == "random" and len(sample) > 0
+    if needs_people and not is_untrained and (warning := describe_unknown_people(sample, data)):
+        return LabelCheck(report=CheckReport(warnings=[warning]), stops=may_stop)
     has_curves = "judge" in settings and settings["judge"].get("read") != "log_odds"
     return LabelCheck(
         report=_report_agreement(sample, alternative),

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
 
+from ...core.components.limits import check_limits, inside, setting
 from ...errors import UsageError
 from ..parsing.number_parsing import parse_integer, parse_number
 from .directories import locate_in_distribution, require_directory
@@ -19,6 +20,7 @@ from .lines import (
     read_keyed_annotations,
     read_numbered_lines,
 )
+from .person_splits import split_within_people
 
 SPLITS = ("train", "validation", "test")
 """The splits that 0, 1 and 2 stand for in list_eval_partition.txt."""
@@ -43,8 +45,12 @@ class CelebA:
     images: str = "img_align_celeba"  # The directory with the image files.
     # list_bbox_celeba.txt adds face boxes. They refer to the unaligned images in img_celeba.
     boxes: str | None = None
+    # The share of each person's images that form the split test, such as 0.2. null keeps the
+    # official splits, which share no person.
+    held_out: float | None = setting(None, inside(0, 1))
 
     def __post_init__(self):
+        check_limits(self, "source")
         if self.boxes is not None and "align" in self.images:
             raise UsageError(
                 f"source.boxes={self.boxes}: These boxes refer to the unaligned images. Set "
@@ -52,6 +58,11 @@ class CelebA:
             )
 
     def entries(self) -> Iterator[Entry]:
+        """List the faces in the official splits, or in those of `held_out`."""
+        entries = self._read_entries()
+        return entries if self.held_out is None else split_within_people(entries, self.held_out)
+
+    def _read_entries(self) -> Iterator[Entry]:
         """Join the annotation files by image name."""
         image_directory = require_directory(self._locate(self.images))
         splits = read_keyed_annotations(

@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ...core.components.limits import check_limits, inside, setting
 from ...errors import UsageError
 from ..parsing.number_parsing import parse_integer, parse_number
 from .directories import (
@@ -19,6 +20,7 @@ from .lines import (
     build_choice_parser,
     read_keyed_annotations,
 )
+from .person_splits import split_within_people
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,8 +42,19 @@ class VggFace2:
     splits: list[str] = field(default_factory=lambda: ["train", "test"])
     # CSV files with face boxes, such as bb_landmark/loose_bb_train.csv.
     boxes: list[str] = field(default_factory=list)
+    # The share of each person's images that form the split test, such as 0.2. null keeps the
+    # official splits, which share no person.
+    held_out: float | None = setting(None, inside(0, 1))
+
+    def __post_init__(self):
+        check_limits(self, "source")
 
     def entries(self) -> Iterator[Entry]:
+        """List the faces in the official splits, or in those of `held_out`."""
+        entries = self._read_entries()
+        return entries if self.held_out is None else split_within_people(entries, self.held_out)
+
+    def _read_entries(self) -> Iterator[Entry]:
         """Walk through the directories of the people."""
         root = require_directory(self.root)
         people = _read_people(root)

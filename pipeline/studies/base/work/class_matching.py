@@ -72,7 +72,8 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
     assumes_imagenet = not model_names and model.has_imagenet_classes
     names_are_numbers = all(name.isdecimal() for name in named_classes.values())
     # A number counts as a name only if the model calls its classes by the same numbers.
-    if names_are_numbers and not set(named_classes.values()) <= set(model_names):
+    own, known = set(named_classes.values()), set(model_names)
+    if names_are_numbers and not (own <= known or (known and known <= own)):
         return _match_by_number(dataset_names, named_classes, model_names, n_model_classes)
 
     model_has_names = not all(name.isdecimal() for name in model_names)
