@@ -168,14 +168,14 @@ class ActorPool:
         group = max(self.layout.groups, key=lambda group: group.actors - n_actors[id(group)])
         options: dict[str, Any] = dict(group.resources)
         if PREPARED_RESOURCE not in ray.cluster_resources():
-            inherited = {
-                name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ
-            }
-            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT | inherited}
+            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT}
+        variables = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
         actor_class = ray.remote(Worker).options(
             max_restarts=0, max_task_retries=0, max_concurrency=8, **options
         )
-        handle = actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd())
+        handle = actor_class.remote(
+            dict(self.settings), self.layout.threads, os.getcwd(), variables
+        )
         self.idle.append((handle, group))
 
     def add_members(self, count: int, now: float) -> None:

@@ -52,11 +52,18 @@ class Worker:
 
     For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`.
 
-    The constructor changes the working directory, the visible GPUs and the settings of PyTorch for
+    The constructor changes the working directory, the environment and the settings of PyTorch for
     its whole process.
     """
 
-    def __init__(self, settings: Mapping[str, Any], threads: int, working_directory: str):
+    def __init__(
+        self,
+        settings: Mapping[str, Any],
+        threads: int,
+        working_directory: str,
+        variables: Mapping[str, str] | None = None,
+    ):
+        os.environ.update(variables or {})
         options = read_options(_WorkerOptions, settings)
         # This must precede the imports below, because those libraries read the cache variables.
         ensure_writable_cache_dirs()
