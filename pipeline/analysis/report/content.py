@@ -12,6 +12,8 @@ from ...core.storage import RunDir
 if TYPE_CHECKING:
     from ..statistics import Band
 
+IMAGE_ERROR_PREFIX = "The image is not shown: "
+
 
 @dataclass(frozen=True, kw_only=True)
 class GroupName:

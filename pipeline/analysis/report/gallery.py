@@ -12,7 +12,7 @@ from ...errors import UsageError
 from ..statistics.directions import read_metric_directions
 from . import encoding
 from .answer_details import describe_answer, get_question_key
-from .content import GalleryEntry, GroupName, ImageView
+from .content import IMAGE_ERROR_PREFIX, GalleryEntry, GroupName, ImageView
 from .image_reader import GalleryRow, RunImageReader
 from .image_rows import IMAGE_COLUMNS
 
@@ -64,7 +64,7 @@ class Gallery:
             try:
                 reader.read(first_row["shard"], first_row["key"])
             except (ValueError, OSError) as error:
-                errors.append(f"The image is not shown: {error}")
+                errors.append(f"{IMAGE_ERROR_PREFIX}{error}")
                 continue
             items: list[Mapping[str, Any]] = []
             try:

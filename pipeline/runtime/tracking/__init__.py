@@ -12,13 +12,20 @@ Results are written to disk before they are logged, and a tracking error never f
 
 from .evaluation_run import EvaluationTracker, track_evaluation
 from .metadata import sanitize_artifact_name
-from .summaries import log_aggregation, log_repair, log_sweep_cell, log_verdict
+from .summaries import (
+    has_logged_aggregation,
+    log_aggregation,
+    log_repair,
+    log_sweep_cell,
+    log_verdict,
+)
 from .tracker import Tracker, check_tracker_available
 
 __all__ = [
     "EvaluationTracker",
     "Tracker",
     "check_tracker_available",
+    "has_logged_aggregation",
     "log_aggregation",
     "log_repair",
     "log_sweep_cell",

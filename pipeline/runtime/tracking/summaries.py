@@ -56,6 +56,17 @@ def log_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummar
             tracker.log_artifact(artifact_name, "report", paths, list(record.uses))
 
 
+def has_logged_aggregation(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> bool:
+    """Return whether `log_aggregation` has nothing left to do for these results."""
+    options = TrackingOptions.from_settings(settings)
+    if options.mode == "disabled":
+        return True
+    logged = {
+        (record.content, record.mode) for record in records.read_records(Storage(options.out))
+    }
+    return (metadata.compute_aggregation_id(settings, summaries), options.mode) in logged
+
+
 def _drop_other_commands(
     summaries: Sequence[StudySummary], evaluations: Sequence[RunRecord], tables: Sequence[str]
 ) -> tuple[list[RunRecord], list[str]]:
