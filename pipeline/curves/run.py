@@ -129,14 +129,20 @@ def write_report(
     Without a `scope`, the report covers all current curves. `cells` and `notes` describe a sweep.
     """
     from ..runtime import aggregation
+    from ..runtime.report_record import ReportRecord
 
+    request = [settings, prefix, cells, notes]
     settings = aggregation.build_report_settings(settings, is_tracked=is_tracked)
-    scopes = {"evaluate": scope}
-    _, report_path, (summary,) = aggregation.aggregate_and_report(settings, scopes, cells, notes)
-    headline = "" if len(cells) > 1 else summary.texts.get("answer", "")  # It is about one cell.
-    print(*filter(None, [f"\n{summary.main_result}\n", prefix + headline]), sep="\n")
+    record = ReportRecord(settings, CURVES, scope, request)
+    if (answer := record.read_answer()) is None:
+        scopes = {"evaluate": scope}
+        _, _, (summary,) = aggregation.aggregate_and_report(settings, scopes, cells, notes)
+        headline = "" if len(cells) > 1 else summary.texts.get("answer", "")  # It is for one cell.
+        answer = "\n".join(filter(None, [f"\n{summary.main_result}\n", prefix + headline]))
+        record.save(answer, [summary])
+    print(answer)
     aggregation.print_tracking_location(settings)
-    print(f"report: {report_path}", flush=True)
+    print(f"report: {RunDir(settings['out'], CURVES).location('report', 'index.html')}", flush=True)
 
 
 def compute_curves(settings: Mapping[str, Any]) -> Outcome:

@@ -82,9 +82,7 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
         study,
         row_settings,
         class_names,
-        platform.python_version(),
-        _list_source_files(),
-        _list_installed_packages(),
+        *describe_installation(),
     ]
     weights = Path(str(row_settings["model"].get("weights")))
     if os.path.isfile(weights) and read_options_beside(weights):
@@ -98,6 +96,11 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
         elif os.path.isdir(value) or not NOT_A_PATH_PATTERN.fullmatch(value):
             return None  # It may be a URL or a directory, whose content is not hashed.
     return digest.hexdigest()
+
+
+def describe_installation() -> list[Any]:
+    """Return values that change with Python, with our source code and with any package."""
+    return [platform.python_version(), _list_source_files(), _list_installed_packages()]
 
 
 def load_cached_fingerprints(storage: Storage, cache_key: str | None) -> CachedFingerprints | None:
@@ -177,7 +180,8 @@ def _iter_strings(settings: Mapping[str, Any]) -> Iterator[str]:
 def _list_source_files() -> list[tuple[str, int, int]]:
     """Return the path, size and modification time of each of this library's source files."""
     root = Path(__file__).parents[2]
-    files = [(str(path.relative_to(root)), path.stat()) for path in root.rglob("*.py")]
+    paths = (path for path in root.rglob("*.*") if "__pycache__" not in path.parts)
+    files = [(str(path.relative_to(root)), path.stat()) for path in paths if path.is_file()]
     return sorted((name, stat.st_size, stat.st_mtime_ns) for name, stat in files)
 
 
