@@ -114,12 +114,13 @@ class Explainer:
         shared = shared or MethodResults()
         shared.singles = shared.singles or SinglePlayerValues(len(session.share_N))
         results: dict[Objective, OrderResult | Exception] = {}
-        orders = {
+        orders: dict[Objective, OrderResult] = {
             objective: order
             for objective, order in known.items()
             if not lacks_heatmap(self.judge, order.attribution, self.model.input_hw)
         }
-        if missing := [objective for objective in objectives if objective not in orders]:
+        missing: list[Objective] = [name for name in objectives if name not in orders]
+        if missing:
             if shared.orders is None:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
@@ -129,7 +130,7 @@ class Explainer:
                 except Exception as error:
                     shared.orders = error
             if isinstance(shared.orders, Exception):
-                results = dict.fromkeys(missing, shared.orders)
+                results.update(dict.fromkeys(missing, shared.orders))
             else:
                 orders = shared.orders | orders
 

@@ -235,6 +235,8 @@ def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggrega
     keys = {key for item in list_history_items(aggregation) for key in item if key[0] != "_"}
     panels = {key.partition("._")[0].partition(".")[0] for key in keys if key not in names}
     assert panels == {
+        "results/table",
+        "results/values",
         "summary",
         "summary/images",
         *(f"Custom Chart Tables/curves/{c.name}/{c.quantity}_table" for c in study.charts),
