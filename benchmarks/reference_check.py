@@ -2,7 +2,7 @@
 
     python -m benchmarks.reference_check photos/
 
-A false alarm ends the program. The cost is the CPU time of the caller, the driver and one worker.
+A false alarm ends the program. The cost is the time of the caller, the driver and one worker.
 """
 
 import argparse
@@ -38,13 +38,13 @@ def measure(module: torch.nn.Module, images: str, precision: str) -> str:
     assert reference.outputs.gradients_BCHW is not None
     assert (model.dtype == torch.bfloat16) == (precision == "bf16")
 
-    started = time.process_time()
-    transform_first_samples(command.dataset, [], model.transform)
     adapted, _ = adapt_module(module, model.preprocessing["input_size"], None)
+    started = time.perf_counter()
+    transform_first_samples(command.dataset, [], model.transform)
     compute_reference(module, adapted, reference.samples, reference.inputs_BCHW)
     for _process in ("driver", "worker"):
         reference.check(model)
-    seconds = time.process_time() - started
+    seconds = time.perf_counter() - started
 
     outputs = compute_outputs(model.logits, reference.inputs_BCHW.to(model.dtype))
     logit_error, gradient_error = measure_errors(outputs, reference.outputs)
@@ -57,7 +57,7 @@ def main() -> None:
     parser.add_argument("images", help="A folder of images, or a pattern of tars.")
     parser.add_argument("--models", nargs="+", default=MODELS)
     arguments = parser.parse_args()
-    print("model | module | workers | error of logits | of gradients | CPU seconds")
+    print("model | module | workers | error of logits | of gradients | seconds")
     for name in arguments.models:
         if "/" in name:
             module = AutoModelForImageClassification.from_pretrained(name)

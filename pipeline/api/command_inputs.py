@@ -194,11 +194,11 @@ def _prepare_model(
         name = equal_release.name if equal_release else os.fspath(model)
         return [f"model={name}", *preprocessing.arguments], reference
 
-    with try_out_module(module):
-        adapted, output = adapt_module(module, size, read_setting(settings, "model.output"))
     if equal_release:
-        arguments = [f"model={equal_release.name}"]
+        adapted, arguments = module, [f"model={equal_release.name}"]
     else:
+        with try_out_module(module):
+            adapted, output = adapt_module(module, size, read_setting(settings, "model.output"))
         directory = get_inputs_directory(run)
         arguments = save_for_workers(module, adapted, output, size, release, directory)
     if not is_replaced:

@@ -9,6 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
 
+from ..core.system.error_messages import translate_errors
 from ..core.system.pipe_permission import allow_pipes
 from ..data import Sample
 from ..data.decoding.images import read_sample_image
@@ -62,7 +63,8 @@ def compute_reference(
     """Run the caller's module. `adapted` only finds the logits among its outputs."""
     module = unwrap_module(model)
     max_logit = MAX_SIGMOID_LOGIT if invert_sigmoid in getattr(adapted, "steps", ()) else math.inf
-    with try_out_module(model):
+    failure = f"model: The network cannot read an image of shape {tuple(inputs_BCHW.shape[1:])}"
+    with try_out_module(model), translate_errors(failure, "Resize the images with `transform`."):
         x_BCHW = place_inputs(inputs_BCHW, module)
         outputs = None
         if model is not module and not any(map(_is_costly_wrapper, model.modules())):

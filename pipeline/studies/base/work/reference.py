@@ -23,7 +23,6 @@ from ....models import Model
 
 MAX_LEVEL_ERROR = 1.5
 """Two ways to resize are the same if no pixel differs by more than this many of 255 levels."""
-N_GRADIENTS = 2
 DITHER = 0.01
 """Noise of this relative size breaks the ties in flat areas, where a gradient is not unique."""
 TOLERANCES = {23: (5e-4, 0.02), 10: (0.03, 0.5), 7: (0.2, 1.0)}
@@ -123,9 +122,10 @@ def compute_outputs(
     """Return the logits, and the gradient of a fixed random sum of them, on the CPU."""
     with torch.no_grad():
         logits_BK = network(inputs_BCHW.clone()).clamp(-max_logit, max_logit).cpu()
-    first_BCHW = inputs_BCHW[:N_GRADIENTS]
-    dither_BCHW = DITHER * first_BCHW.std() * _make_noise(first_BCHW.shape).to(first_BCHW)
-    x_BCHW = (first_BCHW + dither_BCHW).requires_grad_()
+    # For a batch of one image, PyTorch's batch norm can give a wrong gradient on a CPU.
+    pair_BCHW = inputs_BCHW[[0, -1]]
+    dither_BCHW = DITHER * pair_BCHW.std() * _make_noise(pair_BCHW.shape).to(pair_BCHW)
+    x_BCHW = (pair_BCHW + dither_BCHW).requires_grad_()
     try:
         with torch.enable_grad():
             traced_BK = network(x_BCHW.clone()).clamp(-max_logit, max_logit)
