@@ -201,11 +201,13 @@ def validate_command(command: tuple[str, ...]) -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("page", build_page_params([page for page in PAGES if read_commands(page)]))
-def test_documented_commands_are_valid(page, monkeypatch):
+def test_documented_commands_are_valid(page, monkeypatch, tmp_path):
     monkeypatch.setenv("SLURM_ARRAY_TASK_ID", "0")
+    own_file = tmp_path / "mine.py"
+    own_file.write_text(read_code_blocks(ROOT / "docs/own-method.md", "python")[0])
     for command in read_commands(page):
         if "mypkg" not in " ".join(command):  # This stands for the reader's own package.
-            validate_command(tuple(command))
+            validate_command(tuple(word.replace("mine.py:", f"{own_file}:") for word in command))
 
 
 def test_documented_experiment_files_are_valid(tmp_path):
