@@ -42,7 +42,7 @@ class QuantusMetric:
         heatmaps: Tensor,
         masks: Tensor | None = None,
     ) -> Any:
-        """Return the values of Quantus, or its own AUCs if these values are curves."""
+        """Return the values of Quantus, or their AUCs if these values are curves."""
         self._check_scores_given_heatmaps()
         metric = copy.copy(self._metric)
         metric.all_evaluation_scores = []  # Quantus appends every result to this list.
@@ -55,7 +55,7 @@ class QuantusMetric:
             **{"channel_first": True, "device": str(images.device), **self._arguments},
         )
         if np.size(values) > len(images) and hasattr(type(metric), "get_auc_score"):
-            return metric.get_auc_score
+            return np.trapezoid(values)  # The same area: that property fails with NumPy 2.4.
         return values
 
     @property

@@ -70,6 +70,7 @@ class Flipping:
 
     __module__ = "quantus.metrics"
     score_direction = SimpleNamespace(name="LOWER")
+    get_auc_score = property()
 
     def __init__(self, category="FAITHFULNESS"):
         self.evaluation_category = SimpleNamespace(name=category)
@@ -80,14 +81,12 @@ class Flipping:
         self.all_evaluation_scores.extend(a_batch[:, 0, 0].tolist())
         return self.all_evaluation_scores
 
-    @property
-    def get_auc_score(self):
-        return np.mean(self.all_evaluation_scores)
 
-
-def test_quantus_object_gives_its_own_auc_and_direction_and_keeps_no_state(tiny_model):
+def test_quantus_object_gives_its_auc_and_direction_and_keeps_no_state(tiny_model):
     metric = Flipping()
-    assert score(tiny_model, metric) == pytest.approx(HEATMAPS[:, 0].double().mean(1).tolist())
+    assert score(tiny_model, metric) == pytest.approx(
+        torch.trapezoid(HEATMAPS[:, 0].double()).tolist()
+    )
     assert not metric.all_evaluation_scores
     assert wrap_metric_function(metric).more_is_better == {"Flipping": False}
     assert wrap_metric_function(Flipping("LOCALISATION")).reads_masks
