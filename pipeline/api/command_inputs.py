@@ -35,7 +35,12 @@ from .dataset_objects import StoredDataset, store_dataset
 from .dataset_paths import prepare_paths
 from .module_files import SAVED_MODULE_ARGUMENT, find_release, save_for_workers, try_out_module
 from .modules import adapt_module
-from .preprocessing_settings import Preprocessing, choose_preprocessing, read_overrides
+from .preprocessing_settings import (
+    Preprocessing,
+    choose_preprocessing,
+    find_unusual_processor,
+    read_overrides,
+)
 from .references import Example, compute_reference, pair_own_inputs, transform_first_samples
 from .tensor_transforms import are_unit_pixels
 from .transformed_inputs import check_files_of_images, warn_of_assumed_colours
@@ -138,19 +143,24 @@ def _prepare_dataset(
     dataset: Any, model: Any, run: Storage, transform: Transform | None, settings: Sequence[str]
 ) -> StoredDataset:
     """Make the caller's inputs available to the workers."""
-    if (paths := list_paths(dataset)) and transform is None:
-        return StoredDataset(paths)
+    paths, overrides = list_paths(dataset), read_overrides(settings)
+    stated = {key: overrides[key] for key in ("mean", "std") if key in overrides}
     get_directory = partial(get_inputs_directory, run, f".new-{uuid4().hex}")
+    processor = None if transform or stated else find_unusual_processor(model)
     try:
-        if paths and transform is not None:
+        if not paths:
+            stored = store_dataset(
+                dataset,
+                transform,
+                get_directory(),
+                _count_channels(model),
+                stated_normalisation=stated,
+                default_transform=processor,
+            )
+        elif transform := transform or processor:
             stored = prepare_paths(paths, transform, settings, get_directory)
         else:
-            overrides = read_overrides(settings)
-            stated = {key: overrides[key] for key in ("mean", "std") if key in overrides}
-            n_channels = _count_channels(model)
-            stored = store_dataset(
-                dataset, transform, get_directory(), n_channels, stated_normalisation=stated
-            )
+            stored = StoredDataset(paths)
         if stored.arguments == paths:
             return stored
         return stored.relocate(settle_dataset(get_directory(), stored.image_root))

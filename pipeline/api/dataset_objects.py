@@ -81,8 +81,11 @@ def store_dataset(
     *,
     in_place: bool = True,
     stated_normalisation: DataConfig | None = None,
+    default_transform: Transform | None = None,
 ) -> StoredDataset:
     """Write the list of a data set's images, and the images too unless they can be read `in_place`.
+
+    Raw images without any other transform get `default_transform`.
 
     Raises:
         UsageError: If the items are not images with labels, or if their transform is random.
@@ -91,7 +94,7 @@ def store_dataset(
     dataset = order_loader(dataset)
     class_names = read_class_names(dataset)
     if (folder := _select_from_folder(dataset)) is not None:
-        transform = _combine_transforms(folder, transform)
+        transform = _combine_transforms(folder, transform) or default_transform
         config = transform and infer_data_config(transform)
         is_plain = in_place and (config or not transform)
         if is_plain and _can_be_read_in_place(folder, transform, config):
@@ -112,6 +115,8 @@ def store_dataset(
             n_channels=n_channels,
             stated_normalisation=stated_normalisation or {},
         )
+        if transform is None and writer.has_raw_images:
+            writer = replace(writer, transform=default_transform)
         writer.check_is_repeatable()
         stored = write_list(writer.write(), class_names, directory)
         return replace(stored, own_inputs=writer.compute_own_inputs())

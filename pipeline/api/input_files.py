@@ -74,9 +74,14 @@ class InputWriter:
     n_channels: int = 3
     stated_normalisation: DataConfig = field(default_factory=dict)
 
+    @property
+    def has_raw_images(self) -> bool:
+        """Whether the examples hold images, and not float tensors."""
+        return not self._is_tensor(self._first_images[0])
+
     def write(self) -> WrittenFiles:
         """Write all files. Inputs are stored without their normalisation."""
-        if not self._is_tensor(self._first_images[0]):
+        if self.has_raw_images:
             if self.transform is None:
                 return WrittenFiles(self._write_files(_read_image))
             if config := infer_data_config(self.transform):
@@ -101,7 +106,7 @@ class InputWriter:
 
     def compute_own_inputs(self) -> dict[int, Tensor]:
         """Return the first inputs by position, as the caller's objects give them without files."""
-        if self.transform is None and not self._is_tensor(self._first_images[0]):
+        if self.transform is None and self.has_raw_images:
             return {}
         items = enumerate(self.read_items())
         readable = ((position, item) for position, item in items if item.image is not None)

@@ -6,6 +6,7 @@ from typing import NamedTuple
 from torch import nn
 
 from ..errors import UsageError
+from ..models.loading import unwrap_module
 from ..models.own_network import DEFAULT_PREPROCESSING
 from ..models.settings import check_model_settings
 from ..models.timm import read_preprocessing
@@ -51,6 +52,15 @@ def read_overrides(settings: Sequence[str]) -> DataConfig:
             example = list(DEFAULT_PREPROCESSING[key])
             raise UsageError(f"{SETTING}.{key}={overrides[key]}: Give a list, such as {example}.")
     return overrides
+
+
+def find_unusual_processor(model: object) -> Transform | None:
+    """Return the image processor of a module of transformers, if no data config reproduces it."""
+    module = unwrap_module(model) if isinstance(model, nn.Module) else None
+    if module is None or not is_transformers_model(module):
+        return None
+    processor = find_default_transform(module, has_pil_images=False)
+    return None if processor is None or infer_data_config(processor) else processor
 
 
 def choose_preprocessing(

@@ -101,6 +101,23 @@ def test_lost_lora_layers_are_noticed(load, monkeypatch):
         load(get_peft_model(plain.build_vit(), config))
 
 
+@pytest.mark.thorough
+def test_an_image_processor_that_no_settings_reproduce_is_applied(tmp_path):
+    from transformers import BitImageProcessor, ResNetConfig, ResNetForImageClassification
+
+    processor = BitImageProcessor(size={"shortest_edge": 64}, crop_size=32)
+    processor.save_pretrained(tmp_path / "model")
+    ResNetForImageClassification(ResNetConfig(hidden_sizes=[8], depths=[1])).save_pretrained(
+        tmp_path / "model"
+    )
+    network = ResNetForImageClassification.from_pretrained(tmp_path / "model")
+    for data in (IMAGES, plain.save_images(tmp_path / "photos", IMAGES)):
+        reference = build_command(network, data, tmp_path, None, None, []).reference
+        assert torch.equal(
+            reference.inputs_BCHW, processor(IMAGES, return_tensors="pt").pixel_values
+        )
+
+
 def test_a_hook_on_a_wrapper_is_kept(load):
     network = nn.DataParallel(plain.build_cnn())
     network.register_forward_hook(lambda layer, _, logits: -logits)
