@@ -78,14 +78,16 @@ def discard_stale_rows(
     indexes: Sequence[ShardIndex],
     stamps: ShardStamps,
     log: Callable[[str], None],
+    siblings: Sequence["Work"] = (),
 ) -> None:
     """Remove the stale rows that a work would build on, and record the other outdated rows.
 
     Afterwards, the stamps are saved as those of the work's rows. The caller must hold the run
-    directory's lock.
+    directory's lock. `siblings` are works with the same methods and other metrics. An order that
+    is valid for one of them is valid for this work too.
     """
     comparison = _Comparison(work, stamps)
-    rows_by_shard = _read_doubtful_rows(run, work, indexes, stamps)
+    rows_by_shard = _read_doubtful_rows(run, work, indexes, stamps, siblings)
     if rows_by_shard:
         log("Comparing the stored rows with the current images and annotations ...")
     with ThreadPoolExecutor(READER_THREADS) as pool:
@@ -160,7 +162,11 @@ def compare_stored_images(run: RunDir, data: Shards) -> list[bool]:
 
 
 def _read_doubtful_rows(
-    run: RunDir, work: "Work", indexes: Sequence[ShardIndex], stamps: ShardStamps
+    run: RunDir,
+    work: "Work",
+    indexes: Sequence[ShardIndex],
+    stamps: ShardStamps,
+    siblings: Sequence["Work"],
 ) -> dict[str, list[_StoredRow]]:
     """Return, by shard, the rows whose stamps do not prove that they are valid.
 
@@ -170,6 +176,10 @@ def _read_doubtful_rows(
         return {}
     index_by_shard = {index.shard: index for index in indexes}
     current_stamps = {index.shard: stamps.compute_row_stamp(index, work) for index in indexes}
+    order_stamps = {
+        index.shard: {stamps.compute_row_stamp(index, part) for part in (work, *siblings)}
+        for index in indexes
+    }
     columns = [name for name in _StoredRow._fields if name in run.kind.schema.names]
     group_columns = [name for name in columns if name.endswith(("shard", "fingerprint", "dataset"))]
 
@@ -180,7 +190,9 @@ def _read_doubtful_rows(
             return False
         has_changed = stamps.has_changed(index_by_shard[shard])
         if _is_used_by(work, fingerprint, group.get("order_fingerprint")):
-            return has_changed or stamps.get_row_stamp(fingerprint, shard) != current_stamps[shard]
+            is_own = fingerprint in work.fingerprints.values()
+            valid_stamps = {current_stamps[shard]} if is_own else order_stamps[shard]
+            return has_changed or stamps.get_row_stamp(fingerprint, shard) not in valid_stamps
         return has_changed and group.get("dataset") == work.data.name
 
     def select_rows(_: str, table: pa.Table) -> list[_StoredRow]:
