@@ -9,6 +9,7 @@ from typing import Any, Literal, TypeVar
 import torch
 from torch import Tensor, nn
 
+from ...core.system.devices import is_out_of_memory
 from ...core.system.torch_state import uses_tf32
 from ...errors import UsageError
 from ...models import Model
@@ -93,7 +94,12 @@ def describe_rules(model: Model, rules: Rules, *, has_linear_gamma: bool = False
     """Return `CORRECTED_RULES`, unless the rules of earlier releases give this model's results."""
     if isinstance(model.module, QuestionNetwork):
         return CORRECTED_RULES
-    is_same = _has_earlier_rules(model, rules)
+    try:
+        is_same = _has_earlier_rules(model, rules)
+    except Exception as error:
+        if is_out_of_memory(error):
+            raise
+        return {}  # The method fails in the same way, and the dry run then names it.
     if is_same and has_linear_gamma:
         projections = trace_projections(model)
         is_same = all(

@@ -174,7 +174,7 @@ class _EntryReachedError(Exception):
     """Stops a forward pass before the first block. Its argument is the tokens."""
 
 
-def edit_output(layer: nn.Module, edit: Callable[[Tensor], Tensor]) -> AbstractContextManager[Any]:
+def edit_output(layer: nn.Module, edit: Callable[[Any], Tensor]) -> AbstractContextManager[Any]:
     """Return a context in which a function changes a layer's output, on this thread only."""
     thread = threading.get_ident()
     return layer.register_forward_hook(
