@@ -11,6 +11,7 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 import torch
+from PIL import Image
 
 from jobs import check, plan, run, verify
 from pipeline.api import load_comparison
@@ -127,6 +128,17 @@ def test_a_removed_box_fails_only_the_rows_that_need_it(project):
     assert "Fast" not in counts and "failed on 1 of 4 images" in " ".join(output.split())
     for record in load_comparison("out").table.to_pylist():
         assert (record["pointing/n"], record["insertion AUC over patches/n"]) == (3, 4)
+
+
+def test_a_repeated_run_with_masks_reads_no_image_again(project):
+    for path in Path("pets").glob("*/*.png"):
+        mask = Path("masks", *path.parts[1:])
+        mask.parent.mkdir(parents=True, exist_ok=True)
+        Image.open(path).getchannel("G").point([255] + [0] * 255).save(mask)
+    arguments = ("metrics=[regions,mask_energy]", "masks.folder=masks", "out=out")
+    run_and_count(*arguments)
+    output, _ = run_and_count(*arguments)
+    assert "nothing to compute" in output and "Comparing the stored rows" not in output
 
 
 def test_all_outputs_have_the_table(first_run):

@@ -10,6 +10,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -289,8 +290,10 @@ def prepare_worklist(
         if retry and (n_dropped := drop_failed_rows(run, work)):
             log(f"{run.out}: {n_dropped} failed rows will be computed again.")
         selections = list(selections)
+        indexes = [index for index, _ in selections]
+        log_once = cache(log)
         for part in work.parts:
-            discard_stale_rows(run, part, [index for index, _ in selections], stamps, log)
+            discard_stale_rows(run, part, indexes, stamps, log_once, work.parts)
         reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
         committed = CommittedIndex.read(
             run,
