@@ -10,6 +10,7 @@ from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
 
 from ..core.system.error_messages import translate_errors
+from ..core.system.logged_warnings import collect_warnings
 from ..core.system.pipe_permission import allow_pipes
 from ..data import Sample
 from ..data.decoding.images import read_sample_image
@@ -99,7 +100,8 @@ def _read_samples(
     """
     own_settings = select_dataset_settings([*stored.arguments, *settings])
     paths = [argument for argument in stored.arguments if argument not in own_settings]
-    with allow_pipes(paths), suppress(UsageError):
+    # The command prints the warnings about the data. With a handler, Python does not repeat them.
+    with allow_pipes(paths), suppress(UsageError), collect_warnings("pixel_quorum.data"):
         data = open_dataset(paths, own_settings)
         for position, ref in enumerate(islice(data.index(), max(positions) + 1)):
             if position in positions:
