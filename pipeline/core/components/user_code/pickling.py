@@ -19,7 +19,9 @@ from .description import is_importable
 
 _MODULE_ATTRIBUTES = ("__package__", "__file__")
 _CACHED_FUNCTION = type(lru_cache(print))
-_LOCK_FACTORIES = {type(create()): create for create in (threading.Lock, threading.RLock)}
+_LOCK_FACTORIES: dict[type, Any] = {
+    type(create()): create for create in (threading.Lock, threading.RLock)
+}
 
 
 def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -> bytes:

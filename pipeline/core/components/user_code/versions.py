@@ -47,7 +47,7 @@ def find_code_versions(tree: Any, plugins: Sequence[str], key: str = "") -> dict
     if isinstance(tree, Mapping | list):
         for name, value in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
             if name == "_target_" and value.partition(".")[0] not in PROJECT_PACKAGES:
-                cls = import_component_class(tree, key, plugins)
+                cls = import_component_class({"_target_": value}, key, plugins)
                 if cls not in _PLUGIN_VERSIONS:
                     _PLUGIN_VERSIONS[cls] = _describe_plugin(cls)
                 versions[get_component_id(cls)] = _PLUGIN_VERSIONS[cls]
