@@ -39,7 +39,8 @@ error: The reason why the row failed.
 heat: The heatmap of a method that scores pixels, in at most 56 x 56 cells and divided by its largest magnitude. It is the content of an `.npy` file in float16.
 judge: The name of the metric.
 measure: The quantity that `value` holds.
-value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null.
+value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null. With `curve_points`, it is the unbiased estimate for the whole curve, and `measure` begins with `estimated_`.
+stride: With `curve_points`, the curve holds its ends and one in so many inner points. Its two areas are then biased, and `flip` is null. For a whole curve, this column is null.
 order_model: The model on which the order was found, if it differs from `model`.
 order_weights: A short hash of the weights of `order_model`.
 answer: What is explained if it is not a class, which is `box`, `mask`, `similarity`, `score` or `words`. It is null for a class.

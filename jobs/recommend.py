@@ -69,6 +69,8 @@ def main(settings: dict[str, Any]) -> None:
             "dataset.slice: This command slices the images itself, once for each round. Remove "
             "the setting."
         )
+    if config.curve_points:
+        raise UsageError("curve_points: This command needs whole curves. Remove the setting.")
     # The evaluation settings are stored with the rows, so they must not contain anything else.
     evaluation = {name: value for name, value in settings.items() if name not in RACE_SETTINGS}
     evaluation["methods"] = _drop_unselected_budgets(config.methods)

@@ -44,7 +44,8 @@ class MethodComparison:
             column such as `pointing` has its interval in `pointing/low` and `pointing/high`.
         protocol: A paragraph on how the table was measured.
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
-            `auc_probability`, between `auc_probability_low` and `auc_probability_high`.
+            `auc_probability`, between `auc_probability_low` and `auc_probability_high`. With
+            `curve_points`, its estimate is `value`.
         curves: The points of the mean curves with their intervals, as in `curves.parquet`.
         edits: The paired `difference` of each edited method from its previous version, between
             `low` and `high`, as in `edits.parquet`.

@@ -7,12 +7,15 @@ from ..core.system.counts import format_count, format_subject
 from ..data.shards import Shards
 from ..runtime.run.progress import format_duration_range
 from ..runtime.run.worklist import ScanCounts, Worklist
+from .estimates import describe_saving
 
 if TYPE_CHECKING:
     from ..models import Model
 
 MAX_TIMED_PARAMETERS = 200_000_000
 """A larger model is not timed, because that is too slow on the driver's CPU."""
+LONG_RUN_FORWARDS = 10_000
+"""From so many forward passes, a run says what `curve_points` would save."""
 TOKEN_DROP_HINT = (
     "This model is a Vision Transformer. masking=token_drop removes the hidden patches instead of "
     "filling them, as MoXI's paper does, and is faster."
@@ -52,6 +55,11 @@ class RunAnnouncer:
         self.has_announced = True
         work: Any = worklist.work
         self._print_plan(worklist)
+        is_long = self._count_forwards(worklist.counts) >= LONG_RUN_FORWARDS
+        if (is_long or not worklist.is_scanned) and worklist.spans:
+            first = next(worklist.build_leases(worklist.spans[:1]))
+            if saving := describe_saving(work, first.missing_rows, list(first.orders)):
+                print(saving, flush=True)
         n_parameters = sum(parameter.numel() for parameter in work.model.module.parameters())
         is_classifier = work.answer is None
         if not is_classifier or n_parameters > MAX_TIMED_PARAMETERS:
@@ -82,13 +90,15 @@ class RunAnnouncer:
         if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
             print(TOKEN_DROP_HINT, flush=True)
 
+    def _count_forwards(self, counts: ScanCounts) -> float:
+        """Extrapolate the forward passes of a preview to the whole run."""
+        return counts.forwards * (self.total_images / counts.images if self.total_images else 1)
+
     def _print_duration(self, model: "Model", counts: ScanCounts) -> None:
         """Time the model on this CPU, and set and print the estimated duration of the whole run."""
         from ..preflight import measure_seconds_per_forward
 
-        worklist_fraction = counts.images / (self.total_images or counts.images)
-        total_forwards = counts.forwards / worklist_fraction
-        self.estimated_s = total_forwards * measure_seconds_per_forward(model)
+        self.estimated_s = self._count_forwards(counts) * measure_seconds_per_forward(model)
         # The workers may be faster than this process, or slower if other programs use the machine.
         duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
         print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")

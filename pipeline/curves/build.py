@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 from ..attribution.metrics import Judge
+from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
@@ -46,6 +47,7 @@ class _CurvesOptions:
     methods: Mapping[str, Any]
     answer: Mapping[str, Any] | None = None
     orders: Any = None
+    curve_points: int | None = None
     published: Mapping[str, Any] | None = None
     table: Mapping[str, Any] | None = None
 
@@ -116,6 +118,11 @@ def _prepare_builder(
     """
     options = read_options(_CurvesOptions, settings)
     _check_paper_settings(options)
+    if options.curve_points and (settings.get("until") or {}).get("method"):
+        raise UsageError(
+            "curve_points: Early stopping needs the AUCs of whole curves. Remove curve_points or "
+            "until."
+        )
     model = model or load_configured_model(settings, device)
     answer = build_from_settings(settings, "answer") if options.answer else None
     check_answer_fits_model(answer, model)
@@ -161,14 +168,20 @@ def _prepare_builder(
 
     _check_all_differ("methods", order_fingerprints)
 
-    def build_for_metric(judge: Judge, left_out: Container[str]) -> CurvesWork:
+    def identify_rows(judge: Judge, name: str) -> str:
+        reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
+        own_identity = metric_identity | {"judge": describe_component(judge)} | reading
+        return compute_row_fingerprints(own_identity, {name: order_fingerprints[name]})[name]
+
+    def build_for_metric(metric: Judge, left_out: Container[str]) -> CurvesWork:
         own_methods = {name: method for name, method in methods.items() if name not in left_out}
-        own_identity = metric_identity | {"judge": describe_component(judge)}
-        fingerprints = {}
-        for name, method in own_methods.items():
-            reading = describe_heatmap_reading(judge, method, model.input_hw)
-            order = {name: order_fingerprints[name]}
-            fingerprints |= compute_row_fingerprints(own_identity | reading, order)
+        judge = apply_curve_points(metric, options.curve_points)
+        fingerprints = {name: identify_rows(judge, name) for name in own_methods}
+        whole_fingerprints = None
+        if judge is not metric:
+            whole_fingerprints = {
+                fingerprints[name]: identify_rows(metric, name) for name in own_methods
+            }
         return (TransferWork if source else CurvesWork)(
             data=data,
             model=model,
@@ -179,6 +192,7 @@ def _prepare_builder(
             methods=own_methods,
             names=names | {"judge": get_component_name(judge)},
             fingerprints=fingerprints,
+            whole_fingerprints=whole_fingerprints,
             order_fingerprints={name: order_fingerprints[name] for name in own_methods},
             target=identity["target"],
             classes=classes,

@@ -20,6 +20,7 @@ from ..attribution.methods.base import use_for_all_objectives
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
 from ..attribution.metrics import Judge
 from ..attribution.metrics.curves import play_curve
+from ..attribution.metrics.estimated import Estimated
 from ..attribution.metrics.full_heatmaps import lacks_heatmap, select_heatmap
 from ..attribution.metrics.regions import Regions
 from ..attribution.metrics.traits import has_curve
@@ -217,7 +218,8 @@ class Explainer:
             masking=self.masking,
         )
         scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
-        if isinstance(self.judge, Regions):  # Other metrics may draw coalitions, or run a method.
+        metric = self.judge.metric if isinstance(self.judge, Estimated) else self.judge
+        if isinstance(metric, Regions):  # Other metrics may draw coalitions, or run a method.
             scoring = session.curve_caches[self.curve_masking].serve(scoring)
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
         return metric_columns

@@ -1,6 +1,7 @@
 """The schema of the main result table. docs/columns.yaml explains each column."""
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ..core.storage import RowKind
 
@@ -41,6 +42,7 @@ SCHEMA = pa.schema(
         ("region", pa.binary()),
         ("ranking_precision", pa.string()),
         ("own_value", pa.list_(pa.float32())),
+        ("stride", pa.int32()),
     ]
 )
 CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum evaluate")
@@ -59,6 +61,22 @@ ORDER_COLUMNS = (
     "heat",
 )
 """The columns that come from the method. They are reused when another metric scores the order."""
+WHOLE_CURVE_COLUMNS = ("fraction", "probability", "log_odds", "top1", "auc_probability", "auc_top1")
+
+
+def hide_sampled_curves(rows: pa.Table) -> pa.Table:
+    """Let the rows with a `stride` look like rows without a curve, which have only a `value`.
+
+    Whatever is read off a few points, such as their trapezoid or their maximum, would be biased.
+    """
+    if rows["stride"].null_count == len(rows):
+        return rows
+    is_sampled = rows["stride"].is_valid()
+    for index, field in enumerate(rows.schema):
+        if field.name in WHOLE_CURVE_COLUMNS:
+            hidden = pc.if_else(is_sampled, pa.scalar(None, field.type), rows[field.name])
+            rows = rows.set_column(index, field, hidden)
+    return rows
 
 
 def join_row_name(metric: str, method: str) -> str:

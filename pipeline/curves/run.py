@@ -29,6 +29,7 @@ from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from .announcer import RunAnnouncer
+from .estimates import drop_completed_estimates
 from .rows import CURVES
 
 PREVIEW_THRESHOLD_S = 120.0
@@ -99,6 +100,7 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
         raise
     if outcome.failure is None:
         print_failed_rows(outcome)
+        drop_completed_estimates(settings, outcome.scope)
 
     # 3. The rows become curves, a report and a W&B run.
     counts = outcome.row_counts
@@ -147,7 +149,9 @@ def write_report(
 
 def compute_curves(settings: Mapping[str, Any]) -> Outcome:
     """Do the work of `pixel-quorum evaluate`, which stores the rows and writes no report."""
-    return complete_study("evaluate", resolve_orders(settings))
+    outcome = complete_study("evaluate", resolve_orders(settings))
+    drop_completed_estimates(settings, outcome.scope)
+    return outcome
 
 
 def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:

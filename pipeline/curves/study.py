@@ -30,7 +30,7 @@ from .analysis.aggregate import (
     aggregate_curves,
 )
 from .analysis.comparison_groups import GROUP_LABELS
-from .analysis.curve_sums import DEFAULT_MEASURE
+from .analysis.curve_sums import AUC_NAMES
 from .analysis.edits import format_edits
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .report.cells import build_sweep_views
@@ -259,7 +259,7 @@ def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, floa
 def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellScore:
     """Return the mean result of a group as a score for comparing the runs of a sweep."""
     summary = group.summary
-    measure_name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
+    measure_name = AUC_NAMES.get(summary["measure"], summary["measure"])
     return CellScore(
         fingerprint=summary["fingerprint"],
         name=f"{summary['objective']} {measure_name}",

@@ -128,6 +128,7 @@ class CurvesWork(Explainer, Work):
     Attributes:
         methods: The explanation methods, by their names in the settings.
         metric_list: It is given if this work is a part of a `JointWork`.
+        whole_fingerprints: For each fingerprint of estimates, that of the rows with whole curves.
     """
 
     kind: ClassVar[RowKind] = CURVES
@@ -136,6 +137,7 @@ class CurvesWork(Explainer, Work):
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
     metric_list: MetricList | None = None
+    whole_fingerprints: Mapping[str, str] | None = None
 
     # The steps for one image, in the order in which they run.
 
@@ -408,10 +410,16 @@ class CurvesWork(Explainer, Work):
             "is_over_players": is_over_players(self.judge),
         }
         metric_list = self.metric_list and self.metric_list._asdict()
-        return {"metric_traits": traits, "metric_list": metric_list}
+        return {
+            "metric_traits": traits,
+            "metric_list": metric_list,
+            "whole_fingerprints": self.whole_fingerprints or {},
+        }
 
     def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return the settings of a run that has this work's metric as its `judge`."""
+        if settings.get("curve_points") and not self.whole_fingerprints:
+            settings = {**settings, "curve_points": None}  # It does not apply to this metric.
         if self.metric_list is None:
             return settings
         return {name: value for name, value in settings.items() if name != "metrics"} | {

@@ -27,7 +27,15 @@ from ..studies.base.work import SCHEMA_VERSION
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
 CONFIGURATION_COLUMNS = ("weights", "players", "masking", "curve_masking", "judge", "order_model")
 """The columns that must have a single value in all rows of a baseline."""
-SHARED_SETTINGS = ("players", "masking", "curve_masking", "judge", "target", "orders")
+SHARED_SETTINGS = (
+    "players",
+    "masking",
+    "curve_masking",
+    "judge",
+    "curve_points",
+    "target",
+    "orders",
+)
 """The settings that all methods of a baseline must share, besides the model and the dataset."""
 
 

@@ -70,7 +70,7 @@ def _iter_method_quantities(
         has_direction = rows["loss"].null_count < max(1, len(rows))
         column = "loss" if has_direction else "difference"
         yield Quantity(
-            kind="auc" if measure.startswith("auc_") else measure,
+            kind="auc" if measure.startswith(("auc_", "estimated_auc_")) else measure,
             subject=subject,
             tolerance=tolerance["auc"],
             values_n=_get_finite_values(rows[column]),

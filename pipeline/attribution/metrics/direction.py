@@ -15,6 +15,8 @@ from typing import Any
 
 Directions = Mapping[str, bool]
 """Whether more is better, by the name of the measure."""
+ESTIMATE_PREFIX = "estimated_"
+"""It begins the name of a measure under `curve_points`, and does not change the direction."""
 
 
 def get_declared_directions(judge: Any) -> dict[str, bool]:
@@ -40,6 +42,7 @@ def get_direction_sign(
     `quantity` names the column: `value`, or an AUC of the row's curve. `directions` is the
     declaration of the row's metric. None looks up the built-in metric that has this measure.
     """
+    measure = measure.removeprefix(ESTIMATE_PREFIX)
     if directions is None:
         directions = collect_builtin_directions().get(measure, {})
     if quantity == "value":

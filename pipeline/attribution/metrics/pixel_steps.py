@@ -7,6 +7,7 @@ evaluated, takes 10 steps of equal size. Pixels with equal heatmap values are ta
 
 import math
 from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar
 
 import torch
@@ -15,16 +16,12 @@ from torch import Tensor
 from ...core.components import get_component_name
 from ...core.components.limits import Component
 from ...errors import UsageError
-from ...inference.game import Game, Objective
+from ...inference.game import Game, Objective, VariantGameQuery
 from ...inference.masking import Masking
 from ...inference.players import compute_area_fractions
 from ..methods import Attribution
-from .curves import (
-    build_curve_columns,
-    compute_auc,
-    compute_curve_fractions,
-    request_curve_in_other_game,
-)
+from .curve_sampling import CurveSample
+from .curves import compute_curve_fractions
 from .importance import compute_pixel_importance
 from .protocol import Verdict
 
@@ -84,7 +81,9 @@ class PixelSteps(Component):
         """Return False, because the steps of the curve are groups of pixels, not players."""
         return False
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(
+        self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
+    ) -> Verdict:
         """Evaluate the curve in a game whose players are the steps, with its AUC as `value`.
 
         A step is a group of pixels that are shown or hidden together. The AUC is that of the
@@ -96,16 +95,18 @@ class PixelSteps(Component):
         heatmap_HW = compute_pixel_importance(attribution, game)
         step_HW = assign_pixel_steps(heatmap_HW, n_steps, self.pixels)
         order = list(range(int(step_HW.max()) + 1))
-        outputs = yield request_curve_in_other_game(order, objective, masking, lambda view: step_HW)
+        sample = CurveSample.draw(order, len(order), points, game.key)
+        outputs = yield VariantGameQuery(
+            partial(sample.play, objective), cut=lambda view: step_HW, masking=masking
+        )
 
         fraction_G = compute_curve_fractions(order, compute_area_fractions(step_HW))
-        columns = build_curve_columns(outputs, fraction_G, objective)
+        columns = sample.build_columns(outputs, fraction_G, objective)
         if masking is not None:
             columns["curve_masking"] = get_component_name(masking)
-        if outputs.is_scalar:
-            auc = compute_auc(fraction_G, columns["log_odds"])
-            return columns | {"measure": "auc_output", "value": auc}
-        return columns | {"measure": "auc_probability", "value": columns["auc_probability"]}
+        measure = "auc_output" if outputs.is_scalar else "auc_probability"
+        y_G = columns["log_odds" if outputs.is_scalar else "probability"]
+        return columns | {"measure": measure, "value": sample.estimate_auc(fraction_G, y_G)}
 
 
 def assign_pixel_steps(heatmap_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:

@@ -1,22 +1,16 @@
 """The default metric: the AUC of an insertion or deletion curve with one step per player."""
 
 from dataclasses import dataclass
+from functools import partial
 from typing import ClassVar, Literal
 
 from ...core.components import get_component_name
 from ...core.components.limits import Component, setting
-from ...inference.game import Game, Objective
+from ...inference.game import Game, Objective, VariantGameQuery
 from ...inference.masking import Masking
 from ..methods import Attribution
-from .curves import (
-    AucRule,
-    build_curve_columns,
-    compute_auc,
-    compute_curve_fractions,
-    play_curve,
-    request_curve_in_other_game,
-    reverse_order,
-)
+from .curve_sampling import CurveSample, is_searched_curve
+from .curves import AucRule, compute_curve_fractions, reverse_order
 from .protocol import Verdict
 
 CurveQuantity = Literal["probability", "log_odds", "logit", "top1"]
@@ -60,7 +54,9 @@ class Regions(Component, place="judge"):
         """Return whether the curve takes the players in the order of the method."""
         return self.first == "most"
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(
+        self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
+    ) -> Verdict:
         """Evaluate the curve, and return its columns with the AUC of `read` as `value`.
 
         For a scalar output, the raw output replaces `read`, also in the name in `measure`. With
@@ -71,16 +67,22 @@ class Regions(Component, place="judge"):
         if self.first == "least":
             order = reverse_order(order, game.n_players)
             path = None
+        elif self.masking is None and is_searched_curve(attribution, game):
+            points = None
+        sample = CurveSample.draw(order, game.n_players, points, game.key)
         if self.masking is None:
-            outputs = yield from play_curve(order, game.n_players, objective, game.ends, path)
+            outputs = yield from sample.play(objective, game, path)
         else:
-            outputs = yield request_curve_in_other_game(order, objective, self.masking)
+            outputs = yield VariantGameQuery(partial(sample.play, objective), masking=self.masking)
 
         fraction_G = compute_curve_fractions(order, game.share_N)
-        columns = build_curve_columns(outputs, fraction_G, objective, self.fixed_start)
+        columns = sample.build_columns(outputs, fraction_G, objective, self.fixed_start)
         if self.masking is not None:
             columns["curve_masking"] = get_component_name(self.masking)
         measure = self.measure.replace(self.read, "output") if outputs.is_scalar else self.measure
         uses_raw_output = outputs.is_scalar or self.read == "logit"
         y_G = outputs.logits_CT[:, 0].numpy() if uses_raw_output else columns[self.read]
-        return columns | {"measure": measure, "value": compute_auc(fraction_G, y_G, self.area)}
+        return columns | {
+            "measure": measure,
+            "value": sample.estimate_auc(fraction_G, y_G, self.area),
+        }

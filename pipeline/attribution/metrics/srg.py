@@ -12,13 +12,8 @@ from typing import ClassVar
 from ...core.components.limits import Component
 from ...inference.game import Game, Objective
 from ..methods import Attribution
-from .curves import (
-    build_curve_columns,
-    compute_auc,
-    compute_curve_fractions,
-    play_curve,
-    reverse_order,
-)
+from .curve_sampling import CurveSample, is_searched_curve
+from .curves import compute_curve_fractions, reverse_order
 from .protocol import Verdict
 
 
@@ -38,19 +33,24 @@ class Srg(Component):
         """Return the largest number of forward passes: one per inner point of both curves."""
         return 2 * (n_players - 1)
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(
+        self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
+    ) -> Verdict:
         """Evaluate both curves, and return the area between them as `value`."""
         order = attribution.order
-        outputs = yield from play_curve(
-            order, game.n_players, objective, game.ends, attribution.path
-        )
+        own_points = None if is_searched_curve(attribution, game) else points
+        sample = CurveSample.draw(order, game.n_players, own_points, game.key)
+        outputs = yield from sample.play(objective, game, attribution.path)
         fraction_G = compute_curve_fractions(order, game.share_N)
-        columns = build_curve_columns(outputs, fraction_G, objective)
+        columns = sample.build_columns(outputs, fraction_G, objective)
 
         least_first = reverse_order(order, game.n_players)
-        reverse_outputs = yield from play_curve(least_first, game.n_players, objective, game.ends)
+        reverse = CurveSample.draw(least_first, game.n_players, points, game.key)
+        reverse_outputs = yield from reverse.play(objective, game)
         reverse_fraction_G = compute_curve_fractions(least_first, game.share_N)
-        reverse_auc = compute_auc(reverse_fraction_G, reverse_outputs.probability_C.numpy())
+        reverse_auc = reverse.estimate_auc(
+            reverse_fraction_G, reverse_outputs.probability_C.numpy()
+        )
 
-        gain = reverse_auc - columns["auc_probability"]
+        gain = reverse_auc - sample.estimate_auc(fraction_G, outputs.probability_C.numpy())
         return columns | {"measure": "srg", "value": gain if objective == "deletion" else -gain}

@@ -85,6 +85,7 @@ studies and W&B runs. A class must therefore keep one spelling, wherever its sou
 
 LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "checks": [[]],
+    "curve_points": [None],
     "masks": [{"member": None, "folder": None}],
     "metrics": [{}],
     "dataset.all_images": [False],

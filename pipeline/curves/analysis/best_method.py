@@ -7,12 +7,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ...analysis.report.tables import choose_number_format, format_interval, format_number
+from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import get_min_sample_size
 from ...core.system.counts import format_count, format_subject
 from ...studies.base.titles import shorten_title
 from .comparison_groups import GROUP_HEADINGS, GROUP_LABELS
 from .comparisons import TOO_FEW_IMAGES, Comparisons
+from .curve_sums import AUC_NAMES
 
 Row = Mapping[str, Any]
 MAX_NAMED_METHODS = 3
@@ -125,14 +126,11 @@ class BestMethod:
         return f"ahead of {runner_up.title}, the next best, by {runner_up.difference_text}"
 
     @property
-    def mean_text(self) -> str:
-        """The mean with three decimals, or with more if it is very small."""
-        return format_number(self.mean, choose_number_format([self.mean], ".3f"))
-
-    @property
     def context(self) -> str:
         """The objective, the measure unless it is the default, and the group's label."""
-        measure = "" if self.measure == "auc_probability" else self.measure
+        measure = (
+            "" if self.measure == "auc_probability" else AUC_NAMES.get(self.measure, self.measure)
+        )
         return ", ".join(filter(None, (self.objective, measure, self.group_label)))
 
     @property

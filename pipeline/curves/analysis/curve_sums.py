@@ -16,9 +16,11 @@ import pyarrow.compute as pc
 
 from ...analysis.statistics.bootstrap import BootstrapSums, draw_unit_weights
 from ...analysis.statistics.stored_rows import StoredRows
+from ...attribution.metrics.direction import ESTIMATE_PREFIX
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...core.storage.parts import to_float_array
 from ...studies.base import AggregationOptions
+from ..rows import hide_sampled_curves
 from .curve_readout import (
     AREA_BUDGETS_PERCENT,
     SMALL_AREA_PERCENT,
@@ -29,6 +31,8 @@ from .curve_readout import (
 
 DEFAULT_MEASURE = "auc_probability"
 """The measure of a row that names no other measure."""
+AUC_NAMES = {DEFAULT_MEASURE: "AUC", ESTIMATE_PREFIX + DEFAULT_MEASURE: "estimated AUC"}
+"""The names that tables give to the usual measures."""
 RESULT_COLUMNS = (*AUC_COLUMNS, "value")
 HIGHEST_COLUMNS = tuple(f"highest_{budget}" for budget in AREA_BUDGETS_PERCENT)
 SCALAR_COLUMNS = (*RESULT_COLUMNS, *HIGHEST_COLUMNS)
@@ -38,7 +42,7 @@ MEAN_COLUMNS = ("flip", "evaluations", "seconds")
 REMOVAL_COLUMNS = ("least_removed", f"changed_{SMALL_AREA_PERCENT}")
 PARTIAL_COLUMNS = (NORMALISED_AUC, *REMOVAL_COLUMNS)
 """The values that are undefined for some images. Their means cover the other images."""
-STREAMED_COLUMNS = ("fraction", *CURVE_COLUMNS, *RESULT_COLUMNS, *MEAN_COLUMNS)
+STREAMED_COLUMNS = ("fraction", "stride", *CURVE_COLUMNS, *RESULT_COLUMNS, *MEAN_COLUMNS)
 
 MIN_PROBABILITY_RANGE = 0.01
 """The AUC is only normalised if the whole image exceeds the empty image by more than this."""
@@ -103,7 +107,7 @@ def accumulate_sums(
         pass_rows = np.flatnonzero(in_pass_N)
         for indices, table in stored_rows.select(in_pass_N).read_batches(STREAMED_COLUMNS):
             row_n = pass_rows[indices]
-            batch = _CurveBatch(table, is_deletion_N[row_n], grid_G)
+            batch = _CurveBatch(hide_sampled_curves(table), is_deletion_N[row_n], grid_G)
             quantity_N[row_n] = batch.scalars[options.quantity]
             unit_u, unit_index_n = np.unique(unit_N[row_n], return_inverse=True)
             weights_uR = draw_unit_weights(unit_u, options.resamples, options.seed).T

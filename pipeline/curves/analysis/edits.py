@@ -12,7 +12,7 @@ from ...core.storage import RunDir
 from ...core.storage.versions import VersionRecord
 from ...core.system.counts import format_count
 from .comparison_groups import ScoredRows
-from .curve_sums import DEFAULT_MEASURE
+from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
 
 HEADING = "Difference from the previous version"
 _ROW_COLUMNS = ["shard", "key", "objective"]
@@ -72,7 +72,7 @@ def describe_edits(edits: list[dict[str, Any]]) -> list[str]:
         interval = f" [{edit['low']:+.3f}, {edit['high']:+.3f}]" if np.isfinite(edit["low"]) else ""
         images = format_count(edit["n"], "images")
         text = f"{edit['difference']:+.3f}{interval} on {images}: {edit['outcome']}"
-        measure = "AUC" if edit["measure"] == DEFAULT_MEASURE else edit["measure"]
+        measure = AUC_NAMES.get(edit["measure"], edit["measure"])
         objectives_by_text.setdefault((edit["title"], measure, text), []).append(edit["objective"])
     return [
         f"{title}, {f'{objectives[0]} ' if len(objectives) == 1 else ''}{measure}: {text}"

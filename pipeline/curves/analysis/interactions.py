@@ -32,7 +32,16 @@ from .comparison_groups import ScoredRows
 
 logger = logging.getLogger(__name__)
 
-NEEDED_COLUMNS = ("order", "own_value", "interaction", "fraction", "log_odds", "flip", "auc_top1")
+NEEDED_COLUMNS = (
+    "order",
+    "own_value",
+    "interaction",
+    "fraction",
+    "log_odds",
+    "flip",
+    "auc_top1",
+    "stride",
+)
 CURVE_TOLERANCE = 1e-2
 """A curve that differs by more from the sum of the gains, in log-odds, follows another order."""
 N_EXAMPLES = 4
@@ -182,7 +191,9 @@ def summarize_interactions(
 def _has_player_steps(row: Mapping[str, Any]) -> bool:
     """Return whether a row's curve has a step for each player of its order."""
     n_steps = len(row["order"])
-    return len(row["log_odds"]) == 1 + n_steps + (n_steps < len(row["own_value"]))
+    return row["stride"] is None and len(row["log_odds"]) == 1 + n_steps + (
+        n_steps < len(row["own_value"])
+    )
 
 
 def _measure_row(row: Mapping[str, Any], objective: str, grid_G: np.ndarray) -> _RowGains | None:

@@ -26,7 +26,7 @@ from .comparison_groups import (
     build_comparison_groups,
     build_stored_method,
 )
-from .curve_sums import DEFAULT_MEASURE
+from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
 
 SETUP_LABELS = tuple(name for name in GROUP_LABELS if name not in ("curve_masking", "objective"))
 """The labels in which all rows of one comparison agree."""
@@ -61,6 +61,7 @@ class MaskingComparison:
         group_label: The labels that distinguish this comparison from others, or an empty string.
         methods: The methods, the best under the unseen maskings first.
         n: The number of images that have all these curves.
+        is_estimate: Whether the rows were scored with `curve_points`.
     """
 
     group_label: str
@@ -68,6 +69,7 @@ class MaskingComparison:
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
     n: int
+    is_estimate: bool = False
 
 
 @dataclass(frozen=True)
@@ -94,7 +96,7 @@ def compare_under_maskings(scored_rows: ScoredRows, confidence: float) -> list[M
         return []
     groups_by_setup: dict[tuple[Any, ...], list[ComparisonGroup]] = {}
     for group in build_comparison_groups(scored_rows):
-        if group.labels["measure"] == DEFAULT_MEASURE and scored_rows.quantity == "value":
+        if group.labels["measure"] in AUC_NAMES and scored_rows.quantity == "value":
             setup = tuple(group.labels[label] for label in SETUP_LABELS)
             groups_by_setup.setdefault(setup, []).append(group)
     comparisons = []
@@ -167,6 +169,7 @@ def _compare_setup(
         unseen_maskings=unseen,
         methods=methods,
         n=len(image_n),
+        is_estimate=groups[0].labels["measure"] != DEFAULT_MEASURE,
     )
 
 

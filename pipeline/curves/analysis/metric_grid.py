@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from ...attribution.methods.base import list_used_maskings
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
-from ...attribution.metrics.direction import is_most_important_first
+from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
 from ...attribution.metrics.traits import is_measure_over_players
 from ...core.components import get_component_name
 from ...studies.base.titles import shorten_title
@@ -114,6 +114,17 @@ class MetricGrid(NamedTuple):
         return len({(column.metric, column.labels.get("judge")) for column in self.columns}) > 1
 
     @property
+    def curve_points(self) -> list[int]:
+        """The values of that setting behind the columns that are estimates."""
+        return sorted(
+            {
+                column.provenance["config"]["curve_points"]
+                for column in self.columns
+                if column.labels.get("measure", "").startswith(ESTIMATE_PREFIX)
+            }
+        )
+
+    @property
     def n_images(self) -> int:
         """The largest number of images behind a mean."""
         return max(cell.n for method in self.methods for cell in method.cells)
@@ -203,13 +214,15 @@ class _GridBuilder:
         summary = self._summaries[group.members[0].fingerprints[0], objective]
         provenance = self._provenance.get(summary["fingerprint"], {})
         measure = labels["measure"] if self._rows.quantity == "value" else self._rows.quantity
+        prefix = "estimated " if measure.startswith(ESTIMATE_PREFIX) else ""
+        measure = measure.removeprefix(ESTIMATE_PREFIX)
         metric = (provenance.get("metric_list") or {}).get("name") or measure
         name = measure if metric == "regions" else metric
         name = "AUC" if name == DEFAULT_MEASURE else name
         has_curve = self._has_curve(summary)
         return GridColumn(
             metric=metric,
-            heading=f"{objective} {name}" if has_curve else name,
+            heading=f"{prefix}{objective} {name}" if has_curve else name,
             objective=objective if has_curve else None,
             sign=group.sign if any(cell.n for cell in cells.values()) else 0,
             over=summary["scored_over"],

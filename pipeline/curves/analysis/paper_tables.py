@@ -171,6 +171,7 @@ class _TableBuilder:
         for row, column in product(rows, table["columns"]):
             row_id = "+".join(_get_row_methods(row))
             heading = f"{heading_prefix}{column['head']}" if heading_prefix else column["head"]
+            heading += " (estimate)" if metadata["config"].get("curve_points") else ""
             self.row_names[row_id] = row["name"]
             if heading not in self.headings:
                 self.headings.append(heading)

@@ -12,6 +12,7 @@ import pyarrow as pa
 from ...analysis.statistics.directions import read_metric_directions
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
 from ..class_orders import map_classes
+from ..rows import hide_sampled_curves
 from .matching import (
     COLUMNS_BY_ACROSS_OPTION,
     GAME_COLUMNS,
@@ -111,7 +112,7 @@ class _RunColumns:
     """Fast access to single values of a run's rows. All orders share one flat array."""
 
     def __init__(self, side: RunRows):
-        rows = side.rows
+        rows = hide_sampled_curves(side.rows)
         self._values = {
             name: rows[name].to_pylist()
             for name in rows.column_names

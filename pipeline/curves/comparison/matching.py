@@ -42,7 +42,7 @@ METHOD_COLUMNS = ("method", "objective")
 REQUIRED_COLUMNS = (
     *(*IMAGE_COLUMNS, *GAME_COLUMNS, *METHOD_COLUMNS),
     *("fingerprint", "content", "label", "prediction", "target", "order"),
-    *("fraction", "auc_probability", "auc_top1", "flip", "measure", "value", "status"),
+    *("fraction", "auc_probability", "auc_top1", "flip", "measure", "value", "status", "stride"),
 )
 MAX_LISTED_VALUES = 3
 

@@ -11,7 +11,7 @@ from ...attribution.methods.pairs.details import SHARES
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.cells import Cell, MethodPair, Ranking
-from ..analysis.curve_sums import DEFAULT_MEASURE
+from ..analysis.curve_sums import AUC_NAMES
 from ..analysis.model_differences import ModelComparison
 
 TEXT_WIDTH = 100
@@ -115,7 +115,7 @@ def _name_measure(aggregate: CurvesAggregate) -> str:
 
 def name_measure(summary: Mapping[str, Any]) -> str:
     """Name the value of a row of summary.parquet, as in `AUC over patches`."""
-    name = "AUC" if summary["measure"] == DEFAULT_MEASURE else summary["measure"]
+    name = AUC_NAMES.get(summary["measure"], summary["measure"])
     return f"{name} over {over}" if (over := summary.get("scored_over")) else name
 
 

@@ -245,6 +245,8 @@ def _encode_pairs(pairs: Sequence[float]) -> dict[str, Any]:
 
 def _curve_follows_order(row: GalleryRow) -> bool:
     """Return whether a row has a curve with one step per player, the most important first."""
+    if row.get("stride") is not None:
+        return False
     if row["fraction"] is None or (row.get("judge") or "").startswith("pixel_steps"):
         return False
     return is_most_important_first(row.get("measure") or "", row["objective"], row.get("declared"))

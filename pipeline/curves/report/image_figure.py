@@ -21,6 +21,7 @@ from ...analysis.statistics import IMAGE_COLUMNS
 from ...attribution.methods.interaction import StepGains, split_step_gains
 from ...core.storage import RunDir
 from ...errors import UsageError
+from ..rows import hide_sampled_curves
 from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
 from .pair_links import LINKS_LEGEND, describe_pairs, draw_links, iter_pair_rows
 
@@ -94,7 +95,7 @@ def draw_image_figure(entry: GalleryEntry, styles: MethodStyles | None = None) -
     styles = styles or MethodStyles()
     grid = [row for view in entry.views for row in _arrange_panels(view.items)]
     rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
-    curve_rows = [row for row in rows if row["probability"]]
+    curve_rows = [row for row in rows if row["probability"] and row.get("stride") is None]
     gain_rows = select_gain_rows(rows)
     link_panels = list_link_panels(entry)
     heights = [
@@ -292,9 +293,10 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
     def select_rows(_: str, table: pa.Table) -> list[dict[str, Any]]:
         """Return the successful rows of the chosen images in one file."""
         mask = pc.and_(pc.equal(table["status"], "ok"), pc.is_in(table["key"], value_set=keys))
-        return [row for row in table.filter(mask).to_pylist() if _get_image_name(row) in images]
+        rows = hide_sampled_curves(table.filter(mask)).to_pylist()
+        return [row for row in rows if _get_image_name(row) in images]
 
-    other_columns = ("status", "fingerprint", "method", "order", "regions")
+    other_columns = ("status", "fingerprint", "method", "order", "regions", "stride")
     columns = list(dict.fromkeys((*IMAGE_COLUMNS, *TRACKED_COLUMNS, *other_columns)))
     rows = [row for part_rows in run.map_part_tables(columns, select_rows) for row in part_rows]
     sort_columns = (*IMAGE_COLUMNS, "method", "objective")

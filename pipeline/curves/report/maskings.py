@@ -72,6 +72,8 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         f"{format_count(comparison.n, 'images')}{context}. A star marks a masking that a method "
         f"used. The unseen maskings are {' and '.join(comparison.unseen_maskings)}."
     )
+    if comparison.is_estimate:
+        caption += " The AUCs are estimates from some points of each curve."
     headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
     bold_cells = {(0, len(headings) - 2)}
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)

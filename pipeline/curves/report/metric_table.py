@@ -149,6 +149,8 @@ class MetricTable(NamedTuple):
             yield "method's forward passes per image."
         else:
             yield f"Means of {images} with {level} intervals."
+        if points := " or ".join(map(str, self.grid.curve_points)):
+            yield f"The estimates use about {points} points of each curve."
         if any(cell.mark for cell in cells):
             yield (
                 "* is the best, and ~ cannot be told from it."

@@ -29,6 +29,12 @@ def describe_protocol(grid: MetricGrid, confidence: float) -> str:
             "Of a method with two orders, a metric without a curve scores the insertion order. "
             "Without a heatmap, each pixel has the score of its patch, or else its rank."
         )
+    if points := " or ".join(map(str, grid.curve_points)):
+        sentences.append(
+            f"The areas were estimated without bias from both ends and about {points} evenly "
+            "spaced points of each curve, whose random offset all methods shared for an image. A "
+            "search kept the whole curve that it had followed."
+        )
     sentences.append(
         f"The means have {100 * confidence:g}% bootstrap intervals. Within each column, the "
         "methods are compared with the best method by paired tests on the same images, with a "

@@ -18,6 +18,7 @@ from ..analysis.aggregate import CurvesAggregate
 from ..analysis.comparison_groups import GROUP_LABELS
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
 from ..analysis.curve_sums import (
+    AUC_NAMES,
     DEFAULT_MEASURE,
     HIGHEST_COLUMNS,
     REMOVAL_COLUMNS,
@@ -125,7 +126,7 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
     has the total.
     """
     measure = summaries[0]["measure"]
-    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    measure_name = AUC_NAMES.get(measure, measure)
     published_objectives = {
         summary["objective"] for summary in summaries if _has_published_auc([summary])
     }
@@ -162,7 +163,7 @@ def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary])
     comparable methods is bold.
     """
     measure = summaries[0]["measure"]
-    measure_name = "AUC" if measure == DEFAULT_MEASURE else measure
+    measure_name = AUC_NAMES.get(measure, measure)
     first_by_objective = {
         objective: summary
         for objective in OBJECTIVES

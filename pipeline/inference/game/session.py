@@ -20,8 +20,12 @@ from torch import Tensor
 from ...models import Model
 from ..engine import Reply, Request, map_requests
 from ..masking import Masking
+from ..masking.black import Black
+from ..masking.blur import Blur
 from ..masking.donors import begin_masking
+from ..masking.rise_blur import RiseBlur
 from ..masking.token_drop import TokenDrop, supports_frozen_tokens
+from ..masking.zero import Zero
 from ..players import View, compute_area_fractions
 from .cache import CoalitionCache
 from .definition import Game
@@ -38,6 +42,8 @@ from .queries import Coalitions, GameContext, Query, VariantGameQuery
 Result = TypeVar("Result")
 EngineCoroutine = Generator[Request, Reply, Result]
 """A coroutine that yields engine requests, is sent their replies, and returns a result."""
+PLAIN_FILLS = (Zero, Black, Blur, RiseBlur)
+"""Under these maskings, the empty image does not depend on the players, so games can share it."""
 
 
 class CoroutineCost(NamedTuple):
@@ -95,6 +101,7 @@ class ImageSession:
         self._masking_inputs = dict(masking_inputs or {})
         self._prepared: dict[Masking, Any] = {}
         self._full_outputs: Outputs | None = None
+        self._empty_outputs: dict[tuple[Masking, tuple[int, ...]], Outputs] = {}
 
     @property
     def full_outputs(self) -> Outputs:
@@ -138,21 +145,25 @@ class ImageSession:
         self.classes = tuple(dict.fromkeys((*explicit_classes, prediction)))
         read_1R = keep_first_classes(outputs.read_CR, len(self.classes))
         self._full_outputs = Outputs(self.classes, read_1R, outputs.n_classes, has_entropy=True)
+        self._empty_outputs = {}  # They may belong to another image or model.
         return prediction, outputs.n_classes
 
     def open_game(self, masking: Masking) -> EngineCoroutine[Game]:
         """Evaluate the empty coalition and build the `Game`. Call `evaluate_full_image` first."""
         yield from self.prepare(masking)
         n_players = len(self.share_N)
-        empty_1N = torch.zeros(1, n_players, dtype=torch.bool)
-        reply = yield self.get_context(masking).request(Coalitions(empty_1N, entropy=True))
+        empty_key = (masking, self.classes)
+        if type(masking) not in PLAIN_FILLS or empty_key not in self._empty_outputs:
+            empty_1N = torch.zeros(1, n_players, dtype=torch.bool)
+            reply = yield self.get_context(masking).request(Coalitions(empty_1N, entropy=True))
+            self._empty_outputs[empty_key] = reply.answer
         # The programs of a dry run use no model, so they cannot run in reduced precision.
         uses_model = self.program_factory is CoalitionProgram
         fast_copy = self.model.get_fast_copy(masking) if uses_model else None
         return Game(
             n_players=n_players,
             key=self.key,
-            ends=Outputs.cat([reply.answer, self.full_outputs]),
+            ends=Outputs.cat([self._empty_outputs[empty_key], self.full_outputs]),
             share_N=self.share_N,
             view=self.view,
             regions_HW=self.regions_HW,
@@ -230,6 +241,7 @@ class ImageSession:
         # This runs on the engine's thread, because the function is known only once it is yielded.
         regions_HW = self.regions_HW if query.cut is None else query.cut(view)
         session = self.with_players(regions_HW, view)
+        session._empty_outputs = self._empty_outputs
         coroutine = session._play_variant(query, query.masking or masking)
         wrap_program = query.through
         if wrap_program is not None:

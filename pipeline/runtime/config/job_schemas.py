@@ -55,6 +55,7 @@ class EvaluateConfig:
     curve_masking: Any = MISSING
     judge: Any = MISSING
     methods: dict[str, Any] = field(default_factory=dict)
+    curve_points: int | None = setting(None, at_least(1))
     masks: MetricMasksConfig = field(default_factory=MetricMasksConfig)
     orders: Any = None
     target: str = "prediction"

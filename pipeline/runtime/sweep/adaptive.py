@@ -84,8 +84,13 @@ class Adaptive:
         """Return the strategy with the metric's `direction`, unless the user has set another.
 
         Raises:
-            UsageError: If the selected rows do not agree on the direction.
+            UsageError: If the selected rows do not agree on the direction, or are estimates.
         """
+        if settings.get("curve_points") and self.measure.startswith("auc_"):
+            raise UsageError(
+                f"sweep.measure={self.measure}: With curve_points, this column is biased. Set "
+                "sweep.measure=value, which is the estimate of the whole curve's AUC."
+            )
         if self.direction is not None:
             return self
         variant = None if self.facet is None else str(self.facet)

@@ -1,0 +1,60 @@
+"""The form that a metric takes under the setting `curve_points`."""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, ClassVar
+
+from ...core.components import get_component_name
+from ...inference.game import Game, Objective
+from ..methods import Attribution
+from .curve_sampling import choose_stride
+from .direction import ESTIMATE_PREFIX, get_declared_directions
+from .pixel_steps import PixelSteps
+from .protocol import Judge, Verdict
+from .regions import Regions
+from .srg import Srg
+
+
+@dataclass(frozen=True, kw_only=True)
+class Estimated:
+    """Estimates the value of a metric from about `points` inner points of each curve."""
+
+    component_id: ClassVar[str] = "pipeline.judges.estimated.Estimated"
+
+    metric: Regions | PixelSteps | Srg
+    points: int
+
+    def __str__(self) -> str:
+        return f"{get_component_name(self.metric)} at {self.points} points"
+
+    @property
+    def reads_pixels(self) -> bool:
+        """Whether the metric does."""
+        return self.metric.reads_pixels
+
+    @property
+    def more_is_better(self) -> Mapping[str, bool]:
+        """The directions of the metric."""
+        return get_declared_directions(self.metric)
+
+    def follows_order(self, objective: Objective) -> bool:
+        """Return False, because a step of the curve may take several players."""
+        return False
+
+    def forwards(self, n_players: int) -> int:
+        """Return the largest number of forward passes for one order."""
+        n_curves = 2 if isinstance(self.metric, Srg) else 1
+        n_inner_points = self.metric.forwards(n_players) // n_curves
+        return n_curves * math.ceil(n_inner_points / choose_stride(n_inner_points, self.points))
+
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+        """Score an order. The name of the measure says that its value is an estimate."""
+        columns = yield from self.metric.judge(attribution, objective, game, self.points)
+        return columns | {"measure": ESTIMATE_PREFIX + columns["measure"]}
+
+
+def apply_curve_points(metric: Any, points: int | None) -> Judge:
+    """Return the estimate of a metric that is an area under curves, or else the metric itself."""
+    is_area = type(metric) in (Regions, PixelSteps, Srg)  # A subclass may need whole curves.
+    return Estimated(metric=metric, points=points) if points and is_area else metric

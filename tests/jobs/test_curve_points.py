@@ -1,0 +1,143 @@
+"""`curve_points` gives estimates, says so, and the same command without it completes the curves."""
+
+import math
+import re
+import shutil
+from contextlib import chdir
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+import torch
+
+from jobs import aggregate, decide, run, verify
+from pipeline.curves import announcer
+from pipeline.errors import UsageError
+from pipeline.runtime.run.session import RunSession
+from tests.jobs.test_run_metrics import SETTINGS as COMMON
+from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_count
+from tests.support import pets
+from tests.support.inline_workers import use_inline_workers
+
+pytestmark = pytest.mark.thorough
+SETTINGS = ("metrics=[regions,rise,srg,energy]", "players.grid=4")
+POINTS = "curve_points=3"
+
+
+@pytest.fixture(scope="module")
+def outputs(tmp_path_factory):
+    with chdir(tmp_path_factory.mktemp("project")), pytest.MonkeyPatch.context() as patch:
+        use_inline_workers(patch)
+        pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 2)
+        torch.save(pets.network().state_dict(), "pets.pth")
+        yield {
+            "few": run_and_count(*SETTINGS, POINTS, "out=few", "tracking=offline")[0],
+            "whole": run_and_count(*SETTINGS, "out=whole")[0],
+        }
+
+
+def pair_rows(judge):
+    """Return each estimate of a metric beside the row with the whole curve."""
+    few, whole = (
+        {
+            (row["key"], row["method"], row["objective"]): row
+            for row in read_rows(out).values()
+            if row["judge"].startswith(judge)
+        }
+        for out in ("few", "whole")
+    )
+    assert few.keys() == whole.keys() and len(few) == 4 * 3 * 2
+    return [(few[name], whole[name]) for name in few]
+
+
+@pytest.mark.parametrize(("judge", "stride"), [("regions", 5), ("pixel_steps", 6)])
+def test_the_value_is_the_estimate_from_shared_points_of_the_whole_curve(outputs, judge, stride):
+    kept_by_image = {}
+    for few, whole in pair_rows(judge):
+        assert few["measure"] == "estimated_auc_probability"
+        if (judge, few["method"]) == ("regions", "moxi_fast"):
+            assert few["stride"] is None and few["probability"] == whole["probability"]
+            assert (few["value"], few["flip"]) == (whole["value"], whole["flip"])
+            continue
+        x, y = np.array(whole["fraction"]), np.array(whole["probability"])
+        kept = np.searchsorted(x, few["fraction"]).tolist()
+        assert kept == kept_by_image.setdefault(few["key"], kept) and len(kept) == 3 + 2
+        assert few["probability"] == pytest.approx(y[kept], abs=1e-5)
+        above_line = y - (y[0] + x * (y[-1] - y[0]))
+        area_above = sum(above_line[i] * (x[i + 1] - x[i - 1]) / 2 for i in kept[1:-1])
+        assert few["value"] == pytest.approx((y[0] + y[-1]) / 2 + stride * area_above, abs=1e-5)
+        assert few["auc_probability"] == pytest.approx(np.trapezoid(y[kept], x[kept]), abs=1e-5)
+        assert (few["stride"], few["flip"]) == (stride, None)
+
+
+def test_every_output_calls_the_result_an_estimate(outputs):
+    files = ("tables/results.tex", "tables/results.md", "report/index.html")
+    for text in (outputs["few"], *(Path("few", name).read_text() for name in files)):
+        assert "The estimates use about 3 points" in " ".join(text.split())
+    assert "estimated without bias" in Path("few/report/index.html").read_text()
+    record = read_table("few")["saliency"]
+    assert {"estimated insertion AUC over patches", "estimated deletion rise", "energy"} <= set(
+        record
+    )
+    assert record["estimated deletion srg over patches/more_is_better"] == "True"
+    assert record["estimated deletion rise/more_is_better"] == "False"
+
+
+def test_the_summary_leaves_out_what_needs_a_whole_curve(outputs):
+    summaries = pq.read_table("few/summary.parquet", filters=[("method", "=", "saliency")])
+    for row in summaries.to_pylist():
+        assert math.isfinite(row["value"])
+        for name in ("auc_probability", "auc_top1", "flip", "highest_100", "least_removed"):
+            assert row[name] is None or math.isnan(row[name]), name
+    curves = pq.read_table("few/curves.parquet", filters=[("method", "=", "saliency")])
+    assert np.isnan(curves["mean"].to_numpy()).all()
+
+
+@pytest.mark.parametrize(
+    ("setting", "saving"),
+    [
+        ("judge=regions", "81%"),
+        ("metrics=[regions]", "81%"),
+        ("dataset.limit=1", None),
+        (POINTS, None),
+    ],
+)
+def test_a_long_run_says_what_the_setting_would_save(outputs, monkeypatch, capsys, setting, saving):
+    def announce(session, run, worklist, early_stopping):
+        while not worklist.is_scanned:
+            worklist.wait_for_missing_rows()
+        session.on_worklist(worklist)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(RunSession, "_compute_missing_rows", announce)
+    monkeypatch.setattr(announcer, "LONG_RUN_FORWARDS", 100)
+    arguments = [*COMMON, "methods=[saliency]", "players.grid=7", "out=announced", setting]
+    with pytest.raises(KeyboardInterrupt):
+        run.main.job(run.main.settings(arguments))
+    # An image takes 2 + 1 + 2 * 8 passes instead of 2 + 1 + 2 * 48.
+    match = re.search(r"curve_points=8 would .* (\d+%) fewer", capsys.readouterr().out)
+    assert (match and match[1]) == saving
+
+
+def test_the_command_without_the_setting_completes_the_curves_without_a_search(outputs):
+    shutil.copytree("few", "later", ignore=shutil.ignore_patterns("wandb"))
+    run_and_count(*SETTINGS, "out=later", "dataset.limit=1")
+    assert read_rows("few").keys() <= read_rows("later").keys()
+    _, counts = run_and_count(*SETTINGS, "out=later")
+    assert set(counts) == {"Saliency"}  # Rows hold only a small copy of its heatmap.
+    later, whole = (
+        {name: row["value"] for name, row in read_rows(out).items()} for out in ("later", "whole")
+    )
+    assert later == pytest.approx(whole, abs=1e-5)
+    assert "estimate" not in capture(aggregate, "out=later", "tracking=disabled", "gallery=0")
+    assert "later is whole" in capture(verify, "out=later")
+
+
+def test_decisions_refuse_estimates(outputs):
+    with pytest.raises(UsageError, match="Early stopping needs the AUCs of whole curves"):
+        run_and_count(POINTS, "out=early", "until.method=saliency", "until.against=random_0")
+    with pytest.raises(UsageError, match="a decision needs whole curves"):
+        capture(
+            decide, "out=few", "method=saliency", "against=random_0", "judge='regions at 3 points'"
+        )
