@@ -83,7 +83,9 @@ def measure_command(
                         process.kill()
                 job.wait()
                 return result
-            time.sleep(POLL_INTERVAL_S)
+            with suppress(psutil.TimeoutExpired):
+                job.wait(POLL_INTERVAL_S)
+    result["wall_s"]["end"] = time.monotonic() - started_at
     if job.returncode not in statuses or until or kill_when:
         raise RuntimeError(f"`{' '.join(command)}` has failed. Its output is in {log}.")
     return result

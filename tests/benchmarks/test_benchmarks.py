@@ -3,6 +3,7 @@
 import importlib
 import os
 import sys
+from pathlib import Path
 from unittest.mock import Mock
 
 import numpy as np
@@ -14,25 +15,16 @@ from benchmarks import turns
 from benchmarks.gpu import recording, replay
 from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 
+FOLDER = Path(turns.__file__).parent
+PROGRAMS = [
+    ".".join(path.relative_to(FOLDER).with_suffix("").parts)
+    for path in sorted(FOLDER.rglob("*.py"))
+    if "\ndef main(" in path.read_text()
+]
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        "audit",
-        "certainty",
-        "gpu.__main__",
-        "index",
-        "large_run",
-        "moxi",
-        "perturbations",
-        "resume",
-        "runtimes",
-        "screened",
-        "searches",
-        "undesirable_minimum",
-        "verified",
-    ],
-)
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", PROGRAMS)
 def test_benchmarks_can_be_imported(name):
     assert importlib.import_module(f"benchmarks.{name}").main
 

@@ -1,0 +1,15 @@
+"""Time the whole job, from tars to AUCs, beside Captum with Quantus, and compare the results.
+
+    pip install --no-deps quantus==0.6.0 cachetools  # Its build of OpenCV would replace ours.
+    python -m benchmarks.whole_job /data/imagenet-val --images 50
+    python -m benchmarks.whole_job /data/imagenet-val --images 30 --metric rise --points 5
+
+Both sides compute Grad-CAM, saliency and input x gradient for the predicted class of ResNet-18, and
+the insertion and the deletion curve of each, over 49 patches or in RISE's 224 steps. Each side runs
+twice: with whole curves, and with a few points, which are `curve_points` or fixed steps of Quantus.
+
+Each run is a new process that may use all cores, so run nothing else meanwhile. Ours is
+`pixel-quorum run`, including Ray and the report, at its default settings. The peer is one process,
+whose network has its batch norms folded and its channels last, which is its fastest plain form. The
+CPU seconds show how much of the lead remains if the peer is split into processes too.
+"""
