@@ -99,7 +99,15 @@ def _classify_size(n_players: int) -> GameSize:
 
 
 def _build_vit_insertion_search() -> Search:
-    """Build the insertion search for about 49 players of a Vision Transformer."""
+    """Build the insertion search for about 49 players of a Vision Transformer.
+
+    1. Up to 9 players are added, until the probability reaches 0.95. A cheap pass ranks the
+       candidates of each step, and the best 3 are evaluated. A slow rise discards these picks.
+    2. The other players are ordered from the back. Each round removes up to 30% of them, ranked by
+       a gradient, and ends once the probability has moved by 0.05.
+    3. If the curve of the first 15 players rises late, elimination orders them anew.
+    4. Neighbours in the order are swapped where that promises a gain of 0.01.
+    """
     removal_probe = FirstOrder(share=0.33)
     front = Screened(
         probe=KvFrozen(first=6, refresh=2, share=0.33), risk=0.0, verify=3, most=3, saturated=None
@@ -115,7 +123,11 @@ def _build_vit_insertion_search() -> Search:
 
 
 def _build_large_vit_insertion_search() -> Search:
-    """Build the insertion search for about 196 players of a Vision Transformer."""
+    """Build the insertion search for about 196 players of a Vision Transformer.
+
+    It has the steps of the search for 49 players. It adds up to 12 players and always keeps them,
+    removes up to 15% in a round, and may reorder the first 40.
+    """
     front = Screened(
         probe=KvFrozen(first=1, refresh=1, share=0.33), risk=0.0, verify=6, most=6, saturated=None
     )
@@ -130,7 +142,11 @@ def _build_large_vit_insertion_search() -> Search:
 
 
 def _build_large_flat_insertion_search() -> Search:
-    """Build the insertion search for about 196 players that are hidden with one colour."""
+    """Build the insertion search for about 196 players that are hidden with one colour.
+
+    Backward elimination competes with a forward search that ranks candidates by their earlier
+    gains. In the better order, the first 40 players may be reordered, and neighbours swapped.
+    """
     return Revised(
         search=Rivals(
             search=Backward(share=0.2, risk=0.001),
@@ -154,7 +170,10 @@ def _build_draft_elimination(probe: FirstOrder | None = None) -> Search:
 
 
 def _build_vit_deletion_search() -> Search:
-    """Build the deletion search for a Vision Transformer, which screens with gradients."""
+    """Build the deletion search for a Vision Transformer, which screens with gradients.
+
+    Each step evaluates the 3 best candidates of a gradient. Neighbours may then be swapped.
+    """
     probe = FirstOrder(first=1, refresh=1, share=0.33, whole=1)
     search = Screened(probe=probe, risk=0.0, verify=3, most=3)
     return Revised(search=search, first=0, exchange=0.002)

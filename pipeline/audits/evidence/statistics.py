@@ -44,7 +44,7 @@ class AuditAggregate:
     class_maps: Mapping[str, list[ClassMap]]
 
 
-def aggregate_audit_rows(run: RunDir, options: AggregationOptions) -> AuditAggregate:
+def aggregate_evidence_rows(run: RunDir, options: AggregationOptions) -> AuditAggregate:
     """Summarise the rows of an audit."""
     # With sorted rows, the resamples do not depend on which worker finished first.
     rows = run.read().sort_by([(column, "ascending") for column in (*IMAGE_COLUMNS, "fingerprint")])

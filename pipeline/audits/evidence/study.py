@@ -11,7 +11,7 @@ from ...studies.base import AggregationOptions, Study, StudySummary
 from .rows import AUDIT
 from .section import build_section, build_tracker_samples
 from .sentences import format_headline, list_results
-from .statistics import AuditAggregate, Summary, aggregate_audit_rows
+from .statistics import AuditAggregate, Summary, aggregate_evidence_rows
 
 INTERVAL_HEADINGS = {
     "evidence_rate": "with evidence",
@@ -30,7 +30,7 @@ TRACKED_COLUMNS = (
 
 def summarize_audit(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Summarise the evidence, the removal sets and the controls of a run."""
-    aggregate = aggregate_audit_rows(run, options)
+    aggregate = aggregate_evidence_rows(run, options)
     summaries = aggregate.summaries
     if any(settings["evidence"].get("images") for settings in run.list_settings()):
         # The mistakes were chosen first, so the accuracy of these images says nothing.

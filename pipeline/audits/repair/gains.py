@@ -125,7 +125,7 @@ class AccuracyComparison:
             if not subset.is_member_N.any():
                 summary.append(f"The {subset.title} is unknown, because no image can show it.")
                 continue
-            rates.append(rate := self._compare(subset))
+            rates.append(rate := self._compare_accuracies(subset))
             if setting:
                 costs.append(Cost(rate, setting))
             if setting == "accuracy" or (setting and targets):
@@ -200,8 +200,8 @@ class AccuracyComparison:
         members = set(map(tuple, names))
         return [index for index, name in enumerate(self.images.names) if name in members]
 
-    def _compare(self, subset: _Subset) -> Measurement:
-        """Return the accuracy of some images."""
+    def _compare_accuracies(self, subset: _Subset) -> Measurement:
+        """Compare the accuracy of some images before and after the repair."""
         hit_2B = self._is_right_2N[:, subset.is_member_N]
         unit_B = self.images.unit_N.numpy()[subset.is_member_N]
         name, title = self.prefix + subset.name, subset.title + self.place
@@ -294,7 +294,7 @@ class AccuracyComparison:
         """Return the table of all failure groups, and of the other groups with most mistakes."""
         failure_ids = {group.id for group in self.verdict.failure_groups}
         rates = sorted(
-            map(self._compare, self._list_groups()),
+            map(self._compare_accuracies, self._list_groups()),
             key=lambda rate: (rate.name not in failure_ids, min(rate.before[0], rate.after[0])),
         )
         listed = rates[: len(failure_ids) + MAX_LISTED_GROUPS]

@@ -6,6 +6,7 @@ the best cheaper method by more than a margin.
 - `candidates` finds the methods that work with the model, and estimates their cost.
 - `measurements` reads the quality and the cost of each method from the result rows.
 - `race` compares the methods in rounds, and finds the methods that need more images.
+- `rounds` lets the workers compute those images.
 - `advice` formats and saves the recommendation.
 """
 

@@ -32,7 +32,6 @@ class ImageFolder:
         labels: How to interpret directory names that are numbers.
         class_level: Which of several nested directories is the class. See `FolderLayout`.
         all_images: Whether masks and thumbnails count as images too.
-        left_out: The files that are not images. It is complete once `entries` is exhausted.
     """
 
     root: str
@@ -43,7 +42,6 @@ class ImageFolder:
     # Which of several nested directories is the class, counted from 1. null takes the outermost.
     class_level: int | None = None
     all_images: bool = False  # true also packs the images that look like masks or thumbnails.
-    left_out: list[str] = field(init=False, default_factory=list, compare=False, repr=False)
 
     def __post_init__(self):
         check_labels_setting("source.labels", self.labels)
@@ -69,21 +67,29 @@ class ImageFolder:
         """Return the masks and thumbnails that were left out, and remarks about the classes."""
         return self._layout.describe()
 
-    @cached_property
-    def _places(self) -> dict[str, tuple[str, str]]:
-        """The split and the directory directly below it for each image file, by its path.
+    @property
+    def left_out(self) -> list[str]:
+        """The files that are no images or lie in no class directory, each with its reason."""
+        return self._listing[1]
 
-        The directory is "" for an image that lies directly in the root or in a split's directory.
-        """
+    @property
+    def _places(self) -> dict[str, tuple[str, str]]:
+        """The split and the directory directly below it for each image file, by its path."""
+        return self._listing[0]
+
+    @cached_property
+    def _listing(self) -> tuple[dict[str, tuple[str, str]], list[str]]:
+        """`_places` and `left_out`, from one walk through the directories."""
+        left_out: list[str] = []
         root = require_directory(self.root)
         if self.splits:
             names = [
                 (directory / name).relative_to(root).as_posix()
                 for _, directory in self._split_directories
-                for name in find_images_below(directory, self.left_out)
+                for name in find_images_below(directory, left_out)
             ]
         else:
-            names = list(find_images_below(root, self.left_out))
+            names = list(find_images_below(root, left_out))
         places = {}
         for split, directory in self._split_directories:
             prefix = "".join(f"{part}/" for part in directory.relative_to(root).parts)
@@ -92,8 +98,8 @@ class ImageFolder:
                     class_name, slash, _ = name.removeprefix(prefix).partition("/")
                     places[name] = (split, class_name if slash else "")
         loose = [name for name in names if not places.get(name, ("", ""))[1]]
-        self.left_out.extend(f"{root}/{name}: It lies in no class directory." for name in loose)
-        return {name: place for name, place in places.items() if place[1]}
+        left_out.extend(f"{root}/{name}: It lies in no class directory." for name in loose)
+        return {name: place for name, place in places.items() if place[1]}, left_out
 
     @cached_property
     def _layout(self) -> FolderLayout:

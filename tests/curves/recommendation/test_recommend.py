@@ -17,6 +17,7 @@ from pipeline.curves.recommendation import (
     list_undecided_methods,
     list_worthwhile_methods,
 )
+from pipeline.curves.recommendation.rounds import choose_curve_masking
 from tests.support.processes import run_job
 
 NAMES = ("random", "cam", "shap", "fast", "exact")
@@ -193,9 +194,9 @@ def test_added_method_joins_the_default_candidates():
 )
 def test_the_curves_use_a_masking_that_no_search_has_used(tmp_path, masking, expected):
     settings = recommend.main.settings(["dataset=demo", f"masking={masking}", f"out={tmp_path}"])
-    assert recommend.choose_curve_masking(settings)["_target_"].endswith(expected)
+    assert choose_curve_masking(settings)["_target_"].endswith(expected)
 
 
 def test_a_search_under_two_maskings_is_scored_under_a_third(tmp_path):
     settings = recommend.main.settings(["dataset=demo", "+methods=moxi_robust", f"out={tmp_path}"])
-    assert recommend.choose_curve_masking(settings)["_target_"].endswith("LinearImputation")
+    assert choose_curve_masking(settings)["_target_"].endswith("LinearImputation")
