@@ -57,7 +57,9 @@ def main(settings: dict[str, Any]) -> None:
     run = Storage(config.out)
     all_curves = paper.load_mean_curves(run)
     subsets = sorted({curve.subset for curve in all_curves})
-    if config.subset not in subsets:
+    if not all_curves:
+        print("The run has no mean curves, which need a metric with curves and no curve_points.")
+    elif config.subset not in subsets:
         raise UsageError(
             f"subset={config.subset}: The run has no curves of this subset. Use one of "
             f"{', '.join(subsets)}."

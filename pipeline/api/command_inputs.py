@@ -184,13 +184,14 @@ def _prepare_model(
 ) -> tuple[list[str], Reference | None]:
     """Return the arguments for the model and its preprocessing, and what the command must match."""
     module = unwrap_module(model) if isinstance(model, nn.Module) else None
+    given_name = "" if isinstance(model, nn.Module) else os.fspath(model)
     release = None if module is None else find_release(module)
     equal_release = release if release and release.is_equal else None
     preprocessing = choose_preprocessing(
         module, equal_release, stored.data_config, transform, settings
     )
     if preprocessing is None:
-        return [f"model={os.fspath(model)}"], None
+        return [f"model={given_name}"], None
 
     is_replaced = any(setting.lstrip("+").startswith(NETWORK_SETTINGS) for setting in settings)
     # Another checkpoint may record a preprocessing of its own.
@@ -201,7 +202,7 @@ def _prepare_model(
     inputs_BCHW = torch.stack([x for _, x in examples]) if examples else make_example_image(size)
     reference = Reference(samples=samples, inputs_BCHW=inputs_BCHW)
     if module is None or (equal_release and is_replaced):
-        name = equal_release.name if equal_release else os.fspath(model)
+        name = equal_release.name if equal_release else given_name
         return [f"model={name}", *preprocessing.arguments], reference
 
     if equal_release:

@@ -84,6 +84,8 @@ class RunAnnouncer:
         plan = f"Ranking {work.n_players} patches per image with {', '.join(work.methods)}."
         if n_done := counts.images - counts.missing_images:
             plan += f" {format_subject(n_done, 'images', 'are')} already done."
+        elif n_stored := counts.rows - counts.missing_rows:
+            plan += f" {n_stored:,} of {counts.rows:,} rows are stored, and are used again."
         if counts.incomplete_rows:
             plan += f" {format_count(counts.incomplete_rows, 'stored rows')} only get interactions."
         print(plan, flush=True)

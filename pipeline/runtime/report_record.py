@@ -82,7 +82,9 @@ class ReportRecord:
                 self._is_reusable and tracking.has_logged_aggregation(self._settings, summaries)
             ):
                 return
-            if IMAGE_ERROR_PREFIX not in run.fs.read_text(run.path("report/index.html"), "utf8"):
+            if IMAGE_ERROR_PREFIX not in str(
+                run.fs.read_text(run.path("report/index.html"), "utf8")
+            ):
                 run.write(run.path(RECORD_FILE), json.dumps({self._compute_key(): answer}).encode())
         except Exception as error:
             logger.debug("%s could not be written: %s", RECORD_FILE, error)

@@ -5,6 +5,7 @@ import gc
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from itertools import islice
 from typing import Any, TypeVar
 
 import torch
@@ -104,9 +105,10 @@ class _Sandbox:
         """Return the result of `run`, and the number of images that the network has seen."""
         self._copy = self._copy or _NetworkCopy(source)
         try:
-            self._copy.batch_sizes.clear()
+            for sizes in self._copy.batch_sizes:
+                sizes.clear()
             result = run(self._copy.network)
-            n_forwards = sum(self._copy.batch_sizes)
+            n_forwards = next((sum(sizes) for sizes in self._copy.batch_sizes if sizes), 0)
             if self._may_be_preparation and self._copy.has_changed():
                 self._may_be_preparation = self._copy.accept_if_repeatable(run, result)
             return result, n_forwards
@@ -118,15 +120,19 @@ class _Sandbox:
 
 
 class _NetworkCopy:
-    """A network as a script would have it: with contiguous weights that require gradients."""
+    """A network as a script would have it: with contiguous weights that require gradients.
+
+    Attributes:
+        batch_sizes: Those of the network's calls, and then those of its first layer's calls. The
+            latter count for a function that runs only parts, such as `forward_features`.
+    """
 
     def __init__(self, source: nn.Module):
         self.network = _copy_network(source)
-        self.batch_sizes = sizes = list[int]()
+        self.batch_sizes: list[list[int]] = []
         if self.network is not source and not isinstance(source, torch.jit.ScriptModule):
-            self.network.register_forward_pre_hook(
-                lambda _, inputs: sizes.append(len(inputs[0]) if inputs else 1)
-            )
+            layers = (x for x in self.network.modules() if isinstance(x, nn.Conv2d | nn.Linear))
+            self.batch_sizes = list(map(_record_batch_sizes, [self.network, *islice(layers, 1)]))
         self._structure = _list_structure(self.network)
         self._weights = _list_weights(source)
 
@@ -154,6 +160,12 @@ class _NetworkCopy:
                 return True
         self._structure, self._weights = earlier
         return False
+
+
+def _record_batch_sizes(layer: nn.Module) -> list[int]:
+    sizes: list[int] = []
+    layer.register_forward_pre_hook(lambda _, inputs: sizes.append(len(inputs[0]) if inputs else 1))
+    return sizes
 
 
 def _copy_network(source: nn.Module) -> nn.Module:

@@ -6,7 +6,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.statistics.intervals import estimate_mean
+from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...core.storage.versions import VersionRecord
@@ -54,7 +54,9 @@ def compare_with_previous_versions(
         measure = scored_rows.measures[index]
         sign = get_direction_sign(measure, objective, scored_rows.directions.get(fingerprint))
         outcome = "no clear difference" if (new_n != old_n).any() else "the same"
-        if low > 0 or high < 0:
+        if outcome != "the same" and has_too_few_samples(estimate, confidence):
+            outcome = "too few images for a conclusion"
+        elif low > 0 or high < 0:
             outcome = "better" if sign * estimate.mean > 0 else "worse"
         results.append(
             {"title": scored_rows.names[fingerprint].title}
@@ -68,11 +70,11 @@ def compare_with_previous_versions(
 def describe_edits(edits: list[dict[str, Any]]) -> list[str]:
     """Return a line for each difference. A value that both objectives share appears once."""
     objectives_by_text: dict[tuple[str, str, str], list[str]] = {}
-    for edit in edits:
+    for edit in sorted(edits, key=lambda edit: edit["objective"] != "insertion"):
         interval = f" [{edit['low']:+.3f}, {edit['high']:+.3f}]" if np.isfinite(edit["low"]) else ""
         images = format_count(edit["n"], "images")
         text = f"{edit['difference']:+.3f}{interval} on {images}: {edit['outcome']}"
-        measure = AUC_NAMES.get(edit["measure"], edit["measure"])
+        measure = AUC_NAMES.get(edit["measure"]) or edit["measure"]
         objectives_by_text.setdefault((edit["title"], measure, text), []).append(edit["objective"])
     return [
         f"{title}, {f'{objectives[0]} ' if len(objectives) == 1 else ''}{measure}: {text}"

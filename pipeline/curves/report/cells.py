@@ -115,7 +115,7 @@ def _name_measure(aggregate: CurvesAggregate) -> str:
 
 def name_measure(summary: Mapping[str, Any]) -> str:
     """Name the value of a row of summary.parquet, as in `AUC over patches`."""
-    name = AUC_NAMES.get(summary["measure"], summary["measure"])
+    name = AUC_NAMES.get(summary["measure"]) or summary["measure"]
     return f"{name} over {over}" if (over := summary.get("scored_over")) else name
 
 

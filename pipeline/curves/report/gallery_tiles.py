@@ -74,7 +74,7 @@ def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
     details = _get_details(row)
     if "phase_a" in details:
         return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
-    flip = row["flip"] if _curve_follows_order(row) else None
+    flip = row["flip"] if curve_follows_order(row) else None
     return compute_pick_heatmap(row["order"], flip, row["n_players"])
 
 
@@ -170,7 +170,7 @@ def format_caption(row: GalleryRow) -> str:
         if not details["reached"]:
             return f"the class never becomes the prediction ({hidden})"
         return f"{details['phase_b']} players of phase B support the class ({hidden})"
-    if not _curve_follows_order(row):
+    if not curve_follows_order(row):
         return f"{row['measure']} {row['value']:.3f}"
     if row["auc_probability"] is None:  # The model has a scalar output.
         return f"output {row['log_odds'][0]:.3g} to {row['log_odds'][-1]:.3g}"
@@ -186,7 +186,7 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
 
     A tile shows one row in the report's gallery. Fields that do not apply to the row are None.
     """
-    follows_order = _curve_follows_order(row)
+    follows_order = curve_follows_order(row)
     # Tested pairs are drawn as links instead.
     shows_matrix = row["pairs"] and not PairDetails.parse(row["details"])
     tile = {
@@ -243,7 +243,7 @@ def _encode_pairs(pairs: Sequence[float]) -> dict[str, Any]:
     return {"largest": largest, "halves": encoding.encode_unit_uint8(scaled)}
 
 
-def _curve_follows_order(row: GalleryRow) -> bool:
+def curve_follows_order(row: GalleryRow) -> bool:
     """Return whether a row has a curve with one step per player, the most important first."""
     if row.get("stride") is not None:
         return False
@@ -257,7 +257,7 @@ def _is_search_result(row: GalleryRow, reader: RunImageReader) -> bool:
     if not row["order"] or "phase_a" in _get_details(row) or row["probability"] is None:
         return False
     try:
-        return _curve_follows_order(row) and reader.build_method(row).searches
+        return curve_follows_order(row) and reader.build_method(row).searches
     except UsageError:  # The method's class no longer exists.
         return False
 

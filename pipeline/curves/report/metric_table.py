@@ -36,10 +36,9 @@ class MetricTable(NamedTuple):
 
     def build_files(self) -> Table:
         """Build the table that is written as text, CSV, Markdown and LaTeX."""
-        text, paper = (
-            replace(table, title=" ".join([table.title, *self.list_notes()]))
-            for table in (self._build_text_table(), self.build_for_paper())
-        )
+        text, paper = self._build_text_table(), self.build_for_paper()
+        text = replace(text, title=" ".join([text.title, *self.list_notes()]))
+        paper = replace(paper, title=" ".join([paper.title, *self.list_notes(with_errors=False)]))
         return replace(text, records=self.list_records(), for_paper=paper)
 
     def build_for_paper(self, *, wraps_headings: bool = True) -> Table:
@@ -73,12 +72,12 @@ class MetricTable(NamedTuple):
         headings = [heading.replace("\n", " ") for heading in table.heads]
         return [dict(zip(headings, row, strict=True)) for row in table.rows]
 
-    def list_notes(self) -> list[str]:
+    def list_notes(self, *, with_errors: bool = True) -> list[str]:
         """Explain each dash and each mean over fewer images, and count the empty heatmaps."""
         names_by_note: dict[tuple[str, str], list[str]] = {}
         for index, column in enumerate(self.grid.columns):
             for method in self.grid.methods:
-                if note := self._describe_gap(method.cells[index]):
+                if note := self._describe_gap(method.cells[index], with_errors=with_errors):
                     names_by_note.setdefault((column.heading, note), []).append(self._name(method))
         headings_by_note: dict[str, list[str]] = {}
         for (heading, note), names in names_by_note.items():
@@ -92,11 +91,11 @@ class MetricTable(NamedTuple):
             if method.n_empty
         ]
 
-    def _describe_gap(self, cell: GridCell) -> str:
+    def _describe_gap(self, cell: GridCell, *, with_errors: bool) -> str:
         reason = end_sentence(cell.reason) if cell.reason else ""
         if cell.n_failed:
             images = format_count(cell.n + cell.n_failed, "images")
-            return f"It has failed on {cell.n_failed:,} of {images}. {reason}".strip()
+            return f"It has failed on {cell.n_failed:,} of {images}. {reason * with_errors}".strip()
         if math.isnan(cell.mean):
             return reason or "The mean is undefined."
         if cell.n < self.grid.n_images:

@@ -18,7 +18,7 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.paper import PAPER_STYLE
 from ...inference.game import OBJECTIVES
-from .gallery_tiles import compute_row_heatmap
+from .gallery_tiles import compute_row_heatmap, curve_follows_order
 
 STEP_COLOURS = matplotlib.colormaps["plasma_r"]
 STEP_OPACITY = 0.55
@@ -29,8 +29,16 @@ Cell = Mapping[str, Any]
 
 
 def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Cell]:
-    """Yield each order of the reader's image, with the step of each pixel, or 0 after the flip."""
-    for row in rows:
+    """Yield each order of the reader's image, with the step of each pixel, or 0 after the flip.
+
+    An order is drawn once for each curve along it. Without such a curve, it is drawn once, whole.
+    """
+    drawn_orders = set()
+    for row in sorted(rows, key=lambda row: (not curve_follows_order(row), row["title"])):
+        order_id = (row["order_fingerprint"] or row["fingerprint"], row["objective"])
+        if order_id in drawn_orders and not curve_follows_order(row):
+            continue
+        drawn_orders.add(order_id)
         step_N = np.zeros(row["n_players"], int)
         step_N[row["order"]] = np.arange(1, len(row["order"]) + 1)
         step_N[compute_row_heatmap(row) == 0] = 0
@@ -40,6 +48,7 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
             "pixels_HWC": reader.pixels_HWC,
             "step_HW": step_N[reader.compute_regions(row)],
             "n_steps": int(np.count_nonzero(step_N)),
+            "has_flip": curve_follows_order(row),
         }
 
 
@@ -96,7 +105,8 @@ def _draw_grid(
         axes.set(xticks=[], yticks=[], frame_on=False)
     for axes, title in zip(all_axes[0], ["input", *map(styles.format_title, titles)], strict=True):
         axes.set_title(figures.escape_math(fill(title, TITLE_LINE_LENGTH)))
-    label = f"step of {objective}, until the prediction changes"
+    has_flips = all(cell["has_flip"] for _, cells in lines for cell in cells.values())
+    label = f"step of {objective}" + ", until the prediction changes" * has_flips
     figure.colorbar(
         scale, ax=all_axes, location="bottom", shrink=0.5, pad=0.01, aspect=40, label=label
     )
@@ -108,6 +118,8 @@ def _draw_cell(axes: Any, cell: Cell, scale: ScalarMappable) -> None:
     pixels_HWC, step_HW = cell["pixels_HWC"], cell["step_HW"]
     tinted_HWC = (1 - STEP_OPACITY) * pixels_HWC + STEP_OPACITY * scale.to_rgba(step_HW)[..., :3]
     axes.imshow(np.where(step_HW[..., None] > 0, tinted_HWC, 0.35 * pixels_HWC).clip(0, 1))
+    if not cell["has_flip"]:
+        return
     box = {"facecolor": "black", "edgecolor": "none", "pad": 1}
     position = {"transform": axes.transAxes, "ha": "right", "va": "bottom"}
     axes.text(0.98, 0.02, str(cell["n_steps"]), color="white", bbox=box, **position)

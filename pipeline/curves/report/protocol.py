@@ -32,7 +32,7 @@ def describe_protocol(grid: MetricGrid, confidence: float) -> str:
     if points := " or ".join(map(str, grid.curve_points)):
         sentences.append(
             f"The areas were estimated without bias from both ends and about {points} evenly "
-            "spaced points of each curve, whose random offset all methods shared for an image. A "
+            "spaced points of each curve, whose random offset all methods shared for an image. Any "
             "search kept the whole curve that it had followed."
         )
     sentences.append(
@@ -68,7 +68,7 @@ def _describe_setup(grid: MetricGrid) -> Iterator[str]:
     side = str(labels["players"]).removeprefix("grid")
     players = f"{side} x {side} patches" if side.isdigit() else f"regions by {labels['players']}"
     maskings = " or ".join(sorted({str(summary["masking"]) for summary in summaries}))
-    yield f"Each image was divided into {players}, which were hidden with the masking {maskings}."
+    yield f"Each image was divided into {players}. The masking for hiding them was {maskings}."
     if maskings == "zero":
         yield "That masking sets the normalised input to 0."
 
@@ -79,6 +79,10 @@ def _describe_metric(columns: list[GridColumn]) -> str:
     maskings = dict.fromkeys(str(column.labels["curve_masking"]) for column in columns)
     judge = first.provenance.get("config", {}).get("judge") or {}
     definition = _find_definition(judge)
+    if str(judge.get("_target_")).endswith(".FunctionMetric"):
+        arguments = ", ".join(f"{name}={value}" for name, value in judge["arguments"].items())
+        definition = f"The column {first.metric} comes from the supplied code {judge['name']}"
+        definition += f" with {arguments}" if arguments else ""
     text = definition or f"The column {first.metric} is {first.labels['judge'] or 'regions'}"
     details = [f"over {first.over}"] if first.over and f"over {first.over}" not in text else []
     details += [f"masking {' and '.join(maskings)}"] if first.objective else []

@@ -61,6 +61,16 @@ def build_group_names(
         for fingerprint in metadata.get("fingerprints", {}).values()
     }
     groups = list({key["fingerprint"]: key for key in keys}.values())
+    # RISE inserts under one masking and deletes under another, so neither names its rows.
+    maskings = {key["fingerprint"]: key.get("curve_masking") for key in groups}
+    mixed = {
+        key["fingerprint"]
+        for key in keys
+        if key.get("curve_masking") != maskings[key["fingerprint"]]
+    }
+    groups = [
+        {**key, "curve_masking": None} if key["fingerprint"] in mixed else key for key in groups
+    ]
     group_settings = [
         _flatten_group_settings(key, metadata_by_fingerprint.get(key["fingerprint"], {}))
         for key in groups

@@ -59,6 +59,13 @@ def test_every_shape_of_heatmaps_gives_the_same_scores(reshape):
     assert result.attributions[0]["insertion"].evaluations == 1
 
 
+def test_passes_that_bypass_the_call_of_the_network_are_counted():
+    def call_forward(model, images, targets):
+        return images * model.forward(images.repeat(3, 1, 1, 1)).sum()
+
+    assert run(call_forward).attributions[0]["insertion"].evaluations == 3
+
+
 def double(_, inputs, output):
     return 2 * output
 
