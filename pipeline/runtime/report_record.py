@@ -35,7 +35,7 @@ IGNORED_NAMES = {
     "wandb",
 }
 """These files differ between a command and its repetition, or do not shape the report."""
-REWRITTEN_SUFFIXES = (".json", ".txt")
+REWRITTEN_SUFFIXES = (".json", ".txt", ".zip")
 """Each command may write such files again, so their content counts instead of their time."""
 
 

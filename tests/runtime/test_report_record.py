@@ -59,3 +59,10 @@ def test_a_repeated_command_retries_images_that_the_report_lacks(writes_report, 
     reader = "pipeline.analysis.report.image_reader.RunImageReader.read"
     monkeypatch.setattr(reader, Mock(side_effect=OSError("The store does not answer.")))
     assert writes_report() and writes_report()
+
+
+def test_a_report_of_an_unchanged_function_is_kept(writes_report, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "unchanged.py").write_text("def ours(model, images, targets): return images")
+    arguments = ("methods=[unchanged.py:ours]", "metrics=[regions,entropy]")
+    assert [writes_report(*arguments) for _ in range(2)] == [True, False]

@@ -40,6 +40,12 @@ class EditTracker:
         self._code = find_code_versions(tracked, self._plugins)
         self._requested: list[RowVersion] = []
 
+    def has_new_code(self) -> bool:
+        """Check whether the run has a version of some code that the directory has never seen."""
+        with translate_write_errors(self._run.out):
+            known = VersionRecord(self._run).parts if self._code else {}
+        return any(code.version not in known for code in self._code.values())
+
     def prepare(self, settings: Mapping[str, Any], work: "Work") -> None:
         """Store the functions for the workers, and leave only rows of the present code."""
         if not self._code:

@@ -213,13 +213,13 @@ class RunSession(ExitStack):
         if cached and (outcome := self._conclude_if_already_complete(run, cached)):
             return outcome
 
-        is_sure_to_compute = bool(cached) or not has_parts
+        edits = EditTracker(run.directory, settings, _log)
+        is_sure_to_compute = bool(cached) or not has_parts or edits.has_new_code()
         if options.uses_embedded_ray and is_sure_to_compute:
             # The first worker loads the model while the driver checks its own copy. Ray gets a head
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
-        edits = EditTracker(run.directory, settings, _log)
         work = registry.build_work(self.study, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
