@@ -75,14 +75,16 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("run", help="A run directory with one metric, in which no row has failed.")
+    parser.add_argument("run", help="A run directory in which no row has failed.")
     parser.add_argument("--points", type=int, nargs="+", default=[6, 8, 12])
+    parser.add_argument("--judge", help="The value of that column, if the run has several metrics.")
     options = parser.parse_args()
+    where = {"judge": options.judge} if options.judge else {}
     columns = ["shard", "key", "method", "fraction", "probability", "auc_probability"]
     print("| curve | whole |", " | ".join(f"{points} points" for points in options.points), "|")
     print("|---|---|" + "---|" * len(options.points))
     for objective in ("insertion", "deletion"):
-        rows = RunDir(options.run, CURVES).read(columns, objective=objective).to_pylist()
+        rows = RunDir(options.run, CURVES).read(columns, objective=objective, **where).to_pylist()
         rows.sort(key=lambda row: (row["shard"], row["key"]))
         results = [measure_methods(rows, points) for points in options.points]
         for name, (whole_coverage, whole_width) in measure_methods(rows, None).items():

@@ -1,8 +1,8 @@
-"""The tables and divisions of SMDL (ICLR 2024, arXiv:2402.09164), with ResNet-18 on ImageNet.
+"""The tables and divisions of SMDL (ICLR 2024, arXiv:2402.09164), on ImageNet and on faces.
 
 Each baseline has a run of its own, whose players are the groups of that baseline's heatmap. The
 heatmap is computed once for the baseline's row and the groups, and every SMDL order is scored on
-the groups that it has ranked. The published figures are those for ResNet-101 on CUB-200-2011.
+the groups that it has ranked. The published figures beside ImageNet are those for CUB-200-2011.
 """
 
 import math
@@ -15,6 +15,7 @@ import pyarrow as pa
 from benchmarks.reproduction.definitions import (
     DELETION_AUC,
     INSERTION_AUC,
+    PLUGIN_OVERRIDES,
     Claim,
     ImageList,
     Line,
@@ -37,6 +38,7 @@ MISTAKES = ImageList(("model=resnet18",), is_mistake)
 SEARCH = "smdl_no_confidence"
 N_MISTAKES = 100
 N_DIVISIONS = 20
+N_FACES = 50
 N_RANKING_CHECK = 25
 RANKING_TOLERANCE = 0.02
 """A fast copy may change a mean AUC by less than this."""
@@ -69,6 +71,17 @@ TABLE1_BASELINES = (
     Baseline("Kernel SHAP", "kernel_shap_slico", 40, (0.0157, -0.0065), ("sharp=true",)),
     Baseline("RISE", "rise", 40, (0.0052, -0.0035)),
     Baseline("HSIC", "hsic_grid8", 40, (0.0419, -0.0034)),
+)
+AUTHORS_BASELINES = (
+    Baseline("LIME on quickshift", "lime_quickshift", 40, (0.0182, -0.0129)),
+    Baseline("Kernel SHAP on quickshift", "kernel_shap_quickshift", 40, (0.0157, -0.0065)),
+)
+"""The authors' recipes for two baselines. Their presets are in this package."""
+FACE_BASELINES = (
+    Baseline("Saliency", "saliency", N_FACES, (0.0833, -0.0199)),
+    Baseline("Grad-CAM", "gradcam", N_FACES, (0.1206, -0.1316)),
+    Baseline("LIME", "lime_slico", N_FACES, (0.0250, -0.0118), ("players.region_size=15",)),
+    Baseline("HSIC", "hsic_grid8", N_FACES, (0.0060, -0.0097)),
 )
 TABLE1_MEASURES = (INSERTION_AUC, DELETION_AUC)
 
@@ -109,17 +122,46 @@ def _define_run(table: int, baseline: Baseline, methods: list[str], *overrides: 
     return Run(f"smdl_table{table}_{baseline.method}", arguments, images, baseline.n)
 
 
+def _define_table1_lines(run: Run, baseline: Baseline) -> list[Line]:
+    """Return the changes of both AUCs with SMDL."""
+    search, reference = Source(run, SEARCH), Source(run, baseline.method)
+    label = f"{baseline.label} + SMDL"
+    return [
+        Line(label, measure, search, reference, claim_direction(gain), baseline.method)
+        for measure, gain in zip(TABLE1_MEASURES, baseline.gains, strict=True)
+    ]
+
+
+def define_face_table() -> PaperTable:
+    """Return Table 1's columns for CelebA. `benchmarks.faces` gives the model and the images.
+
+    The paper's 28 x 28 cells form 28 groups instead of 98, which takes a twelfth of the passes.
+    """
+    faces, steps = ImageList((), is_correct), "judge.insertion_steps=10"
+    lines = []
+    for baseline in FACE_BASELINES:
+        run = _define_run(1, baseline, [SEARCH], "players.cells=28", "players.size=28", steps)
+        lines += _define_table1_lines(replace(run, images=faces), baseline)
+    # Like SMDL, MoXI searches under black, and is scored under the mean colour.
+    arguments = ("methods=[moxi_fast,random_0]", "masking=black", "judge=smdl_iclr", "target=label")
+    run = Run("moxi", arguments, faces, N_FACES)
+    hsic_with_smdl = lines[-1].source
+    lines += [
+        Line(f"{label} against HSIC + SMDL", measure, Source(run, method), hsic_with_smdl)
+        for method, label in (("moxi_fast", "MoXI"), ("random_0", "Random patches"))
+        for measure in TABLE1_MEASURES
+    ]
+    return PaperTable("SMDL, Table 1: recognised faces of different people", lines)
+
+
 def _define_table1() -> PaperTable:
     """Return Table 1, followed by the searches under the fill with which it is scored."""
     lines = []
     for baseline in TABLE1_BASELINES:
-        run = _define_run(1, baseline, [SEARCH])
-        search, reference = Source(run, SEARCH), Source(run, baseline.method)
-        label = f"{baseline.label} + SMDL"
-        lines += [
-            Line(label, measure, search, reference, claim_direction(gain), baseline.method)
-            for measure, gain in zip(TABLE1_MEASURES, baseline.gains, strict=True)
-        ]
+        lines += _define_table1_lines(_define_run(1, baseline, [SEARCH]), baseline)
+    for baseline in AUTHORS_BASELINES:
+        run = _define_run(1, baseline, [SEARCH], *PLUGIN_OVERRIDES)
+        lines += _define_table1_lines(run, baseline)
     # Another masking needs another run. Only these two heatmaps cost nothing to compute again.
     for baseline in (SALIENCY, GRADCAM):
         run = _define_run(1, baseline, ["smdl"], "masking=zero")

@@ -2,7 +2,7 @@
 
     pip install --no-deps quantus==0.6.0 cachetools  # Its build of OpenCV would replace ours.
     python -m benchmarks.whole_job /data/imagenet-val --images 50
-    python -m benchmarks.whole_job /data/imagenet-val --images 30 --metric rise --points 5
+    python -m benchmarks.whole_job /data/imagenet-val --images 30 --metric rise
 
 Both sides compute Grad-CAM, saliency and input x gradient for the predicted class of ResNet-18, and
 the insertion and the deletion curve of each, over 49 patches or in RISE's 224 steps. Each side runs

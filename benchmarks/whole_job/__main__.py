@@ -69,7 +69,7 @@ def main() -> None:
     parser.add_argument("data", type=Path, help="A directory of tars.")
     parser.add_argument("--images", type=int, default=100, help="The number of images.")
     parser.add_argument("--metric", choices=WHOLE_STEPS, default="regions")
-    parser.add_argument("--points", type=int, default=6, help="The inner points of a short curve.")
+    parser.add_argument("--points", type=int, default=4, help="The inner points of a short curve.")
     parser.add_argument("--out", type=Path, default=Path("runs/whole-job"))
     parser.add_argument("--set", nargs="*", default=[], help="Further settings of our runs.")
     options = parser.parse_args()

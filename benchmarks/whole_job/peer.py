@@ -84,7 +84,9 @@ def run_peer(data: Path, n_images: int, metric_name: str, n_steps: int, result: 
     plain = timm.create_model(MODEL, pretrained=True).eval().to(memory_format=torch.channels_last)
     fused = fuse(plain).eval().to(memory_format=torch.channels_last)
     is_rise = metric_name == "rise"
-    pixels_in_step = math.ceil(SIDE**2 / n_steps)
+    whole_steps = WHOLE_STEPS[metric_name]
+    pixels_in_step = math.ceil(whole_steps / n_steps) * SIDE**2 // whole_steps
+    fraction_G = np.append(np.arange(0, SIDE**2, pixels_in_step) / SIDE**2, 1)
     aucs: dict[str, dict[str, float]] = {}
     for keys, x_BCHW in read_batches(data, n_images, plain):
         with torch.no_grad():
@@ -99,7 +101,7 @@ def run_peer(data: Path, n_images: int, metric_name: str, n_steps: int, result: 
             ):
                 metric = build_metric(pixels_in_step, fill_BCHW)
                 points = metric(fused, x_BCHW.numpy(), target_B.numpy(), a_B1HW, device="cpu")
-                auc_B = np.trapezoid(np.column_stack([whole_B.numpy(), points]), dx=1 / n_steps)
+                auc_B = np.trapezoid(np.column_stack([whole_B.numpy(), points]), fraction_G)
                 by_key = aucs.setdefault(f"{method} {objective}", {})
                 by_key.update(zip(keys, auc_B.tolist(), strict=True))
     result.write_text(json.dumps(aucs), encoding="utf-8")

@@ -103,11 +103,13 @@ class MetricTable(NamedTuple):
         return ""
 
     def _build_text_table(self) -> Table:
-        """Put each interval beside its mean if that fits into the terminal, and else below it."""
-        table = self._lay_out(is_narrow=False, is_text=True)
-        if max(map(len, replace(table, title="").to_text().splitlines())) <= TEXT_WIDTH:
-            return table
-        return self._lay_out(is_narrow=True, is_text=True)
+        """Save width until the table fits: first the intervals go below, and then the passes."""
+        for is_narrow in (False, True):
+            table = self._lay_out(is_narrow=is_narrow, is_text=True)
+            if max(map(len, replace(table, title="").to_text().splitlines())) <= TEXT_WIDTH:
+                return table
+        rows = [[f"{name}\n  passes: {passes}", *cells] for name, *cells, passes in table.rows]
+        return replace(table, heads=table.heads[:-1], rows=rows)
 
     def _lay_out(self, *, is_narrow: bool, is_text: bool, wraps_headings: bool = True) -> Table:
         """Format all cells. Plain text has signs for the marks that other formats set in type."""
