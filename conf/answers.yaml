@@ -44,6 +44,7 @@ explained:  # For each kind of answer, the settings of its evaluation and the tr
 model: null  # Unused. Each kind of answer has its own model under explained.
 answer: null  # Unused. The answers are set under explained.
 target: prediction  # Unused. Each kind of answer has its own target under explained.
+curve_points: null  # Estimate the mean AUCs from about so many points of each curve, such as 8. null scores whole curves.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.

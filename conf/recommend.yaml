@@ -28,6 +28,7 @@ methods:
   kernel_shap: {forwards: 300}  # Cheaper settings than the method's defaults.
   rise_players: {forwards: 300}  # Cheaper settings than the method's defaults.
 target: prediction  # The class to explain: prediction, label, or a class index or name.
+curve_points: null  # This command needs whole curves.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from pixel_quorum.core.components.limits import above, at_least, inside, setting
 from pixel_quorum.core.components.options import read_options
+from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
 from pixel_quorum.runtime.config.job_schemas import EvaluateConfig
 
@@ -65,6 +66,8 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.session import run_study
 
     config = read_options(SetSumConfig, settings)
+    if config.curve_points:
+        raise UsageError("curve_points: This command needs whole curves. Remove the setting.")
     run = RunDir(config.out, CURVES)
     digits_n4 = _prepare_model_and_data(config, run)
     outcome = run_study("evaluate", settings, record=record_command)

@@ -24,7 +24,7 @@ from tests.support.processes import ROOT
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
 CURVES = ("root/val", *MODEL, "players.grid=8", "dataset.limit=3")
 PLUGINS = "plugins=[tests]"
-NEW_COLUMNS = ("own_value", "interaction")
+NEW_COLUMNS = ("own_value", "interaction", "stride")
 
 
 @pytest.fixture(autouse=True)

@@ -46,7 +46,7 @@ def pack(path, keys: str, **changed: bytes) -> str:
 def make_work(shards: list[str], **methods: str) -> SimpleNamespace:
     fingerprints = methods or METHODS
     data = Shards(name="toy", shards=shards)
-    return SimpleNamespace(
+    work = SimpleNamespace(
         source_kind=None,
         added_column=None,
         completed_methods=(),
@@ -60,6 +60,8 @@ def make_work(shards: list[str], **methods: str) -> SimpleNamespace:
         reading_stamp="",
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
+    work.parts = [work]
+    return work
 
 
 def commit(out, *rows: dict) -> RunDir:

@@ -143,7 +143,7 @@ def test_search_works_without_symbolic_links(tmp_path, monkeypatch):
 def build_fake_work(shards: str, *methods: str, **dataset_options):
     """Return a stand-in for `Work`, whose fingerprints are derived from the methods' names."""
     data = Shards(name="toy", shards=shards, **dataset_options)
-    return SimpleNamespace(
+    work = SimpleNamespace(
         source_kind=None,
         data=data,
         read_sample=data.read,
@@ -155,6 +155,8 @@ def build_fake_work(shards: str, *methods: str, **dataset_options):
         reading_stamp="",
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
+    work.parts = [work]
+    return work
 
 
 @pytest.fixture
