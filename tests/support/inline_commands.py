@@ -11,6 +11,7 @@ import pytest
 
 from pipeline.api import commands
 from pipeline.core.system.reference_location import REFERENCE_VARIABLE
+from pipeline.core.system.torch_state import set_float32_precision
 from pipeline.runtime.config import history
 from tests.support.inline_workers import run_job_inline, use_inline_workers
 
@@ -23,7 +24,8 @@ def use_inline_commands(monkeypatch: pytest.MonkeyPatch) -> None:
         with redirect_stdout(io.StringIO()) as output, monkeypatch.context() as patch:
             patch.setenv(REFERENCE_VARIABLE, reference)
             patch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", *arguments])
-            status = run_job_inline(*arguments)
+            with set_float32_precision("cpu"):  # A real command sets that in its own process.
+                status = run_job_inline(*arguments)
         return f"print({output.getvalue()!r}); raise SystemExit({status})"
 
     def start(command: list[str], **options) -> subprocess.Popen:

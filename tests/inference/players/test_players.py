@@ -555,7 +555,8 @@ def test_run_supports_label_maps_with_varying_numbers_of_regions(tmp_path, share
         assert rows[key, "random_0"]["status"] == "failed"
         assert message in rows[key, "random_0"]["error"]
     page = build_report(out)
-    assert "not drawn" not in page and page.count("data:image/webp") == 4
+    assert "not drawn" not in page
+    assert page.count("data:image/webp") == 4 + 2 * (1 + 2)  # Two images are shown by methods.
     assert len(read_json_element(page, "regions")) == 2 and len(list_tiles(page)) == 2 * (1 + 2)
 
 

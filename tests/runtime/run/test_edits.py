@@ -218,9 +218,9 @@ def test_a_misspelt_argument_is_refused():
         evaluate(*FUNCTION, "methods.ours.nois=1")
 
 
-def test_workers_sweep_an_argument_with_the_random_numbers_of_each_key(tmp_path, shared_ray):
+def test_workers_sweep_an_argument_with_the_random_numbers_of_each_key(tmp_path, forked_processes):
     sweep = ("-m", "pets", *SETTINGS, "methods=[mine.py:ours]", "methods.ours.noise=0,9")
-    run_job("evaluate", *sweep, "out=swept", "tracking=disabled", shared_ray, cwd=tmp_path)
+    run_job("evaluate", *sweep, "out=swept", "tracking=disabled", cwd=tmp_path)
     swept = {(row["fingerprint"], row["key"]): row["scores"] for row in read("swept")}
     assert len(set(map(tuple, swept.values()))) >= 10
     Path("pets/cat/000.png").unlink()
@@ -295,12 +295,12 @@ def test_partials_objects_and_instances_of_plugins_are_methods():
     assert len(evaluate("methods=[saliency]")) == 48
 
 
-def test_an_edited_cell_of_a_notebook_reaches_real_workers(forked_processes, shared_ray, tmp_path):
+def test_an_edited_cell_of_a_notebook_reaches_real_workers(forked_processes, tmp_path):
     start_kernel = pytest.importorskip("jupyter_client.manager").start_new_kernel
     manager, client = start_kernel(cwd=str(tmp_path), env=os.environ | RAY_ENVIRONMENT)
 
     def run_cells(sign, out):
-        settings = [*SETTINGS[1:], "tracking=disabled", shared_ray]
+        settings = [*SETTINGS[1:], "tracking=disabled"]
         for cell in (
             f"def helper(images):\n    return {sign}images.std(1)",
             "def ours(model, images, targets):\n    return helper(images)",

@@ -41,7 +41,7 @@ CONTRACT_COLUMNS = (
     "probability log_odds top1 "
     "auc_probability auc_top1 flip evaluations tokens seconds status error "
     "heat judge measure value order_model order_weights "
-    "answer box prompt reply phrase span region ranking_precision own_value"
+    "answer box prompt reply phrase span region ranking_precision own_value stride"
 ).split()
 
 
@@ -266,7 +266,8 @@ def test_aggregate_writes_summary_and_self_contained_report(finished_run):
     assert (finished_run / "summary.csv").read_text().count("\n") == 9
     html = (finished_run / "report" / "index.html").read_text()
     shown = read_inline_images(html)
-    assert len(shown) == html.count("data:image/webp") == 8
+    assert len(shown) == 8
+    assert html.count("data:image/webp") == 8 + 4 * (1 + 5)  # Four images are shown by methods.
     items = [item for image in shown for view in image["views"] for item in view["items"]]
     assert len(items) == 8 * 8 and all(item["fraction"] for item in items)
     assert sum(item["values"] is not None for item in items) == 8 * 2  # There are two searches.
