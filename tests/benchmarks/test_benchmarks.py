@@ -26,6 +26,8 @@ PROGRAMS = [
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_benchmarks_can_be_imported(name):
+    if peer := {"pairs.rivals": "lightgbm", "real_data.label_errors": "cleanlab"}.get(name):
+        pytest.importorskip(peer)
     assert importlib.import_module(f"benchmarks.{name}").main
 
 
