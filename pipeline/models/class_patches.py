@@ -22,7 +22,7 @@ def find_patched_methods(layer_class: type) -> dict[str, FunctionType]:
     for base in reversed(layer_class.__mro__):
         for name, value in vars(base).items():
             patches.pop(name, None)
-            if name not in UNUSED_METHODS and _is_patch(base, value):
+            if _is_patch(base, value) and _may_affect_passes(base, name, value):
                 patches[name] = value
     return patches
 
@@ -49,6 +49,13 @@ def _is_patch(owner: type, value: Any) -> bool:
         return _is_patch(owner, getattr(value, "__wrapped__", None))
     is_installed = "-packages" in value.__code__.co_filename
     return not (is_installed and inspect.unwrap(value).__module__ == owner.__module__)
+
+
+def _may_affect_passes(owner: type, name: str, patch: FunctionType) -> bool:
+    """Leave out the utilities that libraries give to all modules, as transformers does."""
+    is_utility = owner is nn.Module and name != "forward" and not name.startswith("_")
+    is_installed = "-packages" in patch.__code__.co_filename
+    return name not in UNUSED_METHODS and not (is_utility and is_installed)
 
 
 def _copy_function(function: FunctionType) -> FunctionType:

@@ -4,7 +4,6 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 import numpy as np
-from scipy.ndimage import gaussian_filter1d
 from torch import Tensor
 from torch.nn.functional import conv2d
 
@@ -23,6 +22,8 @@ class RiseBlur(Blur):
 
     def fill(self, model: Model, image_CHW: Tensor) -> Tensor:
         """Return the whole image after blurring, (C, H, W)."""
+        from scipy.ndimage import gaussian_filter1d  # Most workers never need SciPy.
+
         radius = self.kernel // 2
         weights_K = gaussian_filter1d(np.eye(self.kernel)[radius], self.sigma, mode="reflect")
         kernel_11KK = image_CHW.new_tensor(np.outer(weights_K, weights_K))[None, None]

@@ -89,7 +89,7 @@ def dry_run_or_skip(model, *, masking: str, method: str, judge: str = "regions")
 @pytest.mark.thorough
 def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, subtests) -> None:
     # The fake GPU has no random generator of its own.
-    monkeypatch.setattr(captum, "_seed_global_generators", lambda *_: nullcontext())
+    monkeypatch.setattr(captum, "seed_global_generators", lambda *_: nullcontext())
     for method in list_distinct_presets("methods"):
         if method == "heatmaps":  # It reads files, and does not use the model.
             continue
