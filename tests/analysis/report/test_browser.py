@@ -393,7 +393,7 @@ def test_links_open_their_views_and_images(tab):
         "document.querySelector('[data-cards=mistakes]').textContent.includes('without the dark')"
     )
     navigate(tab, "#/failures")
-    assert tab.get_by_text("the map is <constant>").first.is_visible()
+    assert tab.locator(".view.shown").get_by_text("the map is <constant>").first.is_visible()
 
 
 def test_dark_theme_persists_after_reload(tab):

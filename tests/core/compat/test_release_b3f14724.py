@@ -24,7 +24,7 @@ from tests.support.processes import ROOT
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
 CURVES = ("root/val", *MODEL, "players.grid=8", "dataset.limit=3")
 PLUGINS = "plugins=[tests]"
-NEW_COLUMNS = ("own_value", "interaction", "stride")
+NEW_COLUMNS = ("own_value", "interaction")
 
 
 @pytest.fixture(autouse=True)
@@ -47,7 +47,9 @@ def read_curves(out="curves"):
 
 
 def drop_new_columns(rows):
-    return [{name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows]
+    return [
+        {"stride": None} | {name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows
+    ]
 
 
 def forbid_searches(monkeypatch):

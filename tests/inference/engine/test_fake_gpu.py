@@ -15,6 +15,7 @@ import torch
 
 from pipeline.api.presets import build_preset
 from pipeline.attribution.methods import captum
+from pipeline.attribution.methods.rule_trials import check_conservation, trace_projections
 from pipeline.core.components import describe_component
 from pipeline.curves.dry_run import run_dry_run
 from pipeline.errors import UsageError
@@ -60,6 +61,10 @@ def iter_device_settings(part) -> Iterator[str]:
 def gpu_model(request):
     """A small network on the fake GPU."""
     model = TimmModel(name=request.param, weights="random", kwargs={"num_classes": 10}).load()
+    # These trials need values, and run once for a model. test_computing_gpu.py has them on a GPU.
+    for rules in ("lrp", "libragrad"):
+        check_conservation(model, rules, rules)
+    trace_projections(model)
     with use_fake_gpu(model):
         yield model
 
