@@ -55,7 +55,7 @@ class RunAnnouncer:
         self.has_announced = True
         work: Any = worklist.work
         self._print_plan(worklist)
-        is_long = self._count_forwards(worklist.counts) >= LONG_RUN_FORWARDS
+        is_long = self._estimate_total_forwards(worklist.counts) >= LONG_RUN_FORWARDS
         if (is_long or not worklist.is_scanned) and worklist.spans:
             first = next(worklist.build_leases(worklist.spans[:1]))
             if saving := describe_saving(work, first.missing_rows, list(first.orders)):
@@ -92,15 +92,17 @@ class RunAnnouncer:
         if isinstance(work.masking, FLAT_MASKINGS) and can_drop_tokens(work.model, work.players):
             print(TOKEN_DROP_HINT, flush=True)
 
-    def _count_forwards(self, counts: ScanCounts) -> float:
-        """Extrapolate the forward passes of a preview to the whole run."""
+    def _estimate_total_forwards(self, counts: ScanCounts) -> float:
+        """Estimate the forward passes of all images, even if `counts` covers only a preview."""
         return counts.forwards * (self.total_images / counts.images if self.total_images else 1)
 
     def _print_duration(self, model: "Model", counts: ScanCounts) -> None:
         """Time the model on this CPU, and set and print the estimated duration of the whole run."""
         from ..preflight import measure_seconds_per_forward
 
-        self.estimated_s = self._count_forwards(counts) * measure_seconds_per_forward(model)
+        self.estimated_s = self._estimate_total_forwards(counts) * measure_seconds_per_forward(
+            model
+        )
         # The workers may be faster than this process, or slower if other programs use the machine.
         duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
         print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")

@@ -1,4 +1,4 @@
-"""What a command does about `curve_points` before and after its workers run."""
+"""Suggest `curve_points` before a run, and delete estimates that whole curves have replaced."""
 
 from collections.abc import Mapping
 from dataclasses import replace
@@ -21,7 +21,7 @@ MIN_SUGGESTED_SAVING = 0.1
 
 
 def describe_saving(work: Any, requested: "RequestedRows", known: "RequestedRows") -> str:
-    """Say what the setting would save for the rows of one image, or return "" if that is little."""
+    """Say how many forward passes `curve_points` would save, or return "" for a small saving."""
     from ..attribution.metrics.estimated import apply_curve_points
     from .joint_work import JointWork
 
@@ -44,9 +44,9 @@ def describe_saving(work: Any, requested: "RequestedRows", known: "RequestedRows
 
 
 def drop_completed_estimates(settings: Mapping[str, Any], scope: RowScope) -> None:
-    """Remove each method's estimates once the rows of a command have all their curves.
+    """Delete the rows with estimated AUCs that this command has replaced with whole curves.
 
-    Estimates that cover further images stay whole, so that their mean keeps its images.
+    If any image of a method still lacks its whole curve, all estimates of that method are kept.
     """
     if settings.get("curve_points"):
         return

@@ -65,7 +65,7 @@ WHOLE_CURVE_COLUMNS = ("fraction", "probability", "log_odds", "top1", "auc_proba
 
 
 def hide_sampled_curves(rows: pa.Table) -> pa.Table:
-    """Let the rows with a `stride` look like rows without a curve, which have only a `value`.
+    """Set the curve and AUC columns to null in the rows that `curve_points` has subsampled.
 
     Whatever is read off a few points, such as their trapezoid or their maximum, would be biased.
     """

@@ -52,7 +52,10 @@ def _is_patch(owner: type, value: Any) -> bool:
 
 
 def _may_affect_passes(owner: type, name: str, patch: FunctionType) -> bool:
-    """Leave out the utilities that libraries give to all modules, as transformers does."""
+    """Check whether a patched method could change a layer's forward or backward pass.
+
+    A utility that a library adds to `nn.Module`, such as transformers' `smart_apply`, does not.
+    """
     is_utility = owner is nn.Module and name != "forward" and not name.startswith("_")
     is_installed = "-packages" in patch.__code__.co_filename
     return name not in UNUSED_METHODS and not (is_utility and is_installed)

@@ -23,14 +23,15 @@ OFFSET_STREAM = 1_000_003
 
 
 def choose_stride(n_inner_points: int, points: int | None) -> int:
-    """Return the k that keeps about `points` inner points. None keeps all of them."""
+    """Return the spacing that samples a curve at about `points` points, or 1 for None."""
     return 1 if points is None else max(1, round(n_inner_points / points))
 
 
 def is_searched_curve(attribution: Attribution, game: Game) -> bool:
-    """Check whether a search has followed its order in this game, so that its curve stays whole.
+    """Check whether a search method has found the order under the masking that now scores it.
 
-    That also holds for a stored order, so that a row does not depend on earlier commands.
+    Such a curve is never subsampled, because the search has evaluated it already. A stored order is
+    treated alike, so that a row does not depend on earlier commands.
     """
     return getattr(attribution.method, "searches", False) and attribution.masking == game.masking
 
@@ -45,7 +46,7 @@ class CurveSample(NamedTuple):
 
     @classmethod
     def draw(cls, order: list[int], n_players: int, points: int | None, key: str) -> "CurveSample":
-        """Choose the offset by the image's key, so that all methods share it."""
+        """Select about `points` evenly spaced points, from an offset seeded by the image's key."""
         stride = choose_stride(n_players - 1, points)
         if stride == 1:
             return cls(order, n_players)
@@ -54,7 +55,7 @@ class CurveSample(NamedTuple):
 
     @property
     def anchors(self) -> list[int]:
-        """The points of every offset: the ends, and the last step of an incomplete order."""
+        """The points that are always scored: the ends, and the last step of an incomplete order."""
         n_steps = len(self.order)
         return sorted({0, n_steps, n_steps + (n_steps < self.n_players)})
 

@@ -18,7 +18,7 @@ from .srg import Srg
 
 @dataclass(frozen=True, kw_only=True)
 class Estimated:
-    """Estimates the value of a metric from about `points` inner points of each curve."""
+    """Wraps an AUC metric, and estimates its value from about `points` points of each curve."""
 
     component_id: ClassVar[str] = "pipeline.judges.estimated.Estimated"
 
@@ -30,12 +30,12 @@ class Estimated:
 
     @property
     def reads_pixels(self) -> bool:
-        """Whether the metric does."""
+        """Whether the wrapped metric scores pixels instead of patches."""
         return self.metric.reads_pixels
 
     @property
     def more_is_better(self) -> Mapping[str, bool]:
-        """The directions of the metric."""
+        """Whether a higher value is better, for each measure of the wrapped metric."""
         return get_declared_directions(self.metric)
 
     def follows_order(self, objective: Objective) -> bool:
@@ -55,6 +55,6 @@ class Estimated:
 
 
 def apply_curve_points(metric: Any, points: int | None) -> Judge:
-    """Return the estimate of a metric that is an area under curves, or else the metric itself."""
+    """Wrap an AUC metric so that it samples `points` points. Other metrics stay unchanged."""
     is_area = type(metric) in (Regions, PixelSteps, Srg)  # A subclass may need whole curves.
     return Estimated(metric=metric, points=points) if points and is_area else metric

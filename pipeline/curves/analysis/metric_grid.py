@@ -115,7 +115,7 @@ class MetricGrid(NamedTuple):
 
     @property
     def curve_points(self) -> list[int]:
-        """The values of that setting behind the columns that are estimates."""
+        """The numbers of points per curve with which the estimated columns were scored."""
         return sorted(
             {
                 column.provenance["config"]["curve_points"]

@@ -23,7 +23,7 @@ MIN_FIRST_ROUND_IMAGES = 8
 
 
 def choose_curve_masking(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings of a masking that differs from that of the searches.
+    """Choose a masking for scoring the curves that no search method has optimised against.
 
     A run directory that was started with the same `masking` keeps the masking of its curves.
     """
@@ -126,7 +126,7 @@ def _evaluate_round(
 
 
 def _find_failing_methods(out: str, outcome: Outcome) -> dict[str, str]:
-    """Return the errors of each method whose failed rows make a round fail, by its name."""
+    """Map each method whose share of failed rows exceeds `max_failed` to its error summary."""
     if outcome.failure is None:
         return {}
     rows = outcome.scope.open(out, CURVES).read(["method", "status", "error"]).to_pylist()

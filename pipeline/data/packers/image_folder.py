@@ -79,7 +79,7 @@ class ImageFolder:
 
     @cached_property
     def _listing(self) -> tuple[dict[str, tuple[str, str]], list[str]]:
-        """`_places` and `left_out`, from one walk through the directories."""
+        """The split and class directory of each image, and the files that were left out."""
         left_out: list[str] = []
         root = require_directory(self.root)
         if self.splits:
