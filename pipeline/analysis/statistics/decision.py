@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from ...attribution.metrics.direction import ESTIMATE_PREFIX, Directions, get_direction_sign
+from ...attribution.metrics.direction import Directions, get_direction_sign, is_estimated_measure
 from ...core.components import suggest_names
 from ...core.system.name_hashes import hash_name
 from ...errors import UsageError
@@ -247,7 +247,7 @@ class PairedResults:
                 "curve_masking=<name> or judge=<name>. "
                 "Otherwise evaluate the two methods with one command, and add rows=last."
             )
-        if (row["measure"] or "").startswith(ESTIMATE_PREFIX):
+        if is_estimated_measure(row["measure"] or ""):
             raise UsageError(
                 f"The rows of {method} are estimates, but a decision needs whole curves. Repeat "
                 "the run without curve_points."

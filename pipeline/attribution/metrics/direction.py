@@ -7,6 +7,7 @@ ends in `_least_first`, the directions are swapped.
 """
 
 import pkgutil
+import re
 from collections.abc import Iterator, Mapping
 from functools import cache
 from importlib import import_module
@@ -17,6 +18,12 @@ Directions = Mapping[str, bool]
 """Whether more is better, by the name of the measure."""
 ESTIMATE_PREFIX = "estimated_"
 """It begins the name of a measure under `curve_points`, and does not change the direction."""
+
+
+def is_estimated_measure(measure: str) -> bool:
+    """Check whether a measure comes from `curve_points`, and does not merely share the prefix."""
+    areas = "srg|(auc|mean)_(probability|log_odds|logit|top1|output)(_least_first)?"
+    return re.fullmatch(f"{ESTIMATE_PREFIX}({areas})", measure) is not None
 
 
 def get_declared_directions(judge: Any) -> dict[str, bool]:
@@ -42,7 +49,8 @@ def get_direction_sign(
     `quantity` names the column: `value`, or an AUC of the row's curve. `directions` is the
     declaration of the row's metric. None looks up the built-in metric that has this measure.
     """
-    measure = measure.removeprefix(ESTIMATE_PREFIX)
+    if is_estimated_measure(measure):
+        measure = measure.removeprefix(ESTIMATE_PREFIX)
     if directions is None:
         directions = collect_builtin_directions().get(measure, {})
     if quantity == "value":

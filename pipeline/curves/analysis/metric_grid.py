@@ -17,7 +17,11 @@ import pyarrow.compute as pc
 
 from ...attribution.methods.base import list_used_maskings
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
-from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
+from ...attribution.metrics.direction import (
+    ESTIMATE_PREFIX,
+    is_estimated_measure,
+    is_most_important_first,
+)
 from ...attribution.metrics.traits import is_measure_over_players
 from ...core.components import get_component_name
 from ...studies.base.titles import shorten_title
@@ -120,7 +124,7 @@ class MetricGrid(NamedTuple):
             {
                 column.provenance["config"]["curve_points"]
                 for column in self.columns
-                if column.labels.get("measure", "").startswith(ESTIMATE_PREFIX)
+                if is_estimated_measure(column.labels.get("measure", ""))
             }
         )
 
@@ -214,8 +218,9 @@ class _GridBuilder:
         summary = self._summaries[group.members[0].fingerprints[0], objective]
         provenance = self._provenance.get(summary["fingerprint"], {})
         measure = labels["measure"] if self._rows.quantity == "value" else self._rows.quantity
-        prefix = "estimated " if measure.startswith(ESTIMATE_PREFIX) else ""
-        measure = measure.removeprefix(ESTIMATE_PREFIX)
+        prefix = ""
+        if is_estimated_measure(measure):
+            prefix, measure = "estimated ", measure.removeprefix(ESTIMATE_PREFIX)
         metric = (provenance.get("metric_list") or {}).get("name") or measure
         name = measure if metric == "regions" else metric
         name = "AUC" if name == DEFAULT_MEASURE else name

@@ -8,6 +8,7 @@ import torch
 
 from pipeline.attribution.metrics.curve_sampling import CurveSample
 from pipeline.attribution.metrics.curves import compute_curve_fractions
+from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.inference.game.definition import create_sample_rng
 
 
@@ -39,6 +40,11 @@ def test_the_offsets_are_uniform_and_independent_of_the_draws_of_a_method():
         for key in map(str, range(1800))
     )
     assert len(pairs) == 9 and all(150 < count < 250 for count in pairs.values())
+
+
+def test_a_users_measure_keeps_its_direction_despite_the_prefix_of_estimates():
+    assert get_direction_sign("estimated_error", "insertion", {"estimated_error": False}) == -1
+    assert get_direction_sign("estimated_srg", "deletion", {"srg": True}) == 1
 
 
 def test_a_short_curve_stays_whole():
