@@ -65,7 +65,7 @@ def main(settings: dict[str, Any]) -> None:
         listen_for_stop(run_settings) as stop,
         RunSession("findings", stop, record=_keep_recorded_settings, record_scope=False) as session,
     ):
-        session.lock_run_directory(run_settings, record_settings=False)
+        session.lock_run_directory(run_settings)
         record_subjects(run_settings)
         looks = Step("groups of similar images", partial(record_looks, session, run_settings))
         steps = (*FIRST_STEPS, looks, *TEST_STEPS, *LAST_STEPS)

@@ -128,7 +128,7 @@ class _Audit:
             images = f"{self._n_images} or more images"
         print(f"{work.data.name}: {images}, {model.name}", flush=True)
         warnings += [work.classes.warning, *session.model.check_labels(settings, work)]
-        session.lock_run_directory(settings, record_settings=False)
+        session.lock_run_directory(settings)
         record_command([settings])
         self.settings = settings
         return work, warnings
@@ -191,7 +191,7 @@ class _Audit:
             settings = _limit_evidence(session, settings, self._verdict)
         elif is_first_report and (few := select_preview(settings, n_images, is_counted=is_counted)):
             preview = Preview(few, n_images, self.report_so_far)
-            session.images = n_images
+            session.study.images = n_images
         outcome = _compute_evidence(session, settings, preview, self._verdict)
         self.scopes["audit"] = outcome.scope
         return outcome
@@ -281,14 +281,15 @@ def _count_images(data: Shards) -> tuple[int, bool]:
 
 def _compute_findings(session: RunSession, steps: "AuditSteps", located: "Located | None") -> None:
     """Compute the rows behind the verdict, or warn if the model or the dataset rules that out."""
+    from .findings.base.step_runner import HelperStudy
     from .findings.search.steps import compute_findings
 
     settings = steps.settings
     print(f"\n{FINDINGS_ANNOUNCEMENT}", flush=True)
     try:
         options = read_options(FindingsOptions, settings["findings"])
-        with session.switch_to_helper_study("findings"):
-            compute_findings(settings, session, options, steps.list_steps(), located)
+        helper = HelperStudy(session, "findings")
+        compute_findings(settings, helper, options, steps.list_steps(), located)
     except UsageError as error:
         if not settings["evidence"]["enabled"]:
             raise
@@ -306,7 +307,7 @@ def _limit_evidence(
     limit = settings["evidence"]["images"]
     images = choose_evidence_images(build_dataset(settings), confusions, limit)
     print(f"The evidence is searched for {format_count(len(images), 'images')}.", flush=True)
-    session.record = lambda *_: record_command([settings], is_repeat=True)
+    session.study.record = lambda *_: record_command([settings], is_repeat=True)
     return select_images(settings, images)
 
 

@@ -107,7 +107,7 @@ def test_a_long_run_says_what_the_setting_would_save(outputs, monkeypatch, capsy
     def announce(session, run, worklist, early_stopping):
         while not worklist.is_scanned:
             worklist.wait_for_missing_rows()
-        session.on_worklist(worklist)
+        run.study.on_worklist(worklist)
         raise KeyboardInterrupt
 
     monkeypatch.setattr(RunSession, "_compute_missing_rows", announce)

@@ -7,13 +7,14 @@ from typing import Any
 from ...core.components import build_from_settings, get_component_name
 from ...core.storage import RunDir
 from ...inference.masking.donors import Donors
+from ...runtime.run.session import RunSession
 from ...studies.base.work import Work
 from ...studies.base.work.donor_pool import draw_balanced_refs
 from ..evidence.build import choose_masking
 from ..evidence.fill_results import FillChoice, FillResult
 from ..evidence.rows import AUDIT
 from ..evidence.sentences import describe_fill_choice
-from ..findings.base.step_runner import StepInputs, SwitchingSession
+from ..findings.base.step_runner import StepInputs
 from .rows import FILL_TRIAL
 
 TRIAL_IMAGES = 12
@@ -30,7 +31,7 @@ Settings = Mapping[str, Any]
 
 
 def choose_fill(
-    session: SwitchingSession,
+    session: RunSession,
     requested: Settings,
     work: Work,
     n_images: int,
@@ -64,11 +65,10 @@ def choose_fill(
     if dataset.get("only_with_boxes"):  # The drawn images need not have boxes.
         dataset["only_with_boxes"] = False
     results: list[FillResult] = []
-    with session.switch_to_helper_study(FILL_TRIAL.study):
-        for settings in candidates:
-            results.append(_try_fill(session, {**settings, "dataset": dataset}))
-            if _is_decided(results):
-                break
+    for settings in candidates:
+        results.append(_try_fill(session, {**settings, "dataset": dataset}))
+        if _is_decided(results):
+            break
     best = _select_best(results)
     choice = FillChoice(results=results, chosen=best, masking=candidates[best]["masking"])
     choice.save(run, weights)
@@ -99,7 +99,7 @@ def _select_best(results: Sequence[FillResult]) -> int:
     return max(qualified, key=lambda index: results[index].n_held, default=0)
 
 
-def _try_fill(session: SwitchingSession, settings: Settings) -> FillResult:
+def _try_fill(session: RunSession, settings: Settings) -> FillResult:
     """Search all images of the settings, each with a wrong class too, and count the outcomes."""
     step_settings = {name: value for name, value in settings.items() if name != "label_check"}
     step_settings |= {
@@ -107,6 +107,8 @@ def _try_fill(session: SwitchingSession, settings: Settings) -> FillResult:
         "max_failed": 1.0,
         "step_file": settings["dataset"]["keys"],
     }
-    outcome = session.complete_step(step_settings, stage="Trial of the fill")
+    outcome = session.complete_step(
+        step_settings, stage="Trial of the fill", helper_study=FILL_TRIAL.study
+    )
     rows = outcome.scope.open(settings["out"], FILL_TRIAL).read()
     return FillResult.count(rows, get_component_name(build_from_settings(settings, "masking")))

@@ -16,11 +16,12 @@ from ...errors import UsageError
 from ...models import Model
 from ...models.prediction_table import TableModel, is_prediction_table
 from ...preflight.label_check import has_stored_rows
+from ...runtime.run.session import RunSession
 from ...studies.base import AggregationOptions
 from ...studies.base.work import Work
 from ...studies.base.work.class_level import fit_class_level, fit_label_column
 from ...studies.base.work.class_matching import describe_renamed_classes, describe_surplus_classes
-from ..findings.base.step_runner import SwitchingSession
+from ..findings.base.step_runner import HelperStudy
 from ..findings.build import build as build_findings_work
 from ..findings.image_rows import mark_sampled
 from ..findings.manifest import read_manifest
@@ -160,7 +161,7 @@ class AuditSteps:
         on_verdict: Called as soon as the stored rows give the whole verdict.
     """
 
-    session: SwitchingSession
+    session: RunSession
     settings: Mapping[str, Any]
     data: AuditedData
     setup: AuditSetup
@@ -209,10 +210,8 @@ class AuditSteps:
         run, leaks = Storage(self.settings["out"]), None
         if training := self.data.training:
             held_out = {**self.settings, "dataset": self.data.held_out}
-            with self.session.switch_to_helper_study("similarity"):
-                leaks = search_leaks(
-                    self.session, held_out, training, self.identities, self.channels, stage
-                )
+            helper = HelperStudy(self.session, "similarity")
+            leaks = search_leaks(helper, held_out, training, self.identities, self.channels, stage)
             warnings = [*self.setup.warnings, *redact_secrets(list(leaks.warnings))]
             self.setup = replace(
                 self.setup, warnings=warnings, leaks=leaks if leaks.n_training else None
@@ -272,7 +271,7 @@ def _ignore_siblings(search: Search) -> None:
     search.select_independent_images()
 
 
-def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search: Search) -> None:
+def record_looks(session: RunSession, settings: Mapping[str, Any], search: Search) -> None:
     """Store the clusters of image embeddings, and the estimated accuracy of a linear probe."""
     if not len(search.evidence):
         return
@@ -285,10 +284,8 @@ def record_looks(session: SwitchingSession, settings: Mapping[str, Any], search:
     if images.sampled is not images:
         settings = select_images(settings, images.sampled.names)
     side = min(search.reader.preprocessing["input_size"][1:])
-    with session.switch_to_helper_study("similarity"):
-        looks, embeddings = find_looks(
-            session, settings, images.sampled.rows, side, search.runner.stage
-        )
+    helper = HelperStudy(session, "similarity")
+    looks, embeddings = find_looks(helper, settings, images.sampled.rows, side, search.runner.stage)
     forecast = None
     if embeddings:
         is_embedded_n = mark_sampled(images.rows).copy()

@@ -17,12 +17,12 @@ class DriverModel:
 
     Attributes:
         announced_ranking: The precision of the fast copy that was last announced for this model.
-        recomputed_fingerprints: The cache of `drop_outdated_rows` for this model.
+        recomputed_fingerprints: The cache of `drop_outdated_rows` for this model, by study.
     """
 
     def __init__(self) -> None:
         self.announced_ranking = ""
-        self.recomputed_fingerprints: dict[str, Mapping[str, str]] = {}
+        self.recomputed_fingerprints: dict[str, dict[str, Mapping[str, str]]] = {}
         self._model: Model | None = None
         self._key = ""
         self._checked_setups: set[str] = set()

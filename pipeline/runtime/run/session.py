@@ -3,16 +3,17 @@
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import wait
-from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from contextlib import ExitStack
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...core.components.options import read_options
 from ...core.storage import RowScope, RunDir
 from ...data import build_dataset
+from ...data.shards import Shards
 from ...errors import RunError
 from ...studies.base import registry
 from .driver_model import DriverModel
@@ -80,6 +81,29 @@ class _RunOptions:
         return self.cluster["address"] is None
 
 
+@dataclass
+class StudyRuns:
+    """A study with the callbacks of its runs, which `RunSession` describes, and their results.
+
+    Attributes:
+        outcomes: The outcomes of the runs that computed anything or ended early.
+        requests_by_out: The rows that the runs have requested, by run directory.
+    """
+
+    name: str
+    record: SettingsRecorder = lambda *_: None
+    record_scope: bool = False
+    on_worklist: Callable[[Worklist], None] | None = None
+    on_scope: Callable[[RowScope], None] | None = None
+    images: int = 0
+    outcomes: list[Outcome] = field(default_factory=list)
+    requests_by_out: dict[str, list[RowRequest]] = field(default_factory=dict)
+
+    def open_directory(self, out: str) -> RunDir:
+        """Return the study's rows in a run directory."""
+        return RunDir(out, registry.load_row_kind(self.name))
+
+
 class _Run(NamedTuple):
     """The inputs of one call of `RunSession.complete`."""
 
@@ -87,6 +111,7 @@ class _Run(NamedTuple):
     options: _RunOptions
     directory: RunDir
     cell_name: str
+    study: StudyRuns
 
 
 def run_study(
@@ -145,7 +170,7 @@ class RunSession(ExitStack):
         complete_rows: Whether the rows of earlier releases get the columns that they lack.
 
     Attributes:
-        outcomes: The outcomes of the runs that computed anything or ended early.
+        study: The session's own study. A step may compute a helper study instead.
         model: The driver's copy of the current model.
         first_images: The shard and key of the images that runs compute before all others.
     """
@@ -164,19 +189,10 @@ class RunSession(ExitStack):
         complete_rows: bool = True,
     ):
         super().__init__()
-        self.study = study
+        self.study = StudyRuns(study, record, record_scope, on_worklist, on_scope, images)
         self.stop = stop
-        self.record = record
-        self.on_worklist = on_worklist
-        self.images = images
-        self.on_scope = on_scope
-        self.record_scope = record_scope
         self._complete_rows = complete_rows
-        self._describes_directory = record_scope  # Unlike `record_scope`, helper studies keep this.
-        self.outcomes: list[Outcome] = []
         self.first_images: Collection[tuple[str, str]] = ()
-        self._row_kind = registry.load_row_kind(study)
-        self._requests_by_out: dict[str, list[RowRequest]] = {}
 
         self.model = DriverModel()
         self._display = SessionDisplay(cells)
@@ -190,7 +206,9 @@ class RunSession(ExitStack):
         """The rows that the runs have requested in the directory that is locked."""
         return self._locked.scope if self._locked_out else RowScope()
 
-    def complete(self, settings: Settings, name: str = "") -> Outcome:
+    def complete(
+        self, settings: Settings, name: str = "", study: StudyRuns | None = None
+    ) -> Outcome:
         """Do one run: compute the requested rows that the run directory does not hold yet.
 
         If an earlier run with the same settings left all rows, this returns without loading the
@@ -204,9 +222,10 @@ class RunSession(ExitStack):
         self._raise_if_stopped()
         self._display.begin_run()
         options = read_options(_RunOptions, settings)
-        run = _Run(settings, options, RunDir(options.out, self._row_kind), name)
+        study = study or self.study
+        run = _Run(settings, options, study.open_directory(options.out), name, study)
 
-        cache_key = compute_cache_key(self._row_kind.stored_name, settings)
+        cache_key = compute_cache_key(run.directory.kind.stored_name, settings)
         with translate_write_errors(run.directory.out):
             cached = load_cached_fingerprints(run.directory, cache_key)
             has_parts = bool(run.directory.list_parts())
@@ -220,7 +239,7 @@ class RunSession(ExitStack):
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
-        work = registry.build_work(self.study, settings, model=self.model.load(settings))
+        work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
             dataset_settings = {**settings["dataset"], "class_level": level}
@@ -229,9 +248,9 @@ class RunSession(ExitStack):
         selections = select_samples(work, settings["dataset"])
         self.model.check_files(work)
         self.model.check_labels(settings, work)
-        for part in work.parts:
-            self.lock_run_directory(part.select_settings(run.settings))
-        self._locked.announce_dataset(run.settings, work.data, is_helper=not self.record_scope)
+        self._record_run(
+            run, [part.select_settings(run.settings) for part in work.parts], work.data
+        )
         run, work = self._settle_ranking(run, work)
         edits.prepare(run.settings, work)
         outcome = self._complete_work(run, work, selections)
@@ -240,16 +259,26 @@ class RunSession(ExitStack):
             save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
         return outcome
 
-    def complete_step(self, settings: Settings, unit: str = "images", stage: str = "") -> Outcome:
+    def complete_step(
+        self, settings: Settings, unit: str = "images", stage: str = "", helper_study: str = ""
+    ) -> Outcome:
         """Do one step of a longer command, with a progress display that counts only this step.
 
         `unit` is a plural such as `classes`, and `stage` replaces the study's name in the display.
         An early end or too many failed rows raise `RunError`. A few failed rows are only printed.
+
+        With `helper_study`, the same workers compute that study instead, and neither the settings
+        nor the scope are recorded. Such steps must come before the session's own runs.
         """
-        with self._display.show_step(unit, stage):
-            outcome = self.complete(settings)
-            if outcome.failure is not None:
-                raise outcome.failure
+        study = StudyRuns(helper_study) if helper_study else self.study
+        try:
+            with self._display.show_step(unit, stage):
+                outcome = self.complete(settings, study=study)
+                if outcome.failure is not None:
+                    raise outcome.failure
+        finally:
+            if helper_study and self._locked_out:
+                self._locked.forget_runs()
         if outcome.failure_summary:
             _log(outcome.failure_summary)
         return outcome
@@ -280,66 +309,40 @@ class RunSession(ExitStack):
         """
         options = read_options(_RunOptions, settings)
         with translate_write_errors(options.out):
-            has_parts = bool(RunDir(options.out, self._row_kind).list_parts())
+            has_parts = bool(self.study.open_directory(options.out).list_parts())
         if options.uses_embedded_ray and not has_parts:
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
         return self.model.load(settings)
 
-    @contextmanager
-    def switch_to_helper_study(self, study: str) -> Iterator[None]:
-        """Let the runs inside a block compute another study, with the same workers and model.
-
-        Those runs only help the command, so neither their settings nor their scope are recorded.
-        The block must come before the session's own runs.
-        """
-        own_state = (self.record, self.record_scope, self.on_worklist, self.on_scope, self.images)
-        own_study = self.study
-        self._select_study(study)
-        self.record, self.record_scope = lambda settings, is_repeat: None, False
-        self.on_worklist, self.on_scope, self.images = None, None, 0
-        try:
-            yield
-        finally:
-            self._select_study(own_study)
-            self.record, self.record_scope, self.on_worklist, self.on_scope, self.images = own_state
-
-    def _select_study(self, study: str) -> None:
-        """Forget the runs of the previous study. The lock and the announced datasets are kept."""
-        self.study = study
-        self._row_kind = registry.load_row_kind(study)
-        self.outcomes = []
-        self._requests_by_out = {}
-        self.model.recomputed_fingerprints = {}
-        if self._locked_out:
-            self._locked.forget_runs()
-
-    def lock_run_directory(self, settings: Settings, *, record_settings: bool = True) -> None:
-        """Acquire the lock of a run's directory, and release the lock of any other directory.
-
-        Use `record_settings` only for settings that have passed all checks.
-        """
+    def lock_run_directory(self, settings: Settings) -> None:
+        """Acquire the lock of a run's directory, and release the lock of any other directory."""
         options = read_options(_RunOptions, settings)
-        directory = RunDir(options.out, self._row_kind)
-        if options.out != self._locked_out:
-            self._directory_stack.close()
-            self._locked_out = ""
-            self._locked = self._directory_stack.enter_context(
-                LockedDirectory(
-                    directory, options.lock.wait_s, is_last_command=self._describes_directory
-                )
-            )
-            self._locked_out = options.out
-            self._directory_stack.enter_context(self._display.count_afresh())
-        if record_settings:
-            self._locked.record_settings(settings, self.record, is_helper=not self.record_scope)
+        if options.out == self._locked_out:
+            return
+        directory = self.study.open_directory(options.out)
+        self._directory_stack.close()
+        self._locked_out = ""
+        self._locked = self._directory_stack.enter_context(
+            LockedDirectory(directory, options.lock.wait_s, is_last_command=self.study.record_scope)
+        )
+        self._locked_out = options.out
+        self._directory_stack.enter_context(self._display.count_afresh())
 
     def compute_total_outcome(self) -> Outcome:
         """Return the combined outcome of all runs so far, counting a shared row only once."""
         counts_by_out = (
-            count_rows(RunDir(out, self._row_kind), *requests)
-            for out, requests in self._requests_by_out.items()
+            count_rows(self.study.open_directory(out), *requests)
+            for out, requests in self.study.requests_by_out.items()
         )
-        return merge_outcomes(self.outcomes, sum(counts_by_out, RowCounts()))
+        return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
+
+    def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
+        """Lock the directory of a run that has passed its checks, and record what the run reads."""
+        self.lock_run_directory(run.settings)
+        is_helper = not run.study.record_scope
+        for settings in part_settings:
+            self._locked.record_settings(settings, run.study.record, is_helper=is_helper)
+        self._locked.announce_dataset(run.settings, data, is_helper=is_helper)
 
     def _complete_or_raise(self, settings: Settings) -> Outcome:
         """Complete one run, and raise its error if it ended early."""
@@ -367,8 +370,7 @@ class RunSession(ExitStack):
         needs_retry = run.options.retries_failed_rows and counts.failures
         if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
             return None
-        self.lock_run_directory(run.settings)
-        self._locked.announce_dataset(run.settings, data, is_helper=not self.record_scope)
+        self._record_run(run, [run.settings], data)
         self._announce_nothing_to_compute(run, counts.present)
         with translate_write_errors(run.directory.out):
             record_removed_shards(run.directory, data, run.settings["dataset"])
@@ -391,7 +393,7 @@ class RunSession(ExitStack):
             return layout
 
         with translate_write_errors(run.directory.out):
-            choice = settle_ranking(run.directory, run.settings, work, get_layout, self.images)
+            choice = settle_ranking(run.directory, run.settings, work, get_layout, run.study.images)
         if choice.message and choice.precision != self.model.announced_ranking:
             _log(choice.message)
             self.model.announced_ranking = choice.precision
@@ -400,7 +402,7 @@ class RunSession(ExitStack):
         engine_settings = {**run.settings["engine"], "ranking": choice.precision}
         settings = {**run.settings, "engine": engine_settings}
         if choice.precision != work.model.ranking:
-            work = registry.build_work(self.study, settings, model=work.model)
+            work = registry.build_work(run.study.name, settings, model=work.model)
         return run._replace(settings=settings), work
 
     def _complete_work(
@@ -472,8 +474,8 @@ class RunSession(ExitStack):
         from .workload import describe_workload
 
         started_at = time.monotonic()
-        if self.on_worklist:
-            self.on_worklist(worklist)
+        if run.study.on_worklist:
+            run.study.on_worklist(worklist)
         else:
             self._display.announce_rows(
                 describe_missing_rows(run.options.out, worklist, self._display.unit)
@@ -482,9 +484,9 @@ class RunSession(ExitStack):
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
-        if workload := describe_workload(worklist, self.images):
+        if workload := describe_workload(worklist, run.study.images):
             pool.fit_layout(workload)
-        self._display.open_progress(run.options.out, self.study, pool.layout.describe())
+        self._display.open_progress(run.options.out, run.study.name, pool.layout.describe())
 
         stop = early_stopping or self.stop
         take_spans = Worklist.take_spans
@@ -494,7 +496,7 @@ class RunSession(ExitStack):
             early_stopping.start()
             take_spans = early_stopping.take_shuffled_spans
         show_progress = partial(
-            self._display.show_progress, cell_name=run.cell_name, total_images=self.images
+            self._display.show_progress, cell_name=run.cell_name, total_images=run.study.images
         )
         driver = Driver(
             run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
@@ -508,7 +510,7 @@ class RunSession(ExitStack):
             n_done = counts.images - counts.missing_images + driver.schedule.done
             error = RunError(
                 f"The run was stopped by {stop.reason}. {n_done} of "
-                f"{max(counts.images, self.images)} {self._display.unit} are done and saved. "
+                f"{max(counts.images, run.study.images)} {self._display.unit} are done and saved. "
                 "Run the same command again to compute the rest."
             )
         return Outcome(
@@ -577,12 +579,12 @@ class RunSession(ExitStack):
             error=None if is_complete else computed.error or counts.missing_rows_error,
         )
         if computed.computed_images or computed.error:
-            self.outcomes.append(outcome)
+            run.study.outcomes.append(outcome)
         return outcome
 
     def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
         """Remove the stored rows that this run's rows replace, and print their number if not 0."""
-        cache = self.model.recomputed_fingerprints
+        cache = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
         n_dropped = sum(
             drop_outdated_rows(run.directory, run.settings, part, cache) for part in work.parts
         )
@@ -597,10 +599,10 @@ class RunSession(ExitStack):
         own_provenance: Mapping[str, Any] | None = None,
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
-        self._requests_by_out.setdefault(run.directory.out, []).append((work, selections))
+        run.study.requests_by_out.setdefault(run.directory.out, []).append((work, selections))
         scope = self._locked.add_request(work, selections, run.settings, own_provenance)
-        if self.on_scope:
-            self.on_scope(scope)
+        if run.study.on_scope:
+            run.study.on_scope(scope)
         return scope
 
     def _announce_nothing_to_compute(self, run: _Run, n_rows: int) -> None:
@@ -608,7 +610,7 @@ class RunSession(ExitStack):
         self._display.announce_rows(
             f"{run.directory.out}: {n_rows} of {n_rows} rows are there; nothing to compute"
         )
-        self._display.show_progress(Status(images=0), run.cell_name, self.images)
+        self._display.show_progress(Status(images=0), run.cell_name, run.study.images)
 
     def _raise_if_stopped(self) -> None:
         """Raise `RunError` if a stop was requested before the workers have begun."""

@@ -100,7 +100,7 @@ class _SweepRunner:
             listen_for_stop(settings) as stop,
             RunSession(self.study, stop, record=self.record) as session,
         ):
-            session.lock_run_directory(settings, record_settings=False)
+            session.lock_run_directory(settings)
 
             def evaluate_cell(options: Mapping[str, str]) -> float | None:
                 """Run one trial, and return its value or None if it has failed."""

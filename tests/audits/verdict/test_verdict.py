@@ -165,7 +165,7 @@ def test_the_misclassified_images_are_handed_to_the_workers_first(monkeypatch):
     compute_rows, keys = RunSession._compute_missing_rows, []
 
     def record_order(session, run, worklist, early_stopping):
-        if session.study != "audit":
+        if run.study.name != "audit":
             return compute_rows(session, run, worklist, early_stopping)
         while not worklist.is_scanned:
             worklist.wait_for_missing_rows()

@@ -8,7 +8,7 @@ groups are never mistaken for rows about the current groups.
 import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -16,6 +16,8 @@ import pyarrow as pa
 
 from ....core.storage import RunDir
 from ....data.key_lists import format_key_list
+from ....runtime.run.outcome import Outcome
+from ....runtime.run.session import RunSession
 from ..image_rows import read_step_rows
 from ..manifest import Manifest, create_manifest
 from ..rows import EVIDENCE, METHOD, ROWS_VERSION, STEP_UNITS, Group, ImageRecord
@@ -43,12 +45,18 @@ class Session(Protocol):
         ...
 
 
-class SwitchingSession(Session, Protocol):
-    """The part of a `RunSession` that lets its workers compute another study."""
+@dataclass(frozen=True)
+class HelperStudy:
+    """A `Session` in which the workers of a command's session compute the named study."""
 
-    def switch_to_helper_study(self, study: str) -> AbstractContextManager[None]:
-        """Return a context in which the same workers compute the rows of the named study."""
-        ...
+    session: RunSession
+    name: str
+
+    def complete_step(
+        self, settings: Mapping[str, Any], unit: str = "images", stage: str = ""
+    ) -> Outcome:
+        """Let the workers compute the results of a step that are not stored yet."""
+        return self.session.complete_step(settings, unit, stage, helper_study=self.name)
 
 
 @dataclass
