@@ -4,11 +4,14 @@ The command packs six unlabelled photographs into WebDataset tars, and runs MoXI
 Grad-CAM and a random order on them with `pixel-quorum run`. It then trains the last layer of a
 ResNet-18 on handwritten threes and eights, of which the eights carry a stamp, and runs
 `pixel-quorum audit` on 120 other digits. If you run it again, it computes only the missing results.
+It prints the main results, and keeps the whole output of both jobs in `curves.log` and `audit.log`.
 
     pixel-quorum quickstart
     pixel-quorum quickstart out=runs/first
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -28,6 +31,8 @@ CURVES_FOLDER = "curves"
 """The run directory of the comparison of methods, inside that of the audit."""
 PHOTOGRAPH_SIDE = 126
 """The model's input size, which gives 7 x 7 patches of 18 pixels at a third of the usual cost."""
+SHOWN_PREFIXES = ("warning:", "W&B:", "report:")
+"""The lines of a job's log that are printed too."""
 
 
 @dataclass
@@ -42,6 +47,7 @@ class QuickstartConfig:
 def main(settings: dict[str, Any]) -> None:
     """Run the jobs `demo`, `run` and `audit` in this process, so that PyTorch is imported once."""
     from pixel_quorum.audits.run import audit_model
+    from pixel_quorum.audits.verdict.terminal import format_brief
 
     config = read_options(QuickstartConfig, settings)
     demo.main.job(demo.main.settings([f"picture={config.out}/first.png"]))
@@ -49,7 +55,9 @@ def main(settings: dict[str, Any]) -> None:
     limit = f"dataset.limit={config.photographs or 'null'}"
     print("\n1. Comparing attribution methods on unlabelled photographs", flush=True)
     arguments = _prepare_comparison(f"{config.out}/photographs")
-    run.main.job(run.main.settings([*arguments, f"out={curves_out}", limit]))
+    with _log_output(Path(config.out, "curves.log")):
+        run.main.job(run.main.settings([*arguments, f"out={curves_out}", limit]))
+    print(f"\n{_format_comparison(curves_out)}")
 
     print("\n2. Auditing a model", flush=True)
     if config.photographs is None:
@@ -58,9 +66,42 @@ def main(settings: dict[str, Any]) -> None:
         overrides = _prepare_photographs(f"{config.out}/images", config.photographs)
     # Converting the model to a faster arithmetic would take longer than it saves.
     arguments = [f"out={config.out}", "engine.ranking=fp32", *overrides]
-    audit_model(audit.main.settings(arguments), prints_early=False)
+    with _log_output(Path(config.out, "audit.log")):
+        verdict = audit_model(audit.main.settings(arguments), prints_early=False)
+    if verdict:
+        print(f"\n{format_brief(verdict)}")
     print(f"\ncurves report: {curves_out}/report/index.html")
     print(f"audit report: {config.out}/report/index.html")
+
+
+@contextmanager
+def _log_output(path: Path) -> Iterator[None]:
+    """Send a job's standard output to a file, and print all of it only if the job ends early.
+
+    The progress goes to the standard error, so it stays visible.
+    """
+    with path.open("w+", encoding="utf-8", buffering=1) as log:
+        try:
+            with redirect_stdout(log):
+                yield
+        except BaseException:
+            log.seek(0)
+            print(log.read(), end="", flush=True)
+            raise
+        log.seek(0)
+        print("".join(line for line in log if line.startswith(SHOWN_PREFIXES)), end="", flush=True)
+
+
+def _format_comparison(out: str) -> str:
+    """Return the table of the comparison of methods in a run directory."""
+    from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.curves.analysis.aggregate import aggregate_curves
+    from pixel_quorum.curves.report.terminal import format_metric_tables
+    from pixel_quorum.curves.rows import CURVES
+    from pixel_quorum.studies.base import AggregationOptions
+
+    rows = open_rows(out, CURVES, "last")
+    return format_metric_tables(aggregate_curves(rows, AggregationOptions()))
 
 
 def _prepare_comparison(folder: str) -> list[str]:

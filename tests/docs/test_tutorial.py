@@ -52,6 +52,13 @@ def test_the_model_names_the_subject_of_each_photograph(quickstart):
     }
 
 
+def test_the_quickstart_prints_its_answers_and_logs_the_details(quickstart):
+    out, output = quickstart
+    assert len(output.splitlines()) <= 50 and "insertion AUC" in output
+    assert "Best method" in (out / "curves.log").read_text()
+    assert "pixel-quorum repair" in (out / "audit.log").read_text()
+
+
 def test_the_quickstart_ends_with_its_stamp_as_the_cause_of_mistakes(quickstart):
     out, output = quickstart
     verdict = read_json(out / "report/verdict.json")

@@ -47,6 +47,20 @@ def format_screen(verdict: Verdict) -> str:
     return "\n".join([*lines, *map(_format_step, shown.values())])
 
 
+def format_brief(verdict: Verdict) -> str:
+    """Return only the headline, the blockers, the decision and the first step."""
+    blockers = [problem for problem in verdict.problems if problem.severity == "blocker"]
+    return "\n".join(
+        [
+            f"Verdict on {verdict.model}: {state_headline(verdict)}",
+            *_format_problems(blockers),
+            *_format_finding_ids(verdict),
+            _wrap(verdict.assessment.state_decision()),
+            _format_step(list_advice(verdict)[0]),
+        ]
+    )
+
+
 def _format_problems(problems: Sequence[Problem]) -> list[str]:
     """Return a line for each of the heaviest problems, and for every doubt about the figures."""
     shown = [
@@ -81,10 +95,13 @@ def _format_checks(verdict: Verdict) -> list[str]:
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     lines += map(_wrap, untested[:1])
-    if ids := [finding.id for finding in verdict.findings]:
-        more = f" and {len(ids) - MAX_FINDING_IDS} more" if ids[MAX_FINDING_IDS:] else ""
-        lines.append(_wrap(f"Findings: {', '.join(ids[:MAX_FINDING_IDS])}{more}."))
-    return lines
+    return [*lines, *_format_finding_ids(verdict)]
+
+
+def _format_finding_ids(verdict: Verdict) -> list[str]:
+    ids = [finding.id for finding in verdict.findings]
+    more = f" and {len(ids) - MAX_FINDING_IDS} more" if ids[MAX_FINDING_IDS:] else ""
+    return [_wrap(f"Findings: {', '.join(ids[:MAX_FINDING_IDS])}{more}.")] if ids else []
 
 
 def _format_step(step: Statement) -> str:

@@ -30,6 +30,17 @@ def format_main_result(aggregate: CurvesAggregate) -> str:
     paragraphs += map(format_wide_table, build_masking_tables(aggregate).values())
     paragraphs += describe_leads(aggregate)
     paragraphs += map(format_wide_table, build_pair_tables(aggregate).values())
+    return _join_paragraphs(paragraphs)
+
+
+def format_metric_tables(aggregate: CurvesAggregate) -> str:
+    """Format only the tables of methods by metrics."""
+    tables = build_metric_tables(aggregate).values()
+    return _join_paragraphs([table.format_text() for table in tables])
+
+
+def _join_paragraphs(paragraphs: list[str]) -> str:
+    """Join the paragraphs that are not empty, in characters that the terminal can print."""
     text = "\n\n".join(filter(None, paragraphs))
     return text if _can_print("".join(ASCII_SIGNS)) else text.translate(str.maketrans(ASCII_SIGNS))
 
