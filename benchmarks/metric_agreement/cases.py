@@ -13,7 +13,7 @@ from torchvision.transforms.functional import normalize, to_tensor
 
 from pipeline.api.presets import build_model_component, build_preset, load_preset_settings
 from pipeline.attribution.methods.input_x_gradient import InputXGradient
-from pipeline.attribution.metrics.traits import has_curve
+from pipeline.attribution.metrics.protocol import MetricTraits
 from pipeline.core.components import build_component
 from pipeline.curves.explainer import Explainer
 from pipeline.data import Sample
@@ -92,7 +92,7 @@ def compute_our_values(metric: str, case: Case) -> list[float]:
         session = ImageSession(model, case.view, players(case.view), case.photograph)
         yield from session.evaluate_full_image(masking, None)
         game = yield from session.open_game(masking)
-        objectives = OBJECTIVES if has_curve(judge) else OBJECTIVES[:1]
+        objectives = OBJECTIVES if MetricTraits(judge).has_curve else OBJECTIVES[:1]
         return (
             yield from explainer.explain_and_score(session, {masking: game}, method, objectives)
         )

@@ -24,6 +24,7 @@ from ..inference.masking import Masking
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, View
 from ..inference.players.patch_grid import choose_patch_grid
+from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..models.questions import YES_CLASS
 from .caller_warnings import warn_caller
@@ -152,7 +153,7 @@ def open_image_game(
     coroutine returns the image's session, its game and the predicted class.
     """
     view = View(image_CHW, model.preprocessing)
-    needs_heatmap = bool(getattr(players, "prior", None))
+    needs_heatmap = bool(PlayersTraits(players).prior)
     session = ImageSession(model, view, None if needs_heatmap else players(view), key)
     first_masking = Zero() if needs_heatmap else masking
     prediction, n_classes = yield from session.evaluate_full_image(first_masking, target)

@@ -16,6 +16,7 @@ import torch
 
 from ..attribution.methods import Attribution, HeatmapProgram, Method
 from ..attribution.metrics import Judge
+from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UnusableMethodError, UsageError
@@ -120,7 +121,7 @@ def run_dry_run(
         except UsageError as error:
             raise UnusableMethodError(str(error), name) from error.__cause__
 
-    if check_methods_fit := getattr(judge, "fits", None):
+    if check_methods_fit := MetricTraits(judge).fits:
         check_methods_fit(methods, game.n_players)
     first_method = next(iter(methods.values()))
     attribution = _build_example_attribution(first_method, game.n_players)

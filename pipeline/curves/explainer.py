@@ -16,20 +16,21 @@ import torch
 from torch import Tensor
 
 from ..attribution.methods import Attribution, Method, compute_interactions
-from ..attribution.methods.base import use_for_all_objectives
+from ..attribution.methods.base import MethodTraits, use_for_all_objectives
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
 from ..attribution.metrics import Judge
 from ..attribution.metrics.curves import play_curve
 from ..attribution.metrics.estimated import Estimated
 from ..attribution.metrics.full_heatmaps import lacks_heatmap, select_heatmap
+from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
-from ..attribution.metrics.traits import has_curve
 from ..core.components import get_component_name
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.masking import Masking
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, decode_heatmap, encode_heatmap
+from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import Row
 from .rows import ORDER_COLUMNS
@@ -85,7 +86,7 @@ class Explainer:
     @property
     def prior(self) -> Any:
         """The heatmap method from which the players are derived, or None for ordinary players."""
-        return getattr(self.players, "prior", None)
+        return PlayersTraits(self.players).prior
 
     @property
     def uses_one_masking(self) -> bool:
@@ -162,7 +163,7 @@ class Explainer:
 
     def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:
         """Check whether the metric must give the orders of two objectives the same value."""
-        if has_curve(self.judge) or getattr(self.judge, "explains_again", 0):
+        if MetricTraits(self.judge).has_curve or MetricTraits(self.judge).explains_again:
             return False
         return first.attribution.full_heat_HW is second.attribution.full_heat_HW and all(
             np.array_equal(first.columns[name], second.columns[name])
@@ -181,7 +182,7 @@ class Explainer:
             explanation = use_for_all_objectives(ranked, method.objectives)
         else:
             explaining = method.explain(game)
-            if has_interactions(method):
+            if MethodTraits(method).has_interactions:
                 explaining = singles.observe(explaining)
             explanation, cost = yield from session.play(explaining, self.masking)
         orders = {}
@@ -198,7 +199,7 @@ class Explainer:
 
     def _is_prior(self, method: Method) -> bool:
         """Return whether the heatmap from which the players are derived is a method's result."""
-        return getattr(self.prior, "has_one_heatmap", False) and method == self.prior
+        return MethodTraits(self.prior).has_one_heatmap and method == self.prior
 
     def _score_order(
         self,
@@ -214,7 +215,7 @@ class Explainer:
             # The outputs that the search saw along its order are only valid under its own masking.
             path=attribution.path if self.uses_one_masking else None,
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
-            method=None if getattr(method, "is_stored", False) else method,
+            method=None if MethodTraits(method).is_stored else method,
             masking=self.masking,
         )
         scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
@@ -243,7 +244,7 @@ class Explainer:
             return order
         singles_N = attribution.singles_N
         path_values_C = self._get_path_values(attribution, objective, order.columns)
-        if has_interactions(method):
+        if MethodTraits(method).has_interactions:
             game = games[self.masking]
             if singles_N is None:
                 singles_N, _ = yield from session.play(singles.complete(objective), self.masking)
@@ -278,7 +279,7 @@ class Explainer:
             return None
         if metric_columns.get("curve_masking") not in (None, get_component_name(self.masking)):
             return None  # The metric has a masking of its own.
-        follows_order = getattr(self.judge, "follows_order", None)
+        follows_order = MetricTraits(self.judge).follows_order
         if follows_order is not None and not follows_order(objective):
             return None
         return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]
@@ -295,11 +296,6 @@ def segment_by_heatmap(session: ImageSession, players: Any) -> EngineCoroutine[I
     segmented = session.with_players(players(session.view, heatmap_HW))
     segmented.prior_heatmap = (heatmap_HW, cost)
     return segmented
-
-
-def has_interactions(method: Method) -> bool:
-    """Check whether a method's rows must have own values and interactions."""
-    return getattr(method, "has_interactions", False)
 
 
 def restore_order(row: Row) -> OrderResult:

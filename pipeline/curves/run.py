@@ -175,14 +175,13 @@ def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 def _select_masked_metrics(settings: Mapping[str, Any]) -> dict[str, Any]:
     """Return the entries of `metrics` that draw their curves under `curve_masking`."""
-    from ..attribution.metrics.traits import has_curve
+    from ..attribution.metrics.protocol import MetricTraits
     from .build import build_metrics
 
     selected = {
         name: settings["metrics"][name]
         for name, judge in build_metrics(settings).items()
-        if has_curve(judge)
-        and not any(getattr(judge, own, None) for own in ("masking", "insertion_masking"))
+        if MetricTraits(judge).uses_curve_masking
     }
     if not selected:
         raise UsageError(

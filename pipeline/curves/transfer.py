@@ -16,6 +16,7 @@ from ..attribution.methods import (
     ScoringMethod,
     use_for_all_objectives,
 )
+from ..attribution.methods.base import MethodTraits
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
@@ -23,6 +24,7 @@ from ..inference.engine import Task
 from ..inference.game import Game, Objective
 from ..inference.game.session import EngineCoroutine, ImageSession
 from ..inference.players import Players
+from ..inference.players.protocol import PlayersTraits
 from ..models import Model
 from ..studies.base.work import KnownRows, RequestedRows, Row
 from .class_orders import check_same_class_order
@@ -174,7 +176,7 @@ def check_players_transferable(
 
     Players that set `alike`, as a grid does, fit any geometry.
     """
-    if getattr(players, "alike", False):
+    if PlayersTraits(players).alike:
         return
     # Stored players only need the same crop. Recomputed players even depend on the interpolation.
     for key in CROP_KEYS if must_store_regions(players) else GEOMETRY_KEYS:
@@ -193,7 +195,7 @@ def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, Placeh
     return {
         name: PlaceholderMethod(
             objectives=tuple(method.objectives),
-            scored=getattr(method, "scored", True),
+            scored=MethodTraits(method).scored,
             has_pooled_heatmap=has_pooled_heatmap(method),
         )
         for name, method in methods.items()

@@ -25,10 +25,12 @@ import torch
 from torch import Tensor
 
 from ..attribution.methods import Method
+from ..attribution.methods.base import MethodTraits, compares_many_candidates, count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions
-from ..attribution.metrics.traits import explain_inapplicable, has_curve, is_over_players
+from ..attribution.metrics.protocol import MetricTraits
+from ..attribution.metrics.traits import explain_inapplicable
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
 from ..core.storage import RowKind
@@ -50,6 +52,7 @@ from ..inference.masking.token_drop import TokenDrop
 from ..inference.masking.zero import Zero
 from ..inference.players import Players, View, build_blank_view
 from ..inference.players.png import decode_regions, encode_regions
+from ..inference.players.protocol import PlayersTraits
 from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
@@ -59,7 +62,6 @@ from .explainer import (
     Explainer,
     MethodResults,
     OrderResult,
-    has_interactions,
     restore_order,
     segment_by_heatmap,
 )
@@ -163,7 +165,7 @@ class CurvesWork(Explainer, Work):
         sample = self._heatmaps.attach(sample)
         if self._mask_folder:
             sample = self._mask_folder.add_to_content(sample)
-        read_external_file = getattr(self.players, "read_external_file", None)
+        read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
             return sample
@@ -171,7 +173,7 @@ class CurvesWork(Explainer, Work):
 
     def _describe_reading(self) -> list[Any]:
         """Return the class names, and the stamps of any files of the players and the methods."""
-        stamp_external_files = getattr(self.players, "stamp_external_files", None)
+        stamp_external_files = PlayersTraits(self.players).stamp_external_files
         return [
             *super()._describe_reading(),
             stamp_external_files and stamp_external_files(),
@@ -185,12 +187,12 @@ class CurvesWork(Explainer, Work):
 
     @cached_property
     def _mask_folder(self) -> Any:
-        return getattr(self.judge, "mask_folder", None)
+        return MetricTraits(self.judge).mask_folder
 
     @property
     def reads_annotations(self) -> bool:
         """Whether the metric needs more of a sample than the methods do."""
-        return any(getattr(self.judge, name, None) for name in ("members", "field", "folder"))
+        return MetricTraits(self.judge).reads_annotations
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -395,7 +397,9 @@ class CurvesWork(Explainer, Work):
     @cached_property
     def completed_methods(self) -> list[str]:
         """The names of the methods whose rows must have own values and interactions."""
-        return [name for name, method in self.methods.items() if has_interactions(method)]
+        return [
+            name for name, method in self.methods.items() if MethodTraits(method).has_interactions
+        ]
 
     @property
     def metric_directions(self) -> dict[str, bool]:
@@ -406,8 +410,8 @@ class CurvesWork(Explainer, Work):
     def own_provenance(self) -> dict[str, Any]:
         """What a table must know about the metric, so that reading the rows needs no plugin."""
         traits = {
-            "has_curve": has_curve(self.judge),
-            "is_over_players": is_over_players(self.judge),
+            "has_curve": MetricTraits(self.judge).has_curve,
+            "is_over_players": MetricTraits(self.judge).is_over_players,
         }
         metric_list = self.metric_list and self.metric_list._asdict()
         return {
@@ -435,10 +439,7 @@ class CurvesWork(Explainer, Work):
     @property
     def compares_many_candidates(self) -> bool:
         """Whether any search spends most passes on candidates that a fast copy can rank."""
-        return any(
-            getattr(method, "compares_many_candidates", method.searches)
-            for method in self.methods.values()
-        )
+        return any(map(compares_many_candidates, self.methods.values()))
 
     @cached_property
     def blank_regions_HW(self) -> Tensor:
@@ -538,8 +539,7 @@ class CurvesWork(Explainer, Work):
             method = self.methods[name]
             if needs_players and self._is_prior(method):
                 continue
-            count_forwards = getattr(method, "usual_forwards", method.most_forwards)
-            total += count_forwards(self.n_players)
+            total += count_usual_forwards(method, self.n_players)
 
         if self._metric_repeats:
             return total + sum(map(self.estimate_metric_forwards, _group_by_method(requested)))
@@ -559,7 +559,7 @@ class CurvesWork(Explainer, Work):
     @property
     def _metric_repeats(self) -> int:
         """The number of additional times that the metric runs a method for each image."""
-        return getattr(self.judge, "explains_again", 0)
+        return MetricTraits(self.judge).explains_again
 
     def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
         """Open a session for timing an image, and run the model only if the players need it."""
@@ -572,7 +572,7 @@ class CurvesWork(Explainer, Work):
 
 def must_store_regions(players: Players) -> bool:
     """Check whether rows must store their players, because the image alone cannot recreate them."""
-    return getattr(players, "prior", None) is not None or getattr(players, "kept", False)
+    return PlayersTraits(players).prior is not None or PlayersTraits(players).kept
 
 
 def get_sample_columns(sample: Sample) -> Row:

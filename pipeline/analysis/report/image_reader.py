@@ -17,6 +17,7 @@ from ...errors import UsageError
 from ...inference.players import View
 from ...inference.players.model_input import read_model_input
 from ...inference.players.png import decode_regions
+from ...inference.players.protocol import PlayersTraits
 from ...models import ImagePreprocessor
 from . import encoding
 
@@ -123,13 +124,13 @@ class RunImageReader:
         if row.get("regions") is not None:
             return decode_regions(row["regions"]).numpy()
         players = self._build_component(self._provenance[row["fingerprint"]]["config"]["players"])
-        if getattr(players, "prior", None) is not None:
+        if PlayersTraits(players).prior is not None:
             raise ValueError(
                 "The players were derived from a heatmap, and the row does not store their "
                 "regions. Evaluate the image again in a new run directory."
             )
         view = self.view
-        if members := getattr(players, "members", ()):
+        if members := PlayersTraits(players).members:
             view = View(view.image_CHW, self.preprocessing, self.data.read(self._ref, members))
         return players(view).numpy()
 

@@ -8,6 +8,7 @@ import torch
 from torch import Tensor
 
 from ...core.components.limits import Component
+from ...core.components.traits import Trait, Traits
 from ...inference.game import (
     OBJECTIVES,
     Game,
@@ -119,6 +120,34 @@ class Method(Protocol):
         ...
 
 
+class MethodTraits(Traits):
+    """The optional members of a `Method`. None means that the default depends on the method."""
+
+    searches = Trait(False)
+    scored = Trait(True)
+    usual_forwards = Trait[Callable[[int], int] | None](None)
+    compares_many_candidates = Trait[bool | None](None)
+    has_separate_orders = Trait[bool | None](None)
+    is_stored = Trait(False)
+    is_placeholder = Trait(False)
+    has_one_heatmap = Trait(False)
+    has_pooled_heatmap = Trait[bool | None](None)
+    has_interactions = Trait(False)
+    uses_run_masking = Trait[bool | None](None)
+    other_maskings = Trait[Sequence[Any]](())
+
+
+def count_usual_forwards(method: Method, n_players: int) -> int:
+    """Return a method's typical number of forward passes, or else its upper bound."""
+    return (MethodTraits(method).usual_forwards or method.most_forwards)(n_players)
+
+
+def compares_many_candidates(method: Method) -> bool:
+    """Check whether a method spends most passes on candidates that a fast copy can rank."""
+    declared = MethodTraits(method).compares_many_candidates
+    return method.searches if declared is None else declared
+
+
 class ScoringMethod(Component):
     """The base class of methods that score every player and serve both objectives.
 
@@ -141,14 +170,14 @@ def list_used_maskings(method: Any, run_masking: Any) -> list[Any]:
     """Return the maskings with which a method finds its orders in a run with this masking."""
     return [
         *([run_masking] if uses_masking(method) else ()),
-        *getattr(method, "other_maskings", ()),
+        *MethodTraits(method).other_maskings,
     ]
 
 
 def uses_masking(method: Any) -> bool:
     """Check whether a method hides players with the run's masking. An unknown method may do so."""
-    if hasattr(method, "uses_run_masking"):
-        return method.uses_run_masking
+    if (declared := MethodTraits(method).uses_run_masking) is not None:
+        return declared
     return not hasattr(method, "most_forwards") or method.most_forwards(2) > 0
 
 

@@ -12,6 +12,7 @@ from ...models import Model
 from ...models.gradients.balanced_gradients import BalanceRule, balance_gradients
 from ...models.gradients.relevance import use_gamma_rule
 from ...models.questions import QuestionNetwork
+from .base import MethodTraits
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .input_x_gradient import InputXGradient
 from .rule_trials import check_conservation, describe_rules, trace_projections
@@ -39,7 +40,7 @@ class LibraGrad(HeatMap, place="libragrad"):
     @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The maskings of the wrapped method."""
-        return getattr(self.method, "other_maskings", ())
+        return tuple(MethodTraits(self.method).other_maskings)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes, which is that of the wrapped method."""

@@ -27,6 +27,7 @@ from .base import (
     Attribution,
     Method,
     MethodCoroutine,
+    MethodTraits,
     ScoringMethod,
     use_for_all_objectives,
     uses_masking,
@@ -79,7 +80,7 @@ class Mda(ScoringMethod, place="mda"):
     @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The maskings of both stages and of the prior."""
-        of_prior = getattr(self.prior, "other_maskings", ())
+        of_prior = MethodTraits(self.prior).other_maskings
         return (self.insertion_masking, self.deletion_masking, *of_prior)
 
     def most_forwards(self, n_players: int) -> int:

@@ -14,7 +14,15 @@ from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.masking import Masking
 from ...inference.players import Players, View, build_blank_view, compute_rank_scores
 from ...inference.players.patch_grid import PatchGrid
-from .base import Attribution, Explanation, Method, MethodCoroutine, list_used_maskings
+from ...inference.players.protocol import PlayersTraits
+from .base import (
+    Attribution,
+    Explanation,
+    Method,
+    MethodCoroutine,
+    MethodTraits,
+    list_used_maskings,
+)
 from .heatmaps import rank_players_by_heatmap
 
 NOMINAL_PREPROCESSING = {"input_size": (3, 224, 224), "mean": (0.5,) * 3, "std": (0.5,) * 3}
@@ -77,10 +85,10 @@ class OwnPlayers(Component):
     @property
     def other_maskings(self) -> tuple[Masking, ...]:
         """The maskings of the wrapped method, and of its players' prior."""
-        prior = getattr(self.players, "prior", None)
+        prior = PlayersTraits(self.players).prior
         return (
             *list_used_maskings(self.method, self.masking),
-            *getattr(prior, "other_maskings", ()),
+            *MethodTraits(prior).other_maskings,
         )
 
     def most_forwards(self, n_players: int) -> int:
@@ -123,7 +131,7 @@ class OwnPlayers(Component):
     @property
     def _prior(self) -> Any:
         """The heatmap method from which the players are built, or None if they need no heatmap."""
-        return getattr(self.players, "prior", None)
+        return PlayersTraits(self.players).prior
 
     @property
     def _prior_forwards(self) -> int:

@@ -20,6 +20,7 @@ from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.game import Game, Objective
 from ..methods import Attribution, Method
+from ..methods.base import MethodTraits
 from .protocol import Verdict
 
 
@@ -46,7 +47,7 @@ class Complexity(Component, place="judge"):
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
         """Check that every method produces scores."""
-        unscored = [name for name, method in methods.items() if not getattr(method, "scored", True)]
+        unscored = [name for name, method in methods.items() if not MethodTraits(method).scored]
         if unscored:
             raise UsageError(
                 f"judge: The measure {self.measure} needs scores, but {', '.join(unscored)} ranks "

@@ -16,6 +16,7 @@ from ...inference.game import Coalitions, Game, Objective, Outputs, Query
 from ...inference.game.definition import create_sample_rng
 from ...inference.players import build_prefix_coalitions
 from ..methods import Attribution
+from ..methods.base import MethodTraits
 from .curves import AucRule, build_curve_columns, compute_auc, play_curve
 
 OFFSET_STREAM = 1_000_003
@@ -33,7 +34,7 @@ def is_searched_curve(attribution: Attribution, game: Game) -> bool:
     Such a curve is never subsampled, because the search has evaluated it already. A stored order is
     treated alike, so that a row does not depend on earlier commands.
     """
-    return getattr(attribution.method, "searches", False) and attribution.masking == game.masking
+    return MethodTraits(attribution.method).searches and attribution.masking == game.masking
 
 
 class CurveSample(NamedTuple):

@@ -11,14 +11,16 @@ from typing import Any
 from ...core.components.plugin_errors import is_plugin
 from ...inference.players.heatmaps import MAX_STORED_CELLS_PER_SIDE
 from ..methods import Attribution
+from ..methods.base import MethodTraits
+from .protocol import MetricTraits
 
 
 def has_pooled_heatmap(method: Any) -> bool:
     """Check whether a method's rows may hold a reduced copy of a heatmap."""
-    if hasattr(method, "has_pooled_heatmap"):
-        return method.has_pooled_heatmap
+    if (declared := MethodTraits(method).has_pooled_heatmap) is not None:
+        return declared
     # A plugin need not derive from `HeatMap` to call `rank_players_by_heatmap`.
-    return is_plugin(method) and not getattr(method, "searches", False)
+    return is_plugin(method) and not MethodTraits(method).searches
 
 
 def needs_full_heatmap(judge: Any, method: Any, input_hw: Sequence[int]) -> bool:
@@ -50,6 +52,6 @@ def describe_heatmap_reading(judge: Any, method: Any, input_hw: Sequence[int]) -
 
 
 def _rejects_copy(judge: Any, is_pooled: bool) -> bool:
-    if getattr(judge, "reads_heatmap_scale", False):
+    if MetricTraits(judge).reads_heatmap_scale:
         return True  # Every stored copy is divided by its largest magnitude.
-    return is_pooled and getattr(judge, "reads_pixels", False)
+    return is_pooled and bool(MetricTraits(judge).reads_pixels)

@@ -1,8 +1,9 @@
 """The protocol that every metric implements, including the metrics of plugins."""
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Any, Protocol
 
+from ...core.components.traits import Trait, Traits
 from ...inference.game import Game, Objective, Query
 from ..methods import Attribution
 
@@ -53,3 +54,35 @@ class Judge(Protocol):
             A coroutine that returns the columns of the row, including `measure` and `value`.
         """
         ...
+
+
+class MetricTraits(Traits):
+    """The optional members of a `Judge`, and the settings that several metrics share."""
+
+    has_curve = Trait(True)
+    reads_pixels = Trait[bool | None](None)
+    reads_heatmap_scale = Trait(False)
+    explains_again = Trait(0)
+    follows_order = Trait[Callable[[Objective], bool] | None](None)
+    fits = Trait[Callable[[Mapping[str, Any], int], None] | None](None)
+    members = Trait[Sequence[str]](())
+    field = Trait[str | None](None)
+    folder = Trait[str | None](None)
+    mask_folder = Trait[Any](None)
+    masking = Trait[Any](None)
+    insertion_masking = Trait[Any](None)
+
+    @property
+    def is_over_players(self) -> bool:
+        """Whether the metric declares that it scores the players, and not the pixels."""
+        return self.reads_pixels is not None and not self.reads_pixels
+
+    @property
+    def reads_annotations(self) -> bool:
+        """Whether the metric needs more of a sample than the methods do."""
+        return bool(self.members or self.field or self.folder)
+
+    @property
+    def uses_curve_masking(self) -> bool:
+        """Whether the metric draws a curve, and has no masking of its own for it."""
+        return self.has_curve and not (self.masking or self.insertion_masking)

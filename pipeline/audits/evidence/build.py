@@ -19,6 +19,7 @@ from ...inference.masking.mean import Mean
 from ...inference.masking.token_drop import TokenDrop, can_drop_tokens
 from ...inference.masking.zero import Zero
 from ...inference.players import Players
+from ...inference.players.protocol import PlayersTraits
 from ...models import Model
 from ...studies.base.work import load_configured_model, open_dataset_for_model
 from ...studies.base.work.donor_pool import build_donor_pool, describe_donors
@@ -125,7 +126,7 @@ def keep_stored_definition(settings: Mapping[str, Any]) -> dict[str, Any]:
 def _build_players(settings: Mapping[str, Any]) -> Players:
     """Build the players, and raise UsageError if they depend on the class that is explained."""
     players = build_from_settings(settings, "players")
-    if getattr(players, "prior", None) is not None:
+    if PlayersTraits(players).prior is not None:
         raise UsageError(
             "players: These players are derived from a heatmap of one class, so the control with a "
             "wrong class would be unfair. Use players=patch7, patch14 or slico."

@@ -26,6 +26,7 @@ from ...inference.masking import Masking, count_image_tokens
 from ...inference.masking.donors import begin_masking
 from ...inference.players import Players, View, build_blank_view
 from ...inference.players.png import encode_regions
+from ...inference.players.protocol import PlayersTraits
 from ...studies.base.work import KnownRows, RequestedRows, Row, Work
 from .fills import Fills, read_visible
 from .rows import AUDIT, DEFAULT_PROBABILITY_SHARE, ROW_NAME, Outcome
@@ -150,14 +151,15 @@ class AuditWork(Work):
 
     def read_sample(self, ref: SampleRef) -> Sample:
         """Read a sample with the additional files that the players need, such as a label map."""
-        sample = super().read_sample(ref, tuple(getattr(self.players, "members", ())))
-        read_external_file = getattr(self.players, "read_external_file", None)
+        sample = super().read_sample(ref, tuple(PlayersTraits(self.players).members))
+        read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         return add_inputs(sample, {PLAYERS_INPUT: external_file}) if external_file else sample
 
     def _describe_reading(self) -> list[Any]:
         """Return the class names, and the stamp of the players' files if there are any."""
-        stamp = getattr(self.players, "stamp_external_files", str)()
+        stamp_external_files = PlayersTraits(self.players).stamp_external_files
+        stamp = stamp_external_files and stamp_external_files()
         return [*super()._describe_reading(), *([stamp] if stamp else [])]
 
     def prepare_image(
@@ -192,7 +194,7 @@ class AuditWork(Work):
         is_multi_label = self.model.output == "sigmoid"
         rule = self.options.build_rule(whole, n_classes, is_multi_label=is_multi_label)
         row: Row = {"n_players": len(session.share_N), "probability": whole.probability}
-        if getattr(self.players, "kept", False):  # The image alone cannot recreate these players.
+        if PlayersTraits(self.players).kept:  # The image alone cannot recreate these players.
             row["regions"] = encode_regions(session.regions_HW)
         if not rule.is_predicted(whole):
             return row | {"outcome": Outcome.NO_PREDICTION, "evaluations": 0}

@@ -22,6 +22,7 @@ from ...analysis.statistics.bootstrap import BootstrapSums
 from ...analysis.statistics.directions import read_metric_directions
 from ...analysis.statistics.stored_rows import StoredRows
 from ...analysis.statistics.value_ranges import get_value_range
+from ...attribution.methods.base import MethodTraits
 from ...attribution.metrics.direction import Directions, get_direction_sign
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...core.storage import RunDir
@@ -255,7 +256,8 @@ def _add_total_cost(summaries: Sequence[dict[str, Any]], method: Any) -> None:
     """
     costs = [summary["evaluations"] for summary in summaries if summary["n"]]
     costs_differ = len({summary["n"] for summary in summaries}) == 1 and len(set(costs)) > 1
-    is_separate = getattr(method, "has_separate_orders", costs_differ)
+    declared = MethodTraits(method).has_separate_orders
+    is_separate = costs_differ if declared is None else declared
     total = (sum(costs) if is_separate else costs[0]) if costs else math.nan
     for summary in summaries:
         summary["evaluations_total"] = total

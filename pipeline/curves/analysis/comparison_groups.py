@@ -15,6 +15,7 @@ import numpy as np
 
 from ...analysis.report import GroupName
 from ...analysis.statistics.stored_rows import StoredRows
+from ...attribution.methods.base import MethodTraits
 from ...attribution.metrics.direction import Directions, get_direction_sign
 from ...core.components import build_component
 from ...errors import UsageError
@@ -232,8 +233,8 @@ def _inspect_method(scored_rows: ScoredRows, fingerprint: str) -> tuple[bool, bo
     """
     method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
     is_free = hasattr(method, "most_forwards") and method.most_forwards(2) == 0
-    is_control = is_free and not getattr(method, "is_stored", False)
-    return bool(getattr(method, "searches", False)), is_control
+    is_control = is_free and not MethodTraits(method).is_stored
+    return bool(MethodTraits(method).searches), is_control
 
 
 def build_stored_method(

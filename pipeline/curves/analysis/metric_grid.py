@@ -15,7 +15,7 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import pyarrow.compute as pc
 
-from ...attribution.methods.base import list_used_maskings
+from ...attribution.methods.base import MethodTraits, list_used_maskings
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
 from ...attribution.metrics.direction import (
     ESTIMATE_PREFIX,
@@ -333,7 +333,7 @@ class _GridBuilder:
         if not self._has_curve(summary) or summary.get("order_model"):
             return False
         method = build_stored_method(rows.provenance, fingerprint, rows.plugins)
-        if not getattr(method, "searches", False):
+        if not MethodTraits(method).searches:
             return False
         used = map(get_component_name, list_used_maskings(method, summary["masking"]))
         return summary["curve_masking"] in used and is_most_important_first(

@@ -19,6 +19,7 @@ from ...data.decoding.images import read_sample_image
 from ...errors import UsageError
 from ...inference.players import build_blank_view, decode_heatmap, upsample_heatmap
 from ...inference.players.png import decode_regions
+from ...inference.players.protocol import PlayersTraits
 
 REQUIRED_COLUMNS = [
     *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),
@@ -140,7 +141,7 @@ class MapRenderer:
     def _compute_fixed_regions(self, provenance: Mapping[str, Any]) -> np.ndarray | None:
         """Return the regions if they are the same for every image, as in a grid, or else None."""
         players = build_component(provenance["config"]["players"], "players", self._plugins)
-        if not getattr(players, "alike", False):
+        if not PlayersTraits(players).alike:
             return None
         return players(build_blank_view(provenance["preprocessing"])).numpy()
 

@@ -4,6 +4,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
+from ...attribution.methods.base import count_usual_forwards
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UsageError
 from ...studies.base import registry
@@ -48,7 +49,7 @@ class Candidates:
                 refused[name] = reason.removeprefix(f"{name}: ")
                 continue
             method = work.methods[name]
-            costs[name] = getattr(method, "usual_forwards", method.most_forwards)(work.n_players)
+            costs[name] = count_usual_forwards(method, work.n_players)
             metric_forwards[name] = work.estimate_forwards(work.expected_rows, ()) - costs[name]
         if len(costs) < 2:
             reasons = "".join(f" {name}: {end_sentence(text)}" for name, text in refused.items())

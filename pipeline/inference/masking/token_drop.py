@@ -26,6 +26,7 @@ from ...models.tokens.timm import TimmVit
 from ..engine import ForwardCounter, ObjectRows, PerRowProgram, Request
 from ..engine.device import to_device
 from ..players import Players, build_blank_view
+from ..players.protocol import PlayersTraits
 from .batch_budget import count_image_tokens
 from .protocol import ImageCoalitions
 
@@ -177,7 +178,7 @@ def assign_tokens_to_players(regions_HW: Tensor, patch_hw: tuple[int, int]) -> T
 
 def can_drop_tokens(model: Model, players: Players) -> bool:
     """Return whether the model can drop the tokens of each player, in every image."""
-    if not getattr(players, "alike", False):
+    if not PlayersTraits(players).alike:
         return False
     view = build_blank_view(model.preprocessing)
     regions_HW = players(view)

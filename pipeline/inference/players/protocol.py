@@ -1,9 +1,11 @@
 """The interface of the components that cut an image into players."""
 
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from typing import Any, Protocol
 
 from torch import Tensor
 
+from ...core.components.traits import Trait, Traits
 from .view import View
 
 
@@ -37,3 +39,14 @@ class Players(Protocol):
             has at least one pixel. n may differ from image to image.
         """
         ...
+
+
+class PlayersTraits(Traits):
+    """The optional members of `Players`."""
+
+    prior = Trait[Any](None)
+    members = Trait[Sequence[str]](())
+    read_external_file = Trait[Callable[[Any], bytes | None] | None](None)
+    stamp_external_files = Trait[Callable[[], str] | None](None)
+    kept = Trait(False)
+    alike = Trait(False)

@@ -14,7 +14,8 @@ from pipeline.api.presets import build_preset
 from pipeline.attribution.methods import HeatMap, rank_players_by_heatmap
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.attribution.metrics.full_heatmaps import describe_heatmap_reading
-from pipeline.attribution.metrics.traits import is_measure_over_players, is_over_players
+from pipeline.attribution.metrics.protocol import MetricTraits
+from pipeline.attribution.metrics.traits import is_measure_over_players
 from pipeline.inference.players import build_grid_regions, decode_heatmap
 from tests.support.files import encode
 from tests.support.one_image import build_curves_work, compute_image_rows, make_image_sample
@@ -92,7 +93,7 @@ def test_empty_heatmap_gets_its_stated_value(tiny_model, metric, value):
     row = rows["empty", "insertion"]
     assert row["value"] == pytest.approx(value)
     assert json.loads(row["details"]) == {"empty_heatmap": True}
-    assert is_measure_over_players(row["measure"]) == is_over_players(component)
+    assert is_measure_over_players(row["measure"]) == MetricTraits(component).is_over_players
 
 
 def test_constant_heatmap_ranks_players_of_any_size_by_index():
