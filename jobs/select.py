@@ -56,7 +56,7 @@ def main(settings: dict[str, Any]) -> None:
             f"mistakes={str(config.mistakes).lower()}."
         )
     with fsspec.open(config.keys, "w", encoding="utf-8", newline="\n", auto_mkdir=True) as file:
-        file.write(format_key_list(sorted(labels)))
+        file.write(format_key_list(sorted(labels)))  # pyright: ignore[reportAttributeAccessIssue]
     print(f"Listed {len(labels)} images of {len(set(labels.values()))} classes in {config.keys}")
 
 

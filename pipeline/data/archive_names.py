@@ -3,7 +3,7 @@
 import hashlib
 import re
 
-from braceexpand import UnbalancedBracesError, braceexpand
+from braceexpand import UnbalancedBracesError, braceexpand  # pyright: ignore[reportAttributeAccessIssue]
 
 from ..core.system.pipe_permission import PIPE_PREFIX
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 import fsspec
-from braceexpand import UnbalancedBracesError, braceexpand
+from braceexpand import UnbalancedBracesError, braceexpand  # pyright: ignore[reportAttributeAccessIssue]
 
 from ..errors import UsageError
 from .file_types import is_junk

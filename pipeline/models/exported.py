@@ -82,7 +82,7 @@ def _check_eval_mode(graph: fx.Graph) -> None:
 def _read_batch_limits(batch_size: Any, range_by_symbol: Any) -> BatchLimits:
     """Return the allowed batch sizes. A derived size, such as `2 * n`, counts as fixed."""
     allowed = None if isinstance(batch_size, int) else range_by_symbol.get(batch_size.node.expr)
-    if allowed is None or not batch_size.node.expr.is_Symbol:
+    if allowed is None or not batch_size.node.expr.is_Symbol:  # pyright: ignore[reportAttributeAccessIssue]
         fixed_size = _get_example_size(batch_size)
         return fixed_size, fixed_size
     is_bounded = allowed.upper < torch.iinfo(torch.int32).max

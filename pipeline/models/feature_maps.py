@@ -256,7 +256,7 @@ def _measure_chosen_layer(
     if image and _has_channels_first(image, outputs):
         return _build_channels_first_map(image)
     changes = _record_output_changes(module, [layer], images)[layer]
-    if vit_map and len(changes.shape) == 3 and changes.shape[1] == vit_map.layout.n_tokens:
+    if vit_map and len(changes.shape) == 3 and changes.shape[1] == vit_map.layout.n_tokens:  # pyright: ignore[reportAttributeAccessIssue]
         return FeatureMap(layer, vit_map.layout)
     layout = changes.infer_layout(images)
     if layout is None:

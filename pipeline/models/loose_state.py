@@ -70,7 +70,7 @@ class _Mover:
                 ):
                     value[key] = moved
         elif isinstance(value, partial):
-            value.__setstate__((*self.move((value.func, value.args, value.keywords)), vars(value)))
+            value.__setstate__((*self.move((value.func, value.args, value.keywords)), vars(value)))  # pyright: ignore[reportAttributeAccessIssue]
         elif isinstance(value, MethodType):
             self.move((value.__func__, value.__self__))
         elif isinstance(value, FunctionType):

@@ -99,7 +99,7 @@ def iter_last_operations(
     Each is yielded once. The inputs of a boundary, by default a layer, are not followed. A tensor
     that was computed outside PyTorch has no operations.
     """
-    pending = [tensor._producer] if hasattr(tensor, "_producer") else []
+    pending = [tensor._producer] if hasattr(tensor, "_producer") else []  # pyright: ignore[reportAttributeAccessIssue]
     seen_ids: set[int] = set()
     while pending:
         operation = pending.pop()

@@ -46,11 +46,11 @@ def load_digit_splits(*, test_share: float, seed: int) -> tuple[Digits, Digits]:
     from sklearn.datasets import load_digits
 
     dataset = load_digits()
-    tiles_MHW = (dataset.images * 255 / 16).round().astype(np.uint8)  # The originals are 0 to 16.
+    tiles_MHW = (dataset.images * 255 / 16).round().astype(np.uint8)  # The originals are 0 to 16.  # pyright: ignore[reportAttributeAccessIssue]
     shuffled_M = np.random.default_rng([seed, 0]).permutation(len(tiles_MHW))
     n_test = round(len(tiles_MHW) * test_share)
     train, test = (
-        Digits(tiles_MHW=tiles_MHW[indices], digit_M=dataset.target[indices].astype(np.int64))
+        Digits(tiles_MHW=tiles_MHW[indices], digit_M=dataset.target[indices].astype(np.int64))  # pyright: ignore[reportAttributeAccessIssue]
         for indices in (shuffled_M[n_test:], shuffled_M[:n_test])
     )
     return train, test

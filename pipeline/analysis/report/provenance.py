@@ -78,7 +78,7 @@ def _describe_configuration(metadata: Mapping[str, Any]) -> dict[str, Any]:
 def _read_text(directory: Storage, name: str, limit: int | None = MAX_FILE_CHARACTERS) -> str:
     """Return the text of a file, truncated after `limit`, or "" if the file does not exist."""
     try:
-        text = directory.fs.cat_file(directory.path(name)).decode(errors="replace")
+        text = directory.fs.cat_file(directory.path(name)).decode(errors="replace")  # pyright: ignore[reportAttributeAccessIssue]
     except (FileNotFoundError, NotADirectoryError):
         return ""
     return text if limit is None or len(text) <= limit else f"{text[:limit]}\n..."

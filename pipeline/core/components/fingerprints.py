@@ -46,7 +46,7 @@ def describe_component(component: Any, model: Any = None) -> Any:
         component_class = type(component)
         settings = _describe_settings(component, model)
         if model is not None and hasattr(component_class, "of_model"):
-            settings |= component.of_model(model)
+            settings |= component.of_model(model)  # pyright: ignore[reportAttributeAccessIssue]
         version = getattr(component_class, "version", 1)
         return {"class": get_component_id(component_class), "version": version} | settings
     if isinstance(component, list | tuple):

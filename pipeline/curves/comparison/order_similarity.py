@@ -54,7 +54,7 @@ def compare_orders(order: Order, other_order: Order, n_players: int, top: float)
     spearman = kendall = None
     if ranks_N.std() > 0 and other_ranks_N.std() > 0:
         spearman = float(np.corrcoef(ranks_N, other_ranks_N)[0, 1])
-        kendall = float(kendalltau(ranks_N, other_ranks_N).statistic)
+        kendall = float(kendalltau(ranks_N, other_ranks_N).statistic)  # pyright: ignore[reportAttributeAccessIssue]
     return OrderSimilarity(
         same_order=False,
         same_picks=float(is_same_pick.mean()),

@@ -123,7 +123,7 @@ def _copy_tar(plain: Any, output: CopyWriter) -> None:
     with suppress(tarfile.TarError), tarfile.open(fileobj=copied, mode="r|") as tar:
         while tar.next():
             output.limit.check(tar.offset)  # This is where the member ends.
-            tar.members.clear()
+            tar.members.clear()  # pyright: ignore[reportAttributeAccessIssue]
     while copied.read(CHUNK_BYTES):  # A decompressor verifies its checksum at the very end.
         pass
 

@@ -92,7 +92,7 @@ def open_stream(source: str) -> Iterator[Any]:
             yield file
         return
 
-    from webdataset import gopen  # It imports PyTorch.
+    from webdataset import gopen  # It imports PyTorch.  # pyright: ignore[reportAttributeAccessIssue]
 
     stream: Any = gopen(path or source)
     if path:

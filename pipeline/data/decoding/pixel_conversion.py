@@ -4,6 +4,9 @@ Pillow's own `convert("RGB")` clips deep values and drops transparency. `convert
 that for the common formats, and `choose_special_converter` handles the rare formats.
 """
 
+# Only the subclasses of Pillow's `Image` for files declare `tile`, `fp` and `tag_v2`.
+# pyright: reportAttributeAccessIssue=false
+
 from collections.abc import Callable
 from functools import partial
 

@@ -254,7 +254,7 @@ class _Trial:
             added_CA = np.resize(order[n_shared:], (TRIAL_CANDIDATES, n_added))
             visible_CN.scatter_(1, torch.from_numpy(added_CA), True)
             rows = session.get_context(self._masking).request(Coalitions(visible_CN)).rows
-            return ImageCoalitions(rows.prepared, visible_CN)
+            return ImageCoalitions(rows.prepared, visible_CN)  # pyright: ignore[reportAttributeAccessIssue]
 
         return list(Engine(self._model).run(map(prepare_step, TRIAL_FRACTIONS), in_flight=1))
 

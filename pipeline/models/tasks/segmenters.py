@@ -94,7 +94,7 @@ def extract_logit_maps(output: Any) -> Tensor:
         return output
     if isinstance(output, Mapping) and "out" in output:
         return output["out"]
-    return output.logits
+    return output.logits  # pyright: ignore[reportAttributeAccessIssue]
 
 
 def is_segmentation_output(output: Any) -> bool:

@@ -93,7 +93,7 @@ class TorchvisionVit(TokenNetwork):
             return layer.out_proj(attend(*qkv_3BhLd).transpose(1, 2).flatten(2)), None
 
         hooks = (
-            block.self_attention.register_forward_hook(recompute, prepend=True)
+            block.self_attention.register_forward_hook(recompute, prepend=True)  # pyright: ignore[reportAttributeAccessIssue]
             for block in self.blocks
         )
         with enter_all(hooks):

@@ -57,7 +57,7 @@ class HuggingFaceVit(TokenNetwork):
         # SigLIP has an attention pool, although the library's SigLIP classifier ignores it.
         self.pool_path = "head" if hasattr(vit, "head") else ""
         patch_size = vit.config.patch_size
-        self.patch_hw = (patch_size,) * 2 if isinstance(patch_size, int) else tuple(patch_size)
+        self.patch_hw = (patch_size,) * 2 if isinstance(patch_size, int) else tuple(patch_size)  # pyright: ignore[reportAttributeAccessIssue]
         self.has_rotary_positions = hasattr(vit, "rotary_emb")
         self._blank_1CHW = torch.zeros_like(x_1CHW)
         n_rows, n_columns = self.compute_grid_size(x_1CHW.shape[2], x_1CHW.shape[3])

@@ -143,7 +143,7 @@ def _find_package_file(package: str, plugins: Plugins) -> str:
         ) from None
     for _, member in inspect.getmembers(module, inspect.isclass):
         if hasattr(member, "get_model_file_path"):
-            return str(member.get_model_file_path())
+            return str(member.get_model_file_path())  # pyright: ignore[reportAttributeAccessIssue]
     raise UsageError(
         f"{prefix}: The package provides no model file, because none of its classes has "
         "get_model_file_path(). Give the path of a checkpoint file instead."

@@ -57,7 +57,7 @@ def read_command_history(out: str) -> str:
     path = storage.path(COMMAND_FILE)
     if not storage.fs.exists(path):
         return ""
-    return storage.fs.cat_file(path).decode("utf8", "surrogateescape")
+    return storage.fs.cat_file(path).decode("utf8", "surrogateescape")  # pyright: ignore[reportAttributeAccessIssue]
 
 
 def get_single_command(job: str) -> list[str]:

@@ -30,7 +30,7 @@ def add_unchecked_reference(artifact: Any, name: str, url: str) -> None:
 
 def replace_staged_paths(content: bytes, relocate: Callable[[str], str]) -> bytes:
     """Return a `.wandb` file with other paths of its staged files, or raise `ValueError`."""
-    from wandb.proto.wandb_internal_pb2 import Record
+    from wandb.proto.wandb_internal_pb2 import Record  # pyright: ignore[reportAttributeAccessIssue]
 
     records = [Record.FromString(record) for record in decode_records(content)]
     for record in records:

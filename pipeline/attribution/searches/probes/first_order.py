@@ -84,7 +84,7 @@ class FirstOrderQuery:
         `token_drop`, and removals provide only log-odds.
         """
         request = context.request(self.coalitions)
-        if not isinstance(request.program.masking, TokenDrop):
+        if not isinstance(request.program.masking, TokenDrop):  # pyright: ignore[reportAttributeAccessIssue]
             raise UsageError(
                 "First-order estimates need masking=token_drop. Set that masking, or use a method "
                 "for any masking, such as moxi_fast."

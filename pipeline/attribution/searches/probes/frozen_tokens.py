@@ -59,7 +59,7 @@ class FrozenTokenQuery:
     def at(self, context: GameContext) -> Request:
         """Build a request that holds all coalitions as one row of a `FrozenTokenProgram`."""
         request = context.request(self.coalitions)
-        if not isinstance(request.program.masking, TokenDrop):
+        if not isinstance(request.program.masking, TokenDrop):  # pyright: ignore[reportAttributeAccessIssue]
             raise UsageError(
                 "Frozen keys and values need masking=token_drop. Set that masking, or use a method "
                 "for any masking, such as moxi_fast."

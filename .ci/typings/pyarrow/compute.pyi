@@ -1,0 +1,4 @@
+# pyarrow creates the functions of this module at run time.
+from typing import Any
+
+def __getattr__(name: str) -> Any: ...
