@@ -5,6 +5,8 @@
 Each model is a new last layer of ResNet-18 for two classes. Thirteen tell two kinds of scene apart,
 which fill the image. Seven tell landbirds from waterbirds on backgrounds that say nothing about the
 class. `scenes` has a folder for each of the six classes of the Intel image classification data.
+
+The limit for a confirmation was chosen on two other pairs of these scenes.
 """
 
 import argparse

@@ -11,6 +11,9 @@ repair has never been given, on the images of `--unseen`.
 `tench` repairs the context of "tench", for which the repair's own report has the figures.
 
 The search and the repair resume. The figures are printed, and written to <out>/benchmark.json.
+
+The constants of the fit for cues were tuned on the marked tar. The recall of real cartons is not
+measured.
 """
 
 import argparse

@@ -7,6 +7,8 @@ A shortcut counts as ranked first if more than half of the images of the first f
 finding about a network without a shortcut is a false alarm. The same networks are also examined by
 a spectral clustering of Grad-CAM maps, as in SpRAy (Lapuschkin et al., Nat. Commun. 2019). If you
 run the command again, it skips the networks that already have a result.
+
+The default budget was developed on the first four networks, and the tests on none of them.
 """
 
 import argparse

@@ -8,6 +8,10 @@ baselines get the same images and labels.
     python -m benchmarks.verdict cub/images scenes/ runs/birds --seeds 201 202 --bias 0.5 --heads 4
 
 `benchmarks.birds_data` describes the two folders. An interrupted run continues.
+
+The manual's figures add `--groups 1` to the first command, and use `--seeds 401 --bias 0.5 --heads
+5 --groups 2` without the bias. Those five models share their images, so they give no false positive
+rate.
 """
 
 import argparse

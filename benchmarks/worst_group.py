@@ -9,6 +9,10 @@ with class folders only, and with a table that has the true background as a colu
 
 `benchmarks.birds_data` describes the two folders. A search that `benchmarks.verdict` has left in
 the same directory is reused, and an interrupted run continues.
+
+The baselines are our own weighted logistic regressions, not their authors' code. DFR weights the
+groups instead of averaging L1 fits to balanced subsets, and EVaLS chooses its setting by groups
+from the loss. All settings were developed on the seeds 0 to 2, with ResNet-18.
 """
 
 import argparse

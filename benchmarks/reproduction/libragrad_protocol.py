@@ -1,6 +1,11 @@
 """The metric of LibraGrad's Table 2, and the baselines that its authors compute in their own way.
 
 They follow the authors' code, https://github.com/NightMachinery/decompv-libragrad-v1.
+
+We read the paper's score as 100 minus the area of the metric, a step that is not in their code. The
+gradients are those of the predicted class's probability, but AttnLRP uses the logit, and no gamma
+rule. Input x gradient, its Libra version and AttnLRP are signed sums over each embedded token,
+whereas our presets use the pixels. Integrated gradients take 50 steps.
 """
 
 from dataclasses import dataclass

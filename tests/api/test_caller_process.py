@@ -118,7 +118,7 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     shufflenet = TorchvisionModel(name="shufflenet_v2_x0_5", weights="random", preprocessing=size)
     network, image, heatmap = build_network(), torch.randn(3, 32, 32), torch.rand(32, 32)
 
-    # Only the first call runs a job here. All that the caller's process does is real.
+    # The jobs run inline. All that the caller's process does is real.
     use_inline_commands(monkeypatch)
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
     biased, shards, out = OneProbability(), write_dataset(tmp_path)["shards"], tmp_path / "run"

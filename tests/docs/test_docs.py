@@ -11,6 +11,7 @@ import json
 import os
 import re
 import shlex
+import tomllib
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -258,7 +259,9 @@ def test_the_reference_explains_every_progress_key():
 def test_readme_starts_with_an_example_and_links_every_page():
     readme = (ROOT / "README.md").read_text()
     first_screen = "\n".join(readme.splitlines()[:30])
-    assert all(word in first_screen for word in ("![", "make quickstart", "make test", "```python"))
+    assert all(word in first_screen for word in ("![", "make quickstart", "make test"))
+    assert "pixel-quorum run" in first_screen and "| insertion AUC" in first_screen
+    assert "```python" in readme.partition("\n## Results")[0]
     for page in DOCS.glob("*.md"):
         assert f"docs/{page.name}" in readme, f"README does not link {page.name}"
 
@@ -276,3 +279,16 @@ def test_papers_are_cited():
 def test_pages_contain_no_dates_or_history(page):
     matches = DIARY_PATTERN.findall(page.read_text())
     assert not matches, matches
+
+
+@pytest.mark.parametrize("page", build_page_params(MANUAL_PAGES))
+def test_no_fragment_of_a_sentence_follows_a_full_stop_or_a_table(page):
+    prose = re.sub(r"^```.*?^```", "```", page.read_text(), flags=re.DOTALL | re.MULTILINE)
+    lower_case_names = "timm|torchvision|transformers|open_clip|pyright|int8"
+    assert not re.findall(rf"[.|]\n+(?!{lower_case_names})[a-z].*", prose)
+
+
+def test_the_changelog_and_the_citation_have_the_version_of_the_package():
+    version = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    headings = re.findall(r"^## (.*)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
+    assert headings[0] == version == yaml.safe_load((ROOT / "CITATION.cff").read_text())["version"]

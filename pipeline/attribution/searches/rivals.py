@@ -1,4 +1,8 @@
-"""Run two searches and keep the better order."""
+"""Run two searches and keep the better order.
+
+Greedy search and backward elimination can fail on different images, and we know no way to predict
+which of them suits an image.
+"""
 
 from collections.abc import Generator
 from dataclasses import dataclass, field, replace

@@ -6,6 +6,9 @@ called *twins* at that position. Twins are found by comparing pixels, so nothing
 nothing is assumed about the masking.
 
 U is the number of stored vectors, and K the height or width of a window.
+
+No state is kept between batches. Windows are gathered for oneDNN's convolutions instead of being
+multiplied as matrices, which keeps the order of the sums and thus the rounding.
 """
 
 from dataclasses import dataclass

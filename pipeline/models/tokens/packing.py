@@ -6,6 +6,9 @@ and it runs once for each group of rows. On a CPU, the rows of a group have one 
 where every operation costs a launch, a group holds similar lengths, and its padding is masked.
 
 In tensor names, b counts the rows of a group, Q the queries, h the heads and d a head's width.
+
+The images of a cheap search do not stay in step, so one call for each length would hold only a few
+rows. `Model.imitates_gpu` runs the path of a GPU on a CPU.
 """
 
 from collections.abc import Callable, Iterator, Sequence

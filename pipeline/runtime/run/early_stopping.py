@@ -2,6 +2,9 @@
 
 The test is valid only if the images are computed in random order, so this module also shuffles
 them.
+
+The test ignores all images after the first unfinished one, because the images that finish first are
+not a random sample.
 """
 
 import json

@@ -1,4 +1,8 @@
-"""The backend for the job server of a running Ray cluster."""
+"""The backend for the job server of a running Ray cluster.
+
+It uses the REST interface, because Ray's own client obeys `RAY_ADDRESS` even when it is given
+another address.
+"""
 
 import json
 import math

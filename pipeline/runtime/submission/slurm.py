@@ -6,6 +6,9 @@ The script gives up after `MAX_STALLED_ROUNDS` rounds in a row in which no image
 
 Slurm may also requeue a job by itself. A stored failure therefore does not count while the job is
 still pending or running in the queue.
+
+The script requeues a job only while Slurm reports it as running. Otherwise, a cancelled job would
+come back.
 """
 
 import math

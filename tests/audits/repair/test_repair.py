@@ -130,7 +130,8 @@ def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, c
     arguments = (f"baseline={out}", f"out={tmp_path / 'nightly'}", "tolerance.auc=null", PLUGINS)
     run_job_inline("reevaluate", *arguments, "gallery=0")
     checked = capsys.readouterr().out
-    assert "context-0: When the object is hidden" in checked and "selected: 1 by" not in checked
+    assert "context-0: When the object is hidden" in checked
+    assert "dataset.keys" not in checked
 
 
 def test_unusable_requests_name_their_cause(out, tmp_path):
