@@ -5,7 +5,7 @@ defaults:
   - source: ${dataset}  # image_folder and csv fit any dataset: dataset.name=pets source=image_folder
   - _self_
 
-images: ???  # The directory with the images to pack. docs/datasets.md shows the layouts.
+images: ???  # The directory with the images to pack. docs/reference/source.md shows the layouts.
 out: ${dataset.shards}  # The directory or fsspec URL for the tars. By default, dataset=<name> finds them there.
 shard_mb: 128  # The largest size of a tar, in millions of bytes. Each worker holds one tar in memory.
 samples_per_shard: null  # The largest number of images in a tar. null means no limit.
