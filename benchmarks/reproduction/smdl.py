@@ -63,7 +63,7 @@ class Baseline(NamedTuple):
 
 
 GRADCAM = Baseline("Grad-CAM", "gradcam", 100, (0.0007, -0.0084))
-SALIENCY = Baseline("Saliency", "saliency", 100, (0.0342, -0.0007))
+SALIENCY = Baseline("Saliency", "saliency", 40, (0.0342, -0.0007))
 TABLE1_BASELINES = (
     SALIENCY,
     GRADCAM,

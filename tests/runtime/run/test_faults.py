@@ -251,24 +251,31 @@ class Nodes:
         self.env |= build_offline_environment(home)
         self.port = 20000 + random.randrange(10000)
         head = f"--head --port={self.port} --num-cpus=0 --include-dashboard=false"
-        self.nodes = [self._start(head)]
-        time.sleep(8)
-        for _ in range(nodes):
-            self.add()
-        time.sleep(8)
+        self.home = home
+        self.nodes: list[subprocess.Popen] = []
+        try:
+            self._start(head)
+            for _ in range(nodes):
+                self.add()
+        except BaseException:
+            self.end()
+            raise
 
     def add(self) -> None:
-        self.nodes.append(self._start(f"--address=127.0.0.1:{self.port} --num-cpus=1"))
+        self._start(f"--address=127.0.0.1:{self.port} --num-cpus=1")
 
-    def _start(self, options: str) -> subprocess.Popen:
-        ray = Path(sys.executable).with_name("ray")
-        return subprocess.Popen(
-            [ray, "start", "--block", *options.split()],
-            env=self.env,
-            cwd=ROOT,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-        )
+    def _start(self, options: str) -> None:
+        """Start a node and wait for it. Otherwise, a run could put both actors on the first."""
+        command = [Path(sys.executable).with_name("ray"), "start", "--block", *options.split()]
+        log_path = self.home / f"node-{len(self.nodes)}.log"
+        with log_path.open("wb") as log:
+            env = self.env | {"PYTHONUNBUFFERED": "1"}
+            node = subprocess.Popen(command, env=env, cwd=ROOT, stdout=log, stderr=log)
+        self.nodes.append(node)
+        deadline = time.monotonic() + 120
+        while "Ray runtime started" not in (output := log_path.read_text()):
+            assert node.poll() is None and time.monotonic() < deadline, output
+            time.sleep(0.1)
 
     def kill(self, node: subprocess.Popen) -> None:
         """Kill all processes of a node, as a power failure would."""

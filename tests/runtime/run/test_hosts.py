@@ -102,8 +102,9 @@ def test_worker_with_skewed_clock_is_replaced(tmp_path, shards, reference_rows, 
 @pytest.mark.slow
 def test_run_resumes_after_head_restarts(tmp_path, shards, reference_rows, cluster):
     run = ClusterRun(tmp_path, shards, cluster, driver=cluster.workers[0])
-    process = run.start()
-    run.wait_for_images(process, 40)
+    # Actors go on without the head, and four would finish before its death can be noticed.
+    process = run.start("cluster.actors=1")
+    run.wait_for_images(process, 20)
     cluster.head.kill()
     output = run.wait_for_exit(process, 1)
     assert output.strip().splitlines()[-1].startswith("error: Ray has died")
