@@ -72,8 +72,8 @@ def explain_untested_contexts(
             problem += f" For example: {min(errors)}"
     too_few = (
         f"A test needs {MIN_CONTEXT_IMAGES} different images whose object covers less than "
-        f"{MAX_OBJECT_SHARE:.0%}, of which the model gives at least one the class, and {MIN_PAIRS} "
-        "such images of other classes."
+        f"{MAX_OBJECT_SHARE:.0%} of the picture, and {MIN_PAIRS} such images of other classes. "
+        "The model must predict the class for at least one of its images."
     )
     entries = located["classes"]
     rejected = manifest.get("object_problems", {})
@@ -160,7 +160,8 @@ def describe_unreached_tests(manifest: Manifest) -> dict[str, str]:
         if (n_unreached := count_unreached(manifest, step))
     }
     if n_open := manifest.get("open_candidates"):
-        phrases["trials"] = f"the suspected marks or colours of {format_count(n_open, 'groups')}"
+        groups = format_count(n_open, "groups")
+        phrases["trials"] = f"the suspected marks or colours of {groups} of images"
     return phrases
 
 

@@ -77,7 +77,10 @@ def advise_on_repair(verdict: Measurements) -> list[Statement]:
         return [Statement(text, format_repair_command(verdict, causes))]
     if refit and refit.is_clear and _is_clear(biases):
         return [
-            Statement(f"A refit promises more than the biases alone. {_describe_forecast(refit)}")
+            Statement(
+                "Retraining the last layer promises more than moving its biases. "
+                f"{_describe_forecast(refit)}"
+            )
         ]
     if refit and refit.is_clear:
         text = f"Refit the last layer to these images. {_describe_forecast(refit)}"

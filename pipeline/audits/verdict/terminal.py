@@ -94,7 +94,9 @@ def _format_checks(verdict: Verdict) -> list[str]:
         lines.append(_wrap(limits))
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
-    lines += map(_wrap, untested[:1])
+    if untested:
+        more = " The report names further untested classes." if untested[1:] else ""
+        lines.append(_wrap(untested[0] + more))
     return [*lines, *_format_finding_ids(verdict)]
 
 

@@ -212,8 +212,8 @@ def test_twelve_right_images_exclude_neither_wrong_labels_nor_a_wrong_threshold(
 
 def test_the_recalls_do_not_pass_without_a_class_or_with_failed_images():
     verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES))
-    assert verdict.checks["classes"].could_miss == "a recall of 96%"
-    assert "a recall of 96%" in build_json(verdict)["text"]
+    assert verdict.checks["classes"].could_miss == "a true recall as low as 96%"
+    assert "a true recall as low as 96%" in build_json(verdict)["text"]
     for incomplete in (
         replace(verdict, n_failed=40),
         replace(verdict, unjudged=pa.table({"shard": ["toy"], "key": ["x"], "label": [2]})),

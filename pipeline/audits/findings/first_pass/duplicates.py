@@ -110,7 +110,7 @@ def find_copies(
 
     `read_thumbnail` takes the index of a row. By default, it reads the column `thumbnail`.
     """
-    read_thumbnail = read_thumbnail or rows["thumbnail"].to_pylist().__getitem__
+    get_thumbnail = read_thumbnail or rows["thumbnail"].to_pylist().__getitem__
     read = lru_cache(MAX_CACHED_PICTURES)(read)
     names = rows.select(["shard", "key"]).combine_chunks()
 
@@ -126,7 +126,7 @@ def find_copies(
                 *pictures
             )
 
-        groups = group_duplicates(list(map(read_thumbnail, index_m.tolist())), verify)
+        groups = group_duplicates(list(map(get_thumbnail, index_m.tolist())), verify)
         return [[members[index] for index in group] for group in groups]
 
     class_n = number_values(rows["label"].to_pylist())

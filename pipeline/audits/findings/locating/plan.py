@@ -136,7 +136,7 @@ class ObjectSearch:
         if len(shares) < MIN_FOUND_SHARE * n_sampled:
             failure = "" if foregrounds else self.failure
             self._add_problem(
-                group, failure or "No clear foreground was found without a name either."
+                group, failure or "No clear foreground stands out from the background either."
             )
             return
         if sum(share < MAX_OBJECT_SHARE for share in shares) < self._count_testable()[label]:

@@ -28,7 +28,7 @@ class Chance(Check):
             f"{chance:.1%}."
         )
         if balanced.low > chance:
-            could_miss = f"a balanced accuracy of {balanced.low:.0%}"
+            could_miss = f"a true balanced accuracy as low as {balanced.low:.0%}"
             if record["accuracy"] > record["majority_accuracy"]:
                 return CheckResult(could_miss=could_miss)
             note = Problem(

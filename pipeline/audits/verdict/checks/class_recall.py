@@ -46,7 +46,7 @@ class ClassRecall(Check):
         elif not bounds:
             reason = "No image has one of the labels."
         else:
-            return CheckResult(could_miss=f"a recall of {min(bounds):.0%}")
+            return CheckResult(could_miss=f"a true recall as low as {min(bounds):.0%}")
         return CheckResult(problems=problems, reason=reason)
 
 

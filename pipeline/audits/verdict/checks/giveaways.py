@@ -62,7 +62,7 @@ class Giveaways(Check):
         return CheckResult(
             problems=problems,
             reason="" if is_failed else reason,
-            could_miss=f"a confounder that tells {bound:.0%} of the labels" if bound else "",
+            could_miss=f"a confounder that predicts up to {bound:.0%} of labels" if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
         )
 

@@ -55,7 +55,7 @@ class TrainingLeaks(Check):
             problems=problems,
             reason=reason,
             could_miss="strongly edited copies"
-            + (" and shared subjects" if leaks.n_shared_subjects is None else ""),
+            + (" and individuals in both splits" if leaks.n_shared_subjects is None else ""),
             details=[_state_search(verdict, leaks)],
             advice=list(_advise_on_clean_images(verdict, leaks)),
             numbers=numbers,

@@ -185,7 +185,7 @@ class Edge(ShortcutCheck):
 
     name = "edge"
     title = "reliance on the edge"
-    subject = "an edge"
+    subject = "an image border"
     kinds = "the edge of the image"
     steps = ("swaps",)
 
@@ -202,7 +202,7 @@ class OtherShortcuts(ShortcutCheck):
     """Checks for reliance on concepts beside the object, and on plugins' kinds of shortcut."""
 
     name = "other_shortcuts"
-    title = "reliance on other things"
+    title = "reliance on nearby objects"
     subject = "another thing beside the object"
     kinds = "other things beside the object"
     steps = ("concepts", "swaps")
@@ -318,7 +318,7 @@ def advise_on_budget(verdict: Measurements) -> list[Statement]:
         return []
     setting = f"findings.budget={NO_BUDGET}"
     words = [word for word in verdict.setup.command if not word.startswith("findings.budget=")]
-    action = "To continue from the stored rows, " + ("run:" if words else "repeat the audit with:")
+    action = "To resume without that limit, " + ("run:" if words else "repeat the audit with:")
     return [Statement(f"{gap} {action}", shlex.join([*words, setting]))]
 
 
