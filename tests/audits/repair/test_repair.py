@@ -131,7 +131,8 @@ def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, c
     run_job_inline("reevaluate", *arguments, "gallery=0")
     checked = capsys.readouterr().out
     assert "context-0: When the object is hidden" in checked
-    assert "dataset.keys" not in checked
+    key_lists = {Path(word).name for word in checked.split() if word.startswith("dataset.keys=")}
+    assert key_lists == {"pinned.txt"}
 
 
 def test_unusable_requests_name_their_cause(out, tmp_path):
