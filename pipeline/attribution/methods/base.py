@@ -121,7 +121,7 @@ class Method(Protocol):
 
 
 class MethodTraits(Traits):
-    """The optional members of a `Method`. None means that the default depends on the method."""
+    """Reads the optional attributes of a method. None means that the caller derives the default."""
 
     searches = Trait(False)
     scored = Trait(True)

@@ -21,7 +21,7 @@ ESTIMATE_PREFIX = "estimated_"
 
 
 def is_estimated_measure(measure: str) -> bool:
-    """Check whether a measure comes from `curve_points`, and does not merely share the prefix."""
+    """Check whether a measure's name is that of an area estimated from a few points of a curve."""
     areas = "srg|(auc|mean)_(probability|log_odds|logit|top1|output)(_least_first)?"
     return re.fullmatch(f"{ESTIMATE_PREFIX}({areas})", measure) is not None
 

@@ -57,7 +57,7 @@ class Judge(Protocol):
 
 
 class MetricTraits(Traits):
-    """The optional members of a `Judge`, and the settings that several metrics share."""
+    """Reads the optional attributes of a metric, with their defaults. See `Judge`."""
 
     has_curve = Trait(True)
     reads_pixels = Trait[bool | None](None)
@@ -74,7 +74,7 @@ class MetricTraits(Traits):
 
     @property
     def is_over_players(self) -> bool:
-        """Whether the metric declares that it scores the players, and not the pixels."""
+        """Whether the metric declares that it scores whole patches or regions, and not pixels."""
         return self.reads_pixels is not None and not self.reads_pixels
 
     @property

@@ -48,7 +48,7 @@ def format_screen(verdict: Verdict) -> str:
 
 
 def format_brief(verdict: Verdict) -> str:
-    """Return only the headline, the blockers, the decision and the first step."""
+    """Format a short verdict: its headline, blockers, finding IDs, decision and first advice."""
     blockers = [problem for problem in verdict.problems if problem.severity == "blocker"]
     return "\n".join(
         [

@@ -42,7 +42,7 @@ class Players(Protocol):
 
 
 class PlayersTraits(Traits):
-    """The optional members of `Players`."""
+    """Reads the optional attributes of a division of images into regions, with their defaults."""
 
     prior = Trait[Any](None)
     members = Trait[Sequence[str]](())

@@ -83,7 +83,9 @@ class _RunOptions:
 
 @dataclass
 class StudyRuns:
-    """A study with the callbacks of its runs, which `RunSession` describes, and their results.
+    """The state that all runs of one study, such as `evaluate`, share within a session.
+
+    The options and callbacks are the arguments of `RunSession` with the same names.
 
     Attributes:
         outcomes: The outcomes of the runs that computed anything or ended early.
@@ -100,7 +102,7 @@ class StudyRuns:
     requests_by_out: dict[str, list[RowRequest]] = field(default_factory=dict)
 
     def open_directory(self, out: str) -> RunDir:
-        """Return the study's rows in a run directory."""
+        """Open the run directory `out` for reading and writing this study's kind of rows."""
         return RunDir(out, registry.load_row_kind(self.name))
 
 
@@ -337,7 +339,7 @@ class RunSession(ExitStack):
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
     def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
-        """Lock the directory of a run that has passed its checks, and record what the run reads."""
+        """Lock the run directory, and store the checked settings and a summary of the dataset."""
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
         for settings in part_settings:

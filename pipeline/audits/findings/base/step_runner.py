@@ -47,7 +47,7 @@ class Session(Protocol):
 
 @dataclass(frozen=True)
 class HelperStudy:
-    """A `Session` in which the workers of a command's session compute the named study."""
+    """Runs the steps of an auxiliary study, such as `similarity`, on an open session's workers."""
 
     session: RunSession
     name: str
