@@ -43,7 +43,8 @@ def state_result(
     if contexts:
         classes = format_count(n_untested_contexts, "classes")
         return (
-            f"No shortcut was found where it was tested. The context of {classes} was not tested."
+            "No shortcut was found where it was tested. "
+            f"The background of {classes} was not tested."
         )
     if len(trials):
         return (
@@ -103,7 +104,7 @@ def describe_untested_contexts(
         listed = ", ".join(names[:MAX_NAMED_CLASSES])
         if n_more := len(names[MAX_NAMED_CLASSES:]):
             listed += f" and {n_more} more"
-        paragraphs.append(f"The context of {listed} was not tested. {reason}")
+        paragraphs.append(f"The background of {listed} was not tested. {reason}")
     return paragraphs
 
 

@@ -28,9 +28,11 @@ def advise_on_threshold(verdict: Measurements) -> list[Statement]:
     forecast, advice = verdict.bias_forecast, []
     condition = "If these images are like those in use"
     if forecast and forecast.is_clear and not _find_obstacle(verdict):
-        part = "threshold" if len(verdict.class_accuracies) == 2 else "biases of the classes"
+        change = "move the threshold"
+        if len(verdict.class_accuracies) > 2:
+            change = "add an offset (a bias) to each class's logit"
         text = (
-            f"{condition}, move the {part}. {_describe_forecast(forecast)} That trades one kind of "
+            f"{condition}, {change}. {_describe_forecast(forecast)} That trades one kind of "
             "mistake for another, so weigh their costs first. This command saves a copy of the "
             "weights with that change, which you should audit on other images:"
         )
@@ -52,7 +54,7 @@ def advise_on_field_images(verdict: Measurements) -> list[Statement]:
     n_images = max(MIN_FIELD_IMAGES, FIELD_IMAGES_PER_CLASS * len(verdict.class_accuracies))
     text = (
         f"Label about {n_images} images from where the model will be used. They show what the "
-        "shortcut costs there, and a refit to them can win much of it back:"
+        "shortcut costs there, and retraining the last layer on them can win much of it back:"
     )
     return [Statement(text, format_repair_command(verdict, (), ["field=<those images>"]))]
 
@@ -78,8 +80,8 @@ def advise_on_repair(verdict: Measurements) -> list[Statement]:
     if refit and refit.is_clear and _is_clear(biases):
         return [
             Statement(
-                "Retraining the last layer promises more than moving its biases. "
-                f"{_describe_forecast(refit)}"
+                "Retraining the whole last layer promises more than changing only its biases. "
+                f"{_describe_forecast(refit)} The repair command tries both, and keeps the better."
             )
         ]
     if refit and refit.is_clear:

@@ -88,7 +88,9 @@ def _format_checks(verdict: Verdict) -> list[str]:
     titles: dict[str, list[str]] = {word: [] for word in (*STATUS_WORDS.values(), INCONCLUSIVE)}
     for result in verdict.checks.values():
         is_measured = result.status == "not_tested" and result.problems
-        titles[INCONCLUSIVE if is_measured else STATUS_WORDS[result.status]].append(result.title)
+        remark = " (with a note)" if result.status == "passed" and result.problems else ""
+        word = INCONCLUSIVE if is_measured else STATUS_WORDS[result.status]
+        titles[word].append(result.title + remark)
     lines = [_wrap(f"{word}: {', '.join(titles[word])}.") for word in titles if titles[word]]
     if limits := verdict.assessment.state_limits():
         lines.append(_wrap(limits))
@@ -97,7 +99,9 @@ def _format_checks(verdict: Verdict) -> list[str]:
     if untested:
         more = " The report names further untested classes." if untested[1:] else ""
         lines.append(_wrap(untested[0] + more))
-    return [*lines, *_format_finding_ids(verdict)]
+    if ids := _format_finding_ids(verdict):
+        lines += [*ids, "The report and the repair command name the shortcuts by these IDs."]
+    return lines
 
 
 def _format_finding_ids(verdict: Verdict) -> list[str]:

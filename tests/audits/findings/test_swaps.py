@@ -112,7 +112,7 @@ def test_the_kind_of_the_manual_reaches_the_verdict_the_repair_and_the_night(tmp
     (finding,) = verdict["findings"]
     assert (finding["id"], finding["stress_added"]) == ("tint-0", 0)
     text = " ".join(verdict["text"].split())
-    assert "a stress test edits the tint of the image to mislead about “cat”" in text
+    assert "uses the tint of the image as a cue for “cat”" in text
     assert "<code>tint-0</code>" in Path("run/report/index.html").read_text()
 
     assert run_job_inline("repair", "out=run", "findings=[tint-0]", plugins) == 0

@@ -9,7 +9,9 @@ from ....core.system.counts import format_count
 from .impact import Impact
 from .stress import Stress
 
-DEFAULT_ADVICE = "For the next training, give the shortcut to all classes equally, or remove it."
+DEFAULT_ADVICE = (
+    "Remove the cue from the training images, or make it equally common in all classes."
+)
 STRESS_CAVEAT = "This is a stress test on edited images, not a forecast."
 TOO_FEW_MISTAKES = "These mistakes are too few to tell whether it is a cause."
 

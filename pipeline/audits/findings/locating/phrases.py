@@ -85,7 +85,10 @@ def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
     unsuitable_T = np.median(unsuitable_IT, 0)
     if unsuitable_T.max() >= MIN_UNSUITABLE_MATCH:
         kind = list(UNSUITABLE_IMAGES.values())[unsuitable_T.argmax()]
-        return f"The images look like {kind} (model-labelled), {_UNREADABLE}."
+        return (
+            "The test needs a detector to locate the objects, but to an image-text model the "
+            f"images look like {kind}, {_UNREADABLE}."
+        )
     if match_I1.mean() < max(MIN_MATCH, meaningless_IT.mean() + MIN_LEAD):
         return f"An image-text model does not see “{phrase}” in the images."
     return None

@@ -107,7 +107,7 @@ class Backgrounds(ShortcutCheck):
     def explain_gap(self, stored: StoredFindings) -> str:
         """Name the first classes whose context was not tested, with the reason."""
         untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
-        return next(iter(untested), "" if stored.contexts else "No context was tested.")
+        return next(iter(untested), "" if stored.contexts else "No background was tested.")
 
     def run(self, verdict: Measurements) -> CheckResult:
         """Add every reason for an untested context, and the advice on boxes."""
@@ -260,14 +260,17 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         classes += f" and {format_count(n_others, 'other classes')}"
     text = worst.state(name)
     for stress in worst.stress[:1]:
+        edit = f"removed or replaced in {stress.n} images of the class"
+        if stress.test == "added":
+            edit = f"put into {stress.n} images of other classes"
         text = (
-            f"When a stress test edits {worst.wording.subject} to mislead about {name}, the model "
-            f"is right on {format_percent(stress.accuracy)} of {stress.n} images, against "
-            f"{stress.control_accuracy.value:.0%} after a neutral edit."
+            f"The model uses {worst.wording.subject} as a cue for {name}. With that cue {edit}, it "
+            f"is right on {format_percent(stress.accuracy)} of them, against "
+            f"{stress.control_accuracy.value:.0%} after a similar but harmless edit."
         )
     if group := _find_misled_group(verdict, worst):
         rate = group.error_rate
-        text += f" It fails on {rate.n_counted} of {rate.n} real images that mislead like that."
+        text += f" It fails on {rate.n_counted} of {rate.n} unedited images where the cue misleads."
     if n_caused := round(worst.cost[1]):
         text += f" This causes about {format_count(n_caused, 'real mistakes')}."
     elif worst.may_be_object:
@@ -337,7 +340,7 @@ def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
     if stored.manifest.get("object_problems"):
         advice.append(Statement("Correct the boxes or masks as described above, and audit again."))
     elif set(stored.untested_contexts.values()) - {OUT_OF_BUDGET} and not uses_boxes:
-        text = "To test the backgrounds, give boxes as dataset.boxes=<path>"
+        text = "To test the backgrounds, give boxes around the objects as dataset.boxes=<path>"
         problems = {int(label): entry["problem"] for label, entry in located["classes"].items()}
         targets = [label for label in problems if may_need_another_phrase(problems[label])]
         if targets and "phrases" in stored.manifest:  # That step tells photographs from scans.
@@ -345,7 +348,7 @@ def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
             name = verdict.name_class(target)
             key = name if re.fullmatch(r"\w+", name) else target
             setting = shlex.quote(f"findings.phrases.{key}=<what the object is>")
-            advice.append(Statement(f"{text}, or give a plainer name:", setting))
+            advice.append(Statement(f"{text}, or tell the detector what to look for:", setting))
         elif targets and not located["problem"]:
             advice.append(Statement(f"{text}. For everyday objects, findings.phrases will do."))
         elif stored.evidence["object_share"].null_count == len(stored.evidence):

@@ -25,7 +25,7 @@ class FlipBound(NamedTuple):
     def describe(self, subject: str) -> str:
         """Return the words for a shortcut of that size. A screening counts no predictions."""
         if self.is_screened:
-            return f"{subject} that moves the logits about {self.rate:.0%} as far as a whole image"
+            return f"{subject} with about {self.rate:.0%} of a whole image's effect on the logits"
         if self.rate <= 0:  # Nothing was found that could be tested.
             return f"{subject} that is small or rare"
         return f"{subject} that changes {self.rate:.0%} of the predictions"
