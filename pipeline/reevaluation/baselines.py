@@ -110,11 +110,18 @@ def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> B
     run = RunDir(pointer.run, kind)
     fingerprints = set(pointer.fingerprints.values())
     stored_fingerprints = set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist())
-    where: dict[str, Any] = {"fingerprint": list(fingerprints)}
-    if not fingerprints <= stored_fingerprints:
-        # A later release has replaced some of the rows, which changed their fingerprints.
-        where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
-    return build_baseline(run, where, name, pointer.promoted)
+    if fingerprints <= stored_fingerprints:
+        return build_baseline(run, {"fingerprint": list(fingerprints)}, name, pointer.promoted)
+    # A later release has replaced some of the rows, or whole curves have replaced estimates.
+    where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
+    try:
+        return build_baseline(run, where, name, pointer.promoted)
+    except UsageError as error:
+        raise UsageError(
+            f"baseline={name}: The promoted rows were replaced or deleted, so promote a run again "
+            f"with `pixel-quorum reevaluate promote=true baseline={name} out=<run directory>`. "
+            f"{error}"
+        ) from None
 
 
 def build_baseline(

@@ -11,9 +11,11 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
-from jobs import aggregate, decide, run, verify
+from jobs import aggregate, decide, reevaluate, run, verify
 from pipeline.curves import announcer
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
+from pipeline.reevaluation.baselines import load_baseline
 from pipeline.runtime.run.session import RunSession
 from tests.jobs.test_run_metrics import SETTINGS as COMMON
 from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_count
@@ -132,6 +134,20 @@ def test_the_command_without_the_setting_completes_the_curves_without_a_search(o
     assert later == pytest.approx(whole, abs=1e-5)
     assert "estimate" not in capture(aggregate, "out=later", "tracking=disabled", "gallery=0")
     assert "later is whole" in capture(verify, "out=later")
+
+
+def test_a_promoted_baseline_follows_its_estimates_to_the_whole_curves(outputs):
+    settings = ("methods=[saliency]", "players.grid=4", "out=promoted")
+    run_and_count(*settings, POINTS)
+    capture(reevaluate, "promote=true", "baseline=main", "out=promoted", "plugins=[tests]")
+    estimated = load_baseline("baselines", "main", CURVES, {})
+    run_and_count(*settings)
+    whole = load_baseline("baselines", "main", CURVES, {})
+    assert whole.images == 4 and whole.fingerprints != estimated.fingerprints
+
+    run_and_count(*settings, "judge=energy")  # Two sets of rows could now be the replacement.
+    with pytest.raises(UsageError, match="were replaced or deleted, so promote a run again"):
+        load_baseline("baselines", "main", CURVES, {})
 
 
 def test_decisions_refuse_estimates(outputs):
