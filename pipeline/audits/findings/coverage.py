@@ -72,9 +72,9 @@ def explain_untested_contexts(
         if errors := evidence["object_error"].drop_null().to_pylist():
             problem += f" For example: {min(errors)}"
     too_few = (
-        f"A test needs {MIN_CONTEXT_IMAGES} different images whose object covers less than "
-        f"{MAX_OBJECT_SHARE:.0%} of the picture, and {MIN_PAIRS} such images of other classes. "
-        "The model must predict the class for at least one of its images."
+        f"Too few images are suitable. The test needs {MIN_CONTEXT_IMAGES} images of the class and "
+        f"{MIN_PAIRS} of other classes that show more than {1 - MAX_OBJECT_SHARE:.0%} background, "
+        "and the model must recognise the class in at least one of them."
     )
     entries = located["classes"]
     rejected = manifest.get("object_problems", {})
@@ -161,8 +161,8 @@ def describe_unreached_tests(manifest: Manifest) -> dict[str, str]:
         if (n_unreached := count_unreached(manifest, step))
     }
     if n_open := manifest.get("open_candidates"):
-        groups = format_count(n_open, "groups")
-        phrases["trials"] = f"the suspected marks or colours of {groups} of images"
+        suspects = format_count(n_open, "suspected shortcuts")
+        phrases["trials"] = f"the tests of {suspects} (marks or colours)"
     return phrases
 
 

@@ -33,8 +33,8 @@ def advise_on_threshold(verdict: Measurements) -> list[Statement]:
             change = "add an offset (a bias) to each class's logit"
         text = (
             f"{condition}, {change}. {_describe_forecast(forecast)} That trades one kind of "
-            "mistake for another, so weigh their costs first. This command saves a copy of the "
-            "weights with that change, which you should audit on other images:"
+            "mistake for another, so weigh their costs first. This command tries that change and "
+            "a retrained last layer, and saves the better one for you to audit on other images:"
         )
         advice.append(Statement(text, _format_command(verdict, forecast)))
     elif verdict.thresholds:
@@ -56,7 +56,7 @@ def advise_on_field_images(verdict: Measurements) -> list[Statement]:
         f"Label about {n_images} images from where the model will be used. They show what the "
         "shortcut costs there, and retraining the last layer on them can win much of it back:"
     )
-    return [Statement(text, format_repair_command(verdict, (), ["field=<those images>"]))]
+    return [Statement(text, format_repair_command(verdict, (), ["field=<folder of those images>"]))]
 
 
 def advise_on_repair(verdict: Measurements) -> list[Statement]:
@@ -80,8 +80,8 @@ def advise_on_repair(verdict: Measurements) -> list[Statement]:
     if refit and refit.is_clear and _is_clear(biases):
         return [
             Statement(
-                "Retraining the whole last layer promises more than changing only its biases. "
-                f"{_describe_forecast(refit)} The repair command tries both, and keeps the better."
+                "Of the two changes that the repair tries, the retrained last layer promises more. "
+                f"{_describe_forecast(refit)}"
             )
         ]
     if refit and refit.is_clear:

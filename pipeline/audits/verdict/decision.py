@@ -19,7 +19,7 @@ Decision = Literal["blocked", "risks", "clear", "undecided"]
 BLOCKING_REASONS: dict[Question, str] = {
     "validity": "these images cannot show how good the model is",
     "requirements": "it misses your requirements",
-    "risks": "its accuracy hides a serious problem",
+    "risks": "it has a serious problem",
 }
 EXIT_STATUSES: dict[RequirementStatus | None, int] = {
     None: 0,

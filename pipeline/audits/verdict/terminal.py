@@ -18,6 +18,7 @@ MAX_CLASSES = 6
 MAX_FINDING_IDS = 8
 MAX_STEPS = 3
 INCONCLUSIVE = "Inconclusive"
+FINDING_LEGEND = "These IDs name each shortcut's kind (context is the background) and class index."
 STATUS_WORDS: dict[Status, str] = {
     "failed": "Failed",
     "not_tested": "Not tested",
@@ -100,7 +101,7 @@ def _format_checks(verdict: Verdict) -> list[str]:
         more = " The report names further untested classes." if untested[1:] else ""
         lines.append(_wrap(untested[0] + more))
     if ids := _format_finding_ids(verdict):
-        lines += [*ids, "The report and the repair command name the shortcuts by these IDs."]
+        lines += [*ids, FINDING_LEGEND]
     return lines
 
 

@@ -124,7 +124,7 @@ def test_a_repeated_repair_computes_nothing_and_another_overwrites_nothing(out, 
 def test_the_output_names_the_next_command_and_no_internal_selection(tmp_path, capsys):
     out = search(tmp_path, colour_network().state_dict())
     advice = " ".join(capsys.readouterr().out.split())
-    assert f"pixel-quorum repair out={out} 'field=<those images>'" in advice
+    assert f"pixel-quorum repair out={out} 'field=<folder of those images>'" in advice
     assert "too few to decide a repair" in advice and CONTEXT not in advice
 
     arguments = (f"baseline={out}", f"out={tmp_path / 'nightly'}", "tolerance.auc=null", PLUGINS)

@@ -131,6 +131,7 @@ def test_a_confounder_blocks_only_if_it_can_explain_the_accuracy():
     assert judge_sizes(TWO_CLASSES, TWO_CLASSES).decision == "blocked"
     weak = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 44))
     assert (weak.decision, list_severities(weak, "giveaways")) == ("clear", ["note"])
+    assert "confounders (with a note)" in " ".join(format_screen(weak).split())
 
 
 @pytest.mark.parametrize("cue", ["size", "light"])

@@ -35,7 +35,10 @@ class FailureGroups(Check):
         """Return the problem of the worst group, and a statement on each group."""
         groups, problems, reason = verdict.failure_groups, [], ""
         max_loss = _bound_hidden_loss(verdict)
-        could_miss = f"a failure group of similar images that costs {max_loss:.0%} of accuracy"
+        could_miss = (
+            "a failure group (similar images that the model often gets wrong) that costs "
+            f"{max_loss:.0%} of accuracy"
+        )
         if groups:
             worst = max(groups, key=lambda group: _measure_harm(verdict, group).cost)
             problems.append(_weigh_group(verdict, worst))

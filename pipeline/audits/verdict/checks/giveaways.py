@@ -22,6 +22,7 @@ MEANINGS = {
     "corners": "The classes were probably photographed in different conditions.",
     "column": "Unless it restates the label, a model can learn it in place of the class.",
 }
+CONFOUNDER = "an irrelevant property of the images (a confounder)"
 DOUBT = (
     "The centre tells the class as well as the corners do, so a texture or a scene that fills the "
     "picture cannot be told from a difference of the camera, the light or the stain."
@@ -62,7 +63,9 @@ class Giveaways(Check):
         return CheckResult(
             problems=problems,
             reason="" if is_failed else reason,
-            could_miss=f"a confounder that predicts up to {bound:.0%} of labels" if bound else "",
+            could_miss=f"{CONFOUNDER} that alone tells up to {bound:.0%} of labels"
+            if bound
+            else "",
             details=truncate_statements(details, "report/verdict.json"),
         )
 

@@ -51,11 +51,13 @@ class TrainingLeaks(Check):
             numbers["accuracy_without_leaks"] = leaks.accuracy_without.value
         if corrected := verdict.corrected_accuracy:
             numbers |= corrected.to_columns("corrected_accuracy")
+        could_miss = "strongly edited copies of training images"
+        if leaks.n_shared_subjects is None:
+            could_miss += ", or other photographs of their people or objects"
         return CheckResult(
             problems=problems,
             reason=reason,
-            could_miss="strongly edited copies"
-            + (" and individuals in both splits" if leaks.n_shared_subjects is None else ""),
+            could_miss=could_miss,
             details=[_state_search(verdict, leaks)],
             advice=list(_advise_on_clean_images(verdict, leaks)),
             numbers=numbers,

@@ -14,7 +14,7 @@ class Setup(Check):
     """Turns the warnings about the audit's set-up into problems. Training images block."""
 
     name = "setup"
-    title = "set-up"
+    title = "set-up of the model and the split"
     question = "validity"
 
     def run(self, verdict: Measurements) -> CheckResult:

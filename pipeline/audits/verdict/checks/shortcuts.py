@@ -165,11 +165,12 @@ class Marks(ShortcutCheck):
         n_open = verdict.stored.manifest.get("open_candidates")
         if result.problems or not n_open:
             return result
+        suspects = format_count(n_open, "suspected shortcuts")
         text = (
-            f"A mark or a colour of {format_count(n_open, 'groups')} of images has moved the "
-            "scores in a quick screening. The budget did not cover its test."
+            f"In a quick screening, the model reacted to {suspects} (marks or colours). "
+            "The budget did not cover the test that could confirm this."
         )
-        problem = Problem(severity="risk", title="a suspected mark is not tested", text=text)
+        problem = Problem(severity="risk", title="it may rely on a mark or a colour", text=text)
         return replace(result, problems=[problem])
 
     def explain_gap(self, stored: StoredFindings) -> str:
@@ -184,7 +185,7 @@ class Edge(ShortcutCheck):
     """Checks for reliance on the edge of the image, where devices leave their traces."""
 
     name = "edge"
-    title = "reliance on the edge"
+    title = "reliance on the image border"
     subject = "an image border"
     kinds = "the edge of the image"
     steps = ("swaps",)
@@ -266,7 +267,8 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         text = (
             f"The model uses {worst.wording.subject} as a cue for {name}. With that cue {edit}, it "
             f"is right on {format_percent(stress.accuracy)} of them, against "
-            f"{stress.control_accuracy.value:.0%} after a similar but harmless edit."
+            f"{stress.control_accuracy.value:.0%} after a similar edit that neither adds nor "
+            "removes the cue."
         )
     if group := _find_misled_group(verdict, worst):
         rate = group.error_rate

@@ -23,7 +23,7 @@ class Subjects(Check):
     """Reports subjects that only the paths name. They block if the training has them too."""
 
     name = "subjects"
-    title = "repeated individuals"
+    title = "whether several images show the same person or object"
     question = "validity"
 
     def run(self, verdict: Measurements) -> CheckResult:

@@ -24,6 +24,8 @@ class FlipBound(NamedTuple):
 
     def describe(self, subject: str) -> str:
         """Return the words for a shortcut of that size. A screening counts no predictions."""
+        if self.is_screened and self.rate <= MAX_HARMLESS_FLIP_RATE:
+            return f"{subject} whose effect is too weak to show in a quick test"
         if self.is_screened:
             return f"{subject} with about {self.rate:.0%} of a whole image's effect on the logits"
         if self.rate <= 0:  # Nothing was found that could be tested.
