@@ -4,7 +4,7 @@ Unlike `pixel-quorum evaluate`, this lets all methods of an image share one cach
 can evaluate a curve at only some of its points. Both save most of the time of a comparison.
 
 Each result is appended to a file at once, under a fingerprint of the model, the image and all
-settings. A later command computes only what is missing, and never reads a stale result.
+settings. A later command computes only what is missing. It does not retry a stored failure.
 """
 
 import argparse
@@ -225,7 +225,7 @@ class Bench:
                     row = yield from measurement.measure(game)
                 except UsageError:
                     raise
-                except ValueError as error:  # For example, a heatmap is constant on this image.
+                except ValueError as error:  # For example, a heatmap is not finite on this image.
                     row = {"error": str(error)}
                 file.append(fingerprint, row)
 
