@@ -22,6 +22,10 @@ from .known_people import describe_unknown_people
 from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup, is_at_chance
 from .report import CheckReport
 
+TIME_LIMIT_WARNING = (
+    "The check of the class order and the preprocessing reached its time limit, so it may have "
+    "missed a mistake."
+)
 TIME_LIMIT_S = 20.0
 OVERRULING_ADVICE = "If the set-up is right and the model is wrong, add label_check=warn."
 
@@ -126,10 +130,7 @@ def _report_agreement(sample: ClassifiedSample, alternative: Alternative | None)
             "model.preprocessing, and that the labels are those of the training."
         )
     elif sample.is_out_of_time:
-        report.warnings.append(
-            f"The check against the labels ended at its time limit, and may have missed a mistake "
-            f"in the set-up: {counts}."
-        )
+        report.warnings.append(f"{TIME_LIMIT_WARNING} So far, {counts}.")
     return report
 
 
