@@ -100,7 +100,8 @@ class Assessment:
             found += f", so the model may still rely on {shortcuts}"
         if is_met:
             return f"{found}. It meets your requirements."
-        return f"{found}. Ship it only if this accuracy is enough for your use."
+        risks = " and these risks" if self.decision == "risks" else ""
+        return f"{found}. Ship it only if you can accept this accuracy{risks}."
 
     def state_limits(self) -> str:
         """Say what the passed checks could have missed, or return an empty string."""

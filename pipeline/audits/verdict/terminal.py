@@ -98,7 +98,7 @@ def _format_checks(verdict: Verdict) -> list[str]:
     stored = verdict.stored
     untested = describe_untested_contexts(stored.untested_contexts, stored.format_class)
     if untested:
-        more = " The report names further untested classes." if untested[1:] else ""
+        more = " The report lists every untested background." if untested[1:] else ""
         lines.append(_wrap(untested[0] + more))
     if ids := _format_finding_ids(verdict):
         lines += [*ids, FINDING_LEGEND]

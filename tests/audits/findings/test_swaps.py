@@ -113,7 +113,7 @@ def test_the_kind_of_the_manual_reaches_the_verdict_the_repair_and_the_night(tmp
     assert (finding["id"], finding["stress_added"]) == ("tint-0", 0)
     text = " ".join(verdict["text"].split())
     assert "uses the tint of the image as a cue for “cat”" in text
-    assert "it is right on 0% [" in text and "against 100% after a similar edit" in text
+    assert "the model is right on 0% [" in text and "against 100% after a similar edit" in text
     assert "<code>tint-0</code>" in Path("run/report/index.html").read_text()
 
     assert run_job_inline("repair", "out=run", "findings=[tint-0]", plugins) == 0

@@ -23,6 +23,7 @@ from pipeline.audits.verdict.records import (
 from pipeline.audits.verdict.sentences import state_headline
 from pipeline.audits.verdict.terminal import format_screen
 from pipeline.core.storage import Storage
+from pipeline.preflight.label_check import TIME_LIMIT_WARNING
 from tests.audits.verdict.generated_rows import (
     describe_images,
     find_copies,
@@ -144,12 +145,35 @@ def test_a_measured_confounder_is_stated_once_and_leads_the_advice(cue):
     assert verdict.decision == "clear" and "No problem" not in screen
     assert screen.count("88%, where guessing gives 50%. That may be enough to explain") == 1
     assert "Inconclusive: confounders." in screen
-    assert list_advice(verdict)[0].text.startswith("First audit images from another source")
+    assert list_advice(verdict)[0].text.startswith("Audit images from another source")
 
 
 def test_another_source_comes_before_retraining_if_only_the_data_was_tested():
     step = list_advice(judge_sizes(TWO_CLASSES, TWO_CLASSES))[0].text
     assert step.index("another source") < step.index("retrain")
+
+
+def test_two_confounders_give_the_advice_on_another_source_once():
+    pixels = np.random.default_rng(0).integers(0, 100, (200, 16, 16, 3), dtype=np.uint8)
+    pixels[TWO_CLASSES ^ (np.arange(200) < 24) == 1] += 120
+    columns = describe_images(
+        200,
+        header=[json.dumps({"width": 512 if x else 64, "height": 64}) for x in TWO_CLASSES],
+        thumbnail=[image.tobytes() for image in pixels],
+    )
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), columns=columns)
+    assert list_severities(verdict, "giveaways") == ["blocker", "note"]
+    (step,) = [step.text for step in list_advice(verdict) if "another source" in step.text]
+    assert "image size" in step and "retrain" in step
+
+
+@pytest.mark.parametrize(
+    ("others", "status"), [([], "not_tested"), (["The class order is in doubt."], "failed")]
+)
+def test_a_check_of_the_setup_that_ran_out_of_time_has_not_failed(others, status):
+    warnings = [f"{TIME_LIMIT_WARNING} So far, 18 of 20 sampled images are correct.", *others]
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES), warnings=warnings)
+    assert (verdict.decision, verdict.checks["setup"].status) == ("risks", status)
 
 
 def test_a_class_too_small_for_the_search_for_confounders_is_not_passed():

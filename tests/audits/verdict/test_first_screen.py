@@ -61,7 +61,8 @@ def test_a_leak_outweighs_a_wrong_threshold_and_either_stops_the_shipping(tmp_pa
         "blocker",
     )
     assert "Do not ship it yet: these images cannot show" in format_screen(verdict)
-    assert "Do not ship it yet: its accuracy hides" in format_screen(judge(tmp_path, shift=3)[0])
+    without_leaks, _ = judge(tmp_path, shift=3)
+    assert "Do not ship it yet: it has a serious problem" in format_screen(without_leaks)
 
 
 def test_a_check_that_did_not_run_is_never_passed(tmp_path):
@@ -70,7 +71,7 @@ def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     assert passed == ["setup", "labels", "chance", "threshold", "classes"]
     assert (
         "but 8 checks gave no answer, so the model may still rely on backgrounds, stamps and "
-        "tints, the edge of the image or other things beside the object."
+        "tints, the image border or other things beside the object."
     ) in " ".join(format_screen(verdict).split())
 
 

@@ -1,7 +1,8 @@
 """Check whether a confounder, such as the image size, could explain the model's accuracy."""
 
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, get_args
 
 from ....core.system.counts import format_count
 from ...findings.effects.wording import format_percent
@@ -22,15 +23,16 @@ MEANINGS = {
     "corners": "The classes were probably photographed in different conditions.",
     "column": "Unless it restates the label, a model can learn it in place of the class.",
 }
-CONFOUNDER = "an irrelevant property of the images (a confounder)"
+COULD_MISS = (
+    "an irrelevant image property (a confounder) that alone gives a balanced accuracy of {:.0%}"
+)
 DOUBT = (
     "The centre tells the class as well as the corners do, so a texture or a scene that fills the "
     "picture cannot be told from a difference of the camera, the light or the stain."
 )
-OTHER_SOURCE_ADVICE = (
-    "First audit images from another source, such as another camera or site. They show whether the "
-    "model depends on {}."
-)
+OTHER_SOURCE = "Audit images from another source, such as another camera or site."
+OTHER_SOURCE_ADVICE = OTHER_SOURCE + " They show whether the model depends on {}."
+MAY_EXPLAIN = "That may be enough to explain most of the model's accuracy."
 
 
 class Giveaways(Check):
@@ -61,11 +63,9 @@ class Giveaways(Check):
                 stated_sources.add(entry.source)
                 problems.append(_note_giveaway(verdict, entry))
         return CheckResult(
-            problems=problems,
+            problems=_advise_other_source_once(problems),
             reason="" if is_failed else reason,
-            could_miss=f"{CONFOUNDER} that alone tells up to {bound:.0%} of labels"
-            if bound
-            else "",
+            could_miss=COULD_MISS.format(bound) if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
         )
 
@@ -93,6 +93,13 @@ def describe_giveaway(giveaway: Giveaway) -> str:
     ).strip()
 
 
+def _advise_other_source_once(problems: Sequence[Problem]) -> list[Problem]:
+    """Let only the heaviest problem ask for another source, because one audit answers all."""
+    asking = [x for x in problems if x.step and x.step.text.startswith(OTHER_SOURCE)]
+    asking.sort(key=lambda problem: (get_args(Severity).index(problem.severity), -problem.cost))
+    return [replace(x, step=None) if x in asking[1:] else x for x in problems]
+
+
 def _explain_gap(verdict: Measurements) -> str:
     """Say why the search cannot exclude a harmful confounder, or return an empty string."""
     n_classes = len(verdict.labelled.numbered_classes[0])
@@ -105,7 +112,7 @@ def _explain_gap(verdict: Measurements) -> str:
         return "The search for confounders needs images of two classes."
     for entry in verdict.measured_properties:
         if _may_explain(verdict, entry):
-            return f"{describe_giveaway(entry)} That may be enough to explain the model's accuracy."
+            return f"{describe_giveaway(entry)} {MAY_EXPLAIN}"
     return ""
 
 
@@ -140,7 +147,7 @@ def _note_giveaway(verdict: Measurements, giveaway: Giveaway) -> Problem:
     """State a measurement that is too weak or too uncertain to be a risk."""
     meaning = "That is too little to explain the model's accuracy, but it may contribute."
     if _may_explain(verdict, giveaway):
-        meaning = "That may be enough to explain the model's accuracy."
+        meaning = MAY_EXPLAIN
     return Problem(
         severity="note",
         title="the data partly gives the label away",

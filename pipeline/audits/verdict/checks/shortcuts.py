@@ -187,7 +187,7 @@ class Edge(ShortcutCheck):
     name = "edge"
     title = "reliance on the image border"
     subject = "an image border"
-    kinds = "the edge of the image"
+    kinds = "the image border"
     steps = ("swaps",)
 
     def list_candidates(self, stored: StoredFindings) -> Sequence[AnyFinding]:
@@ -265,8 +265,8 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         if stress.test == "added":
             edit = f"put into {stress.n} images of other classes"
         text = (
-            f"The model uses {worst.wording.subject} as a cue for {name}. With that cue {edit}, it "
-            f"is right on {format_percent(stress.accuracy)} of them, against "
+            f"The model uses {worst.wording.subject} as a cue for {name}. With that cue {edit}, "
+            f"the model is right on {format_percent(stress.accuracy)} of them, against "
             f"{stress.control_accuracy.value:.0%} after a similar edit that neither adds nor "
             "removes the cue."
         )
@@ -352,7 +352,8 @@ def _advise_on_boxes(verdict: Measurements) -> list[Statement]:
             setting = shlex.quote(f"findings.phrases.{key}=<what the object is>")
             advice.append(Statement(f"{text}, or tell the detector what to look for:", setting))
         elif targets and not located["problem"]:
-            advice.append(Statement(f"{text}. For everyday objects, findings.phrases will do."))
+            hint = "Everyday objects can instead be named in the setting findings.phrases."
+            advice.append(Statement(f"{text}. {hint}"))
         elif stored.evidence["object_share"].null_count == len(stored.evidence):
             advice.append(Statement(f"{text}."))
     return advice

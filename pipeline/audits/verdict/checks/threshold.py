@@ -33,7 +33,7 @@ class Threshold(Check):
         n_labels = len(verdict.labelled.outcomes.list_thresholded_classes())
         is_wrong = any(not gain.is_trade_off for gain in gains)
         max_gain = _bound_gain(verdict)
-        could_miss = f"a better threshold that would correct {max_gain:.0%} of new images"
+        could_miss = f"a better threshold that adds {max_gain:.0%} to the accuracy"
         if verdict.confusions and len(verdict.threshold_estimates) < n_labels and not is_wrong:
             reason = f"A threshold needs {MIN_CLASS_UNITS} independent images on each side."
         elif max_gain >= MIN_BLOCKING_SHARE and not is_wrong:
