@@ -262,7 +262,7 @@ def test_too_few_images_are_only_classified_and_the_minimum_is_stated(tmp_path):
     session = InProcessSession(build_model(grass=2))
     stored = search_for_findings(tmp_path, write_dataset(tmp_path, per_class=4), session)
     assert session.passes == {"evidence": 8} and stored.verdict.startswith("Nothing was tested")
-    assert "needs 12 images" in str(stored) and "needs 8 different images" in str(stored)
+    assert "needs 12 images" in str(stored) and "needs 8 images of the class" in str(stored)
 
 
 @pytest.mark.thorough
