@@ -274,7 +274,7 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         rate = group.error_rate
         text += f" It fails on {rate.n_counted} of {rate.n} unedited images where the cue misleads."
     if n_caused := round(worst.cost[1]):
-        text += f" This causes about {format_count(n_caused, 'real mistakes')}."
+        text += f" The cue causes about {format_count(n_caused, 'real mistakes')}."
     elif worst.may_be_object:
         text += " That may be a true feature of the object, so look at the pictures."
     roles = ("original", "edited to mislead", "neutral edit")
