@@ -18,7 +18,7 @@ MAX_CLASSES = 6
 MAX_FINDING_IDS = 8
 MAX_STEPS = 3
 INCONCLUSIVE = "Inconclusive"
-FINDING_LEGEND = "These IDs name each shortcut's kind (context is the background) and class index."
+FINDING_LEGEND = "An ID begins with the shortcut's kind and the index of its class."
 STATUS_WORDS: dict[Status, str] = {
     "failed": "Failed",
     "not_tested": "Not tested",
@@ -101,7 +101,8 @@ def _format_checks(verdict: Verdict) -> list[str]:
         more = " The report lists every untested background." if untested[1:] else ""
         lines.append(_wrap(untested[0] + more))
     if ids := _format_finding_ids(verdict):
-        lines += [*ids, FINDING_LEGEND]
+        has_context = any(finding.kind == "context" for finding in verdict.findings)
+        lines += [*ids, FINDING_LEGEND + (" A context is a background." if has_context else "")]
     return lines
 
 

@@ -145,6 +145,9 @@ def test_a_measured_confounder_is_stated_once_and_leads_the_advice(cue):
     assert verdict.decision == "clear" and "No problem" not in screen
     assert screen.count("88%, where guessing gives 50%. That may be enough to explain") == 1
     assert "Inconclusive: confounders." in screen
+    result = verdict.checks["giveaways"]
+    texts = [result.reason, *(statement.text for statement in result.details)]
+    assert sum("alone, the label is guessed" in text for text in texts) == 1
     assert list_advice(verdict)[0].text.startswith("Audit images from another source")
 
 
@@ -262,6 +265,14 @@ def build_mark(target, loss, n_caused, may_be_object=False):
         state=str,
         describe_cost=str,
     )
+
+
+@pytest.mark.parametrize(("loss", "is_stated"), [(0.06, False), (0.5, True)])
+def test_a_stress_test_within_the_noise_is_not_given_as_the_evidence(loss, is_stated):
+    marks = [build_mark(0, loss, 0)]
+    stored = {"findings": marks, "cues": marks, "manifest": {"evidence": "fingerprint"}}
+    (problem,) = Marks().run(judge_rows(TWO_CLASSES, predict(TWO_CLASSES), stored=stored)).problems
+    assert ("against 90% after a similar edit" in problem.text) == is_stated
 
 
 @pytest.mark.parametrize(

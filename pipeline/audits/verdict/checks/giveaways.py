@@ -53,8 +53,9 @@ class Giveaways(Check):
         properties = verdict.measured_properties
         doubtful = [x for x in properties if x.may_be_object and _can_explain(verdict, x)]
         bound = max((entry.balanced_accuracy.high for entry in properties), default=None)
-        reason = DOUBT if doubtful else _explain_gap(verdict)
-        details = [Statement(describe_giveaway(giveaway)) for giveaway in verdict.giveaways]
+        reason = "" if is_failed else DOUBT if doubtful else _explain_gap(verdict)
+        texts = map(describe_giveaway, verdict.giveaways)
+        details = [Statement(text) for text in texts if text not in reason]
         problems += [_weigh_giveaway(verdict, entry) for entry in doubtful]
         stated_sources = {*strongest, *(entry.source for entry in doubtful)}
         for entry in properties:
@@ -64,7 +65,7 @@ class Giveaways(Check):
                 problems.append(_note_giveaway(verdict, entry))
         return CheckResult(
             problems=_advise_other_source_once(problems),
-            reason="" if is_failed else reason,
+            reason=reason,
             could_miss=COULD_MISS.format(bound) if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
         )

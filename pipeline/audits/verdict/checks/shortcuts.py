@@ -260,7 +260,8 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
     if n_others := len({finding.target for finding in findings}) - 1:
         classes += f" and {format_count(n_others, 'other classes')}"
     text = worst.state(name)
-    for stress in worst.stress[:1]:
+    # A loss within the noise would seem to contradict the finding, which rests on another test.
+    if worst.stress and (stress := worst.stress[0]).loss.low > 0:
         edit = f"removed or replaced in {stress.n} images of the class"
         if stress.test == "added":
             edit = f"put into {stress.n} images of other classes"
@@ -274,7 +275,7 @@ def _weigh_findings(verdict: Measurements, findings: Sequence[AnyFinding]) -> Pr
         rate = group.error_rate
         text += f" It fails on {rate.n_counted} of {rate.n} unedited images where the cue misleads."
     if n_caused := round(worst.cost[1]):
-        text += f" The cue causes about {format_count(n_caused, 'real mistakes')}."
+        text += f" In all, the cue causes about {format_count(n_caused, 'real mistakes')}."
     elif worst.may_be_object:
         text += " That may be a true feature of the object, so look at the pictures."
     roles = ("original", "edited to mislead", "neutral edit")

@@ -13,7 +13,7 @@ from ..subjects import SuspectedSubjects
 from .base import Check, CheckResult, Problem
 
 EVIDENCE_CLAUSES = {
-    "copies": "copies of training images share them",
+    "copies": "copies name the same subject as their originals in the training",
     "mistakes": "the mistakes cluster by them",
     "looks": "the images of each look alike",
 }
