@@ -8,10 +8,13 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
+
+from filelock import FileLock
 
 from tests.support.ray_heads import build_offline_environment
 
@@ -32,6 +35,8 @@ LOW_CPU_ENVIRONMENT = {
     "REPORTER_UPDATE_INTERVAL_MS": "60000",
 }
 """Variables that save CPU time on idle workers and metrics, because all hosts share the cores."""
+START_LOCK = FileLock(Path(tempfile.gettempdir(), "pixel-quorum-hosts.lock"))
+"""Ray gives a node 30 s to start, which on few cores is too little for several nodes at once."""
 FAKETIME = shutil.which("faketime", path=PROGRAM_PATH)
 INSTALL_ARGUMENTS = (
     f"create -qy -p {sys.prefix}/hosts --override-channels -c conda-forge seaweedfs libfaketime"
@@ -98,11 +103,9 @@ class Host:
         ]
         return subprocess.Popen([*prefix, *clock.split(), *command], **options)
 
+    @START_LOCK
     def start_ray_node(self, options: str, env: Mapping[str, str]) -> None:
-        """Kill everything on this host, start a Ray node, and wait until it is ready.
-
-        Nodes must start one after another, because on few cores they would time out together.
-        """
+        """Kill everything on this host, start a Ray node, and wait until it is ready."""
         command = f"start --block {QUIET_OPTIONS} --node-ip-address={self.address} {options}"
         log_path, env = self.directory / "ray.log", os.environ | dict(env) | LOW_CPU_ENVIRONMENT
         if "--head" in options:
