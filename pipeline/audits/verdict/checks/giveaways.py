@@ -64,7 +64,7 @@ class Giveaways(Check):
                 stated_sources.add(entry.source)
                 problems.append(_note_giveaway(verdict, entry))
         return CheckResult(
-            problems=_advise_other_source_once(problems),
+            problems=_drop_repeated_advice(problems),
             reason=reason,
             could_miss=COULD_MISS.format(bound) if bound else "",
             details=truncate_statements(details, "report/verdict.json"),
@@ -94,8 +94,8 @@ def describe_giveaway(giveaway: Giveaway) -> str:
     ).strip()
 
 
-def _advise_other_source_once(problems: Sequence[Problem]) -> list[Problem]:
-    """Let only the heaviest problem ask for another source, because one audit answers all."""
+def _drop_repeated_advice(problems: Sequence[Problem]) -> list[Problem]:
+    """Keep the advice to audit images from another source only on the most severe problem."""
     asking = [x for x in problems if x.step and x.step.text.startswith(OTHER_SOURCE)]
     asking.sort(key=lambda problem: (get_args(Severity).index(problem.severity), -problem.cost))
     return [replace(x, step=None) if x in asking[1:] else x for x in problems]
