@@ -86,6 +86,12 @@ def read_metadata_columns(rows: pa.Table) -> dict[str, list[Any]]:
     return dict(sorted(columns.items()))
 
 
+def list_varying_columns(rows: pa.Table) -> list[str]:
+    """Return the names of the metadata columns that have more than one value."""
+    columns = read_metadata_columns(rows)
+    return [name for name, values in columns.items() if len(set(map(format_cell, values))) > 1]
+
+
 def format_cell(value: Any) -> str:
     """Return the text by which the values of a column are compared. A missing value is empty."""
     return "" if value is None else str(value).strip()

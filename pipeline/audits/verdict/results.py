@@ -24,7 +24,7 @@ from .audited_data import drop_training_rows
 from .checks import CheckResult, Problem
 from .decision import Assessment, Decision, assess
 from .failure_groups import FailureGroup, find_failure_groups
-from .group_kinds import iter_splits, read_metadata_columns, split_by_look
+from .group_kinds import iter_splits, list_varying_columns, split_by_look
 from .leaks import assess_leaks
 from .measurements import Measurements
 from .requested_images import find_unjudged_images
@@ -104,7 +104,7 @@ def build_verdict(
         class_accuracies=measure_class_accuracies(images),
         confusions=list_confusions(images),
         failure_groups=groups,
-        columns=list(read_metadata_columns(images.rows)) if is_described else None,
+        columns=list_varying_columns(images.rows) if is_described else None,
         stored=stored,
         units=stored.units,
         plugins=options.plugins,

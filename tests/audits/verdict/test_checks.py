@@ -128,6 +128,16 @@ def judge_sizes(label_n, is_large_n):
     )
 
 
+@pytest.mark.parametrize(
+    ("values", "sought_by"), [(["val"] * 200, "brightness"), (list("AABB") * 50, "your 1 column")]
+)
+def test_only_a_column_that_varies_counts_as_searched_for_groups(values, sought_by):
+    columns = describe_images(200, attributes=list_attributes("batch", values))
+    verdict = judge_rows(TWO_CLASSES, predict(TWO_CLASSES, np.arange(200) >= 4), columns=columns)
+    (statement,) = verdict.checks["failure_groups"].details
+    assert f"Groups were sought by {sought_by}," in statement.text
+
+
 def test_a_confounder_blocks_only_if_it_can_explain_the_accuracy():
     assert judge_sizes(TWO_CLASSES, TWO_CLASSES).decision == "blocked"
     weak = judge_sizes(TWO_CLASSES, TWO_CLASSES ^ (np.arange(200) < 44))
