@@ -126,7 +126,7 @@ def _report_agreement(sample: ClassifiedSample, alternative: Alternative | None)
         report.warnings.append(f"{alternative.describe()} {alternative.fix}")
     elif is_at_chance(sample):
         report.warnings.append(
-            f"The model is no better than chance: {counts}. Check model.weights, "
+            f"The model may be no better than chance: {counts}. Check model.weights, "
             "model.preprocessing, and that the labels are those of the training."
         )
     elif sample.is_out_of_time:

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from ...analysis.report.tables import format_text_table
+from ...core.system.counts import format_count
 from ..findings.coverage import describe_untested_contexts
 from .checks.base import Problem, Status
 from .checks.shortcuts import advise_on_budget
@@ -71,7 +72,7 @@ def _format_problems(problems: Sequence[Problem]) -> list[str]:
     ]
     lines = [f"{problem.severity.capitalize()}: {problem.text}" for problem in shown]
     if n_more := len(problems) - len(shown):
-        lines.append(f"The report has {n_more} more.")
+        lines.append(f"The report has {format_count(n_more, 'more problems')}.")
     return lines
 
 
@@ -81,7 +82,7 @@ def _format_classes(verdict: Verdict) -> str:
         [verdict.name_class(label), str(rate.n), format_rate(rate)]
         for label, rate in islice(rates.items(), MAX_CLASSES)
     ]
-    heading = "class" if len(rates) <= MAX_CLASSES else f"worst of {len(rates):,} classes"
+    heading = "class" if len(rows) == len(rates) else f"{len(rows)} worst of {len(rates):,} classes"
     return format_text_table([heading, "images", "accuracy"], rows)
 
 

@@ -54,7 +54,7 @@ def test_central_objects_are_hidden_and_a_texture_is_not_tested(tmp_path, photog
     session = InProcessSession(build_model(grass=8))
     stored = search_for_findings(tmp_path / "run", dataset | {"name": "toy"}, session, **options)
     assert stored.find("context-0").summary["alone_change"] == 1
-    assert "A search for a foreground" in stored.untested_contexts[2]
+    assert "as the foreground has failed" in stored.untested_contexts[2]
     for image_id, entry in stored.manifest["located"]["objects"].items():
         true_HW = draw_boxes([boxes[image_id.partition("\t")[2]]], 128)
         assert draw_boxes(entry["boxes"], 128)[true_HW].mean() > 0.95

@@ -79,7 +79,7 @@ def test_a_check_that_did_not_run_is_never_passed(tmp_path):
 def test_the_verdict_on_a_thousand_classes_fits_on_a_screen(tmp_path):
     verdict, _ = judge(tmp_path, n_classes=1000, n_images=2000)
     lines = format_screen(verdict).splitlines()
-    assert len(lines) <= 24 and any(line.startswith("worst of 1,000 classes") for line in lines)
+    assert len(lines) <= 24 and any(line.startswith("6 worst of 1,000 classes") for line in lines)
 
 
 def test_the_charts_agree_with_the_rows(tmp_path):

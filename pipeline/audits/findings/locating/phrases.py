@@ -90,7 +90,10 @@ def find_phrase_problem(phrase: str, logits_IT: np.ndarray) -> str | None:
             f"images look like {kind}, {_UNREADABLE}."
         )
     if match_I1.mean() < max(MIN_MATCH, meaningless_IT.mean() + MIN_LEAD):
-        return f"An image-text model does not see “{phrase}” in the images."
+        return (
+            "The test needs a detector to locate the objects, but an image-text model recognises "
+            f"nothing in the images by the name “{phrase}”."
+        )
     return None
 
 

@@ -31,7 +31,7 @@ MIN_FOUND_SHARE = 0.5
 MIN_TESTABLE_SHARE = 0.25
 """Foregrounds are sought if the detector's boxes leave enough context in less of a sample."""
 
-_NO_CONTROL = "The test must also locate the objects of another class, and could not."
+_NO_CONTROL = "The test compares it with another class, but no other class's objects were located."
 
 N_PILOT_IMAGES, MIN_PILOT_SHARE = 16, 0.15
 """A class is given up after its first images if the object is found in less than this share.
@@ -136,7 +136,7 @@ class ObjectSearch:
         if len(shares) < MIN_FOUND_SHARE * n_sampled:
             failure = "" if foregrounds else self.failure
             self._add_problem(
-                group, failure or "A search for a foreground that stands out has failed too."
+                group, failure or "Locating the objects as the foreground has failed too."
             )
             return
         if sum(share < MAX_OBJECT_SHARE for share in shares) < self._count_testable()[label]:

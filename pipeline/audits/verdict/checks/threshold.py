@@ -5,6 +5,7 @@ from typing import Any
 
 from scipy.special import logit
 
+from ....core.system.counts import format_count
 from ..advice import advise_on_threshold
 from ..measurements import Measurements
 from ..statements import MAX_LISTED_CLASSES, Statement, quote_class
@@ -33,7 +34,7 @@ class Threshold(Check):
         n_labels = len(verdict.labelled.outcomes.list_thresholded_classes())
         is_wrong = any(not gain.is_trade_off for gain in gains)
         max_gain = _bound_gain(verdict)
-        could_miss = f"a better threshold that adds {max_gain:.0%} to the accuracy"
+        could_miss = f"a better threshold that adds {max_gain:.0%} to the true accuracy"
         if verdict.confusions and len(verdict.threshold_estimates) < n_labels and not is_wrong:
             reason = f"A threshold needs {MIN_CLASS_UNITS} independent images on each side."
         elif max_gain >= MIN_BLOCKING_SHARE and not is_wrong:
@@ -67,10 +68,11 @@ def _weigh_threshold(verdict: Measurements, gain: ThresholdGain) -> Problem:
     misses = [int((is_true_m & ~side_m).sum()) for side_m in sides]
     false_alarms = [int((~is_true_m & side_m).sum()) for side_m in sides]
     before, after = gain.accuracy
+    name = quote_class(verdict, gain.label)
     text = (
-        f"Predicting {quote_class(verdict, gain.label)} above a probability of {gain.threshold} "
-        f"would take the accuracy from {before:.0%} to {after:.0%}. It would miss {misses[1]} such "
-        f"images instead of {misses[0]}, with {false_alarms[1]} false alarms instead of "
+        f"Predicting {name} above a probability of {gain.threshold} would take the accuracy from "
+        f"{before:.0%} to {after:.0%}. It would miss {format_count(misses[1], 'images')} of {name} "
+        f"instead of {misses[0]}, and wrongly predict {name} for {false_alarms[1]} instead of "
         f"{false_alarms[0]}."
     )
     if gain.is_trade_off:

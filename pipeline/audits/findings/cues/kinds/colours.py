@@ -21,7 +21,7 @@ class ColourCast(Cue):
         direction_C: The direction in which the levels separate the two sets of images best.
     """
 
-    description = "the colour of the whole picture"
+    description = "a tint of the whole picture"
     min_distinctness = 2.0  # In every class, some images are bluer than the rest.
     group_tones_2C: Tensor
     usual_tones_2C: Tensor
