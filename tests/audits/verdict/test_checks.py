@@ -108,14 +108,11 @@ def test_a_lower_threshold_for_a_rare_class_is_a_trade_off_in_both_directions():
     assert gain.accuracy[1] < gain.accuracy[0] and list_severities(verdict, "threshold") == ["note"]
     assert verdict.bias_forecast[:2] == gain.balanced_accuracy
     old_n, new_n, is_rare_n = log_odds_n > 0, log_odds_n > logit(gain.threshold), label_n == 1
-    assert (
-        verdict.checks["threshold"]
-        .problems[0]
-        .text.endswith(
-            f"It would miss {sum(is_rare_n & ~new_n)} images of “c1” instead of "
-            f"{sum(is_rare_n & ~old_n)}, and wrongly predict “c1” for {sum(~is_rare_n & new_n)} "
-            f"instead of {sum(~is_rare_n & old_n)}."
-        )
+    (problem,) = verdict.checks["threshold"].problems
+    assert problem.text.endswith(
+        f"It would miss {sum(is_rare_n & ~new_n)} images of “c1” instead of "
+        f"{sum(is_rare_n & ~old_n)}, and wrongly predict “c1” for {sum(~is_rare_n & new_n)} "
+        f"instead of {sum(~is_rare_n & old_n)}."
     )
     moved = judge_rows(label_n, logits_nK, threshold=gain.threshold)
     assert moved.accuracy < 0.96 and verdict.decision == moved.decision == "clear"
