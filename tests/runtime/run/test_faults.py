@@ -218,9 +218,11 @@ def test_concurrent_runs_compute_no_image_twice(tmp_path, shards, reference_rows
 
 
 def test_repeated_random_kills_do_not_change_rows(tmp_path, shards, reference_rows):
+    """The first kills come faster than a worker starts, so the last ones wait for progress."""
     run, rng, kills = FaultRun(tmp_path, shards), random.Random(0), Counter()
     process = run.start("cluster.tries=9")
-    while sum(kills.values()) < 50:
+    n_started = 0
+    while kills.total() < 55:
         time.sleep(rng.uniform(0.5, 3))
         if process.poll() == 0:
             break  # The run has finished.
@@ -229,6 +231,11 @@ def test_repeated_random_kills_do_not_change_rows(tmp_path, shards, reference_ro
             output = "" if process.returncode < 0 else process.stdout.read()
             assert process.returncode < 0 or "error: The workers cannot start" in output, output
             process = run.start("cluster.tries=9")
+        elif kills.total() >= 50:
+            if len(run.read_started_keys()) > n_started and (victims := find_actors(process)):
+                min(victims, key=psutil.Process.create_time).kill()
+                kills["working actor"] += 1
+                n_started = len(run.read_started_keys())
         elif (victims := find_actors(process)) and rng.random() < 0.92:
             rng.choice(victims).kill()
             kills["actor"] += 1
@@ -240,7 +247,8 @@ def test_repeated_random_kills_do_not_change_rows(tmp_path, shards, reference_ro
     run.wait_for_exit(run.start())
     assert_same_orders(run.read_verified_rows(), reference_rows)
     print_recomputed(f"random kills {dict(kills)}", run)
-    assert sum(kills.values()) >= 30
+    assert kills.total() >= 30
+    assert run.count_repeated_images() > 0, "No kill has interrupted an image."
 
 
 class Nodes:
