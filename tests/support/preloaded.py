@@ -20,6 +20,7 @@ JOB_MODULES = """
     jobs.audit jobs.findings jobs.run jobs.verify jinja2 pipeline.runtime.verification
     pipeline.audits.findings.search.steps pipeline.audits.findings.study
     pipeline.audits.verdict.presentation pipeline.audits.verdict.steps
+    wandb.apis.public
 """.split()
 """The modules that jobs import, either at startup or lazily."""
 
@@ -28,5 +29,6 @@ for name in (*JOB_MODULES, *WORKER_MODULES):
         import_module(name)
 # This caches the defaults of components, which are read from their source files.
 import_module("jobs.evaluate").main.settings(["dataset=demo"], here=False)
+import_module("pipeline.data.classes.class_matching").load_imagenet_spellings()
 gc.freeze()  # Otherwise garbage collection in a fork would copy the shared memory.
 atexit.register(gc.unfreeze)  # Otherwise Triton prints a long leak report when the server ends.
