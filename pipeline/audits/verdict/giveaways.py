@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -95,14 +96,12 @@ def measure_properties(images: LabelledImages, quote_class: Callable[[int], str]
     if n_classes < 2:
         return []
     chosen = images.keep(sample)
-    folds = PredefinedSplit(chosen.draw_folds(N_FOLDS))
+    fold_m = chosen.draw_folds(N_FOLDS)
     properties = [entry for entry in _iter_properties(chosen) if np.ptp(entry.features_nF, 0).any()]
     giveaways, chance = [], 1 / n_classes
     for kind, description, features_mF, values in properties:
         source = kind if kind in MIN_STRENGTH else "file"
-        guess_m = np.asarray(
-            cross_val_predict(_build_classifier(kind), features_mF, label_m, cv=folds)
-        )
+        guess_m = _guess_labels(kind, features_mF, label_m, fold_m)
         accuracy, corrected = (
             estimate_balanced_accuracy(guess_m == label_m, label_m, unit_m, confidence)
             for confidence in (images.confidence, 1 - FAMILYWISE_ALPHA / len(properties))
@@ -113,7 +112,7 @@ def measure_properties(images: LabelledImages, quote_class: Callable[[int], str]
         is_backdrop = may_be_object = False
         if is_predictive and kind == "corners":
             is_backdrop = has_plain_backdrop(chosen)
-            may_be_object = not is_backdrop and not _beats_centre(chosen, guess_m, folds)
+            may_be_object = not is_backdrop and not _beats_centre(chosen, guess_m, fold_m)
         noun = "images" if sample.all() else "sampled images"
         guessed = np.flatnonzero(guess_m == label_m)
         firsts = guessed[np.unique(label_m[guessed], return_index=True)[1]][:N_EXAMPLES].tolist()
@@ -146,14 +145,14 @@ def list_examined_classes(images: LabelledImages) -> list[int]:
     return [label for label, n_units in counts if n_units >= MIN_CLASS_UNITS]
 
 
-def _beats_centre(images: LabelledImages, guess_n: np.ndarray, folds: PredefinedSplit) -> bool:
+def _beats_centre(images: LabelledImages, guess_n: np.ndarray, fold_n: np.ndarray) -> bool:
     """Return whether the corners tell the label clearly better than four cells near the centre.
 
     In tissue, textures and satellite tiles, the corners show the object, as every cell does.
     """
     label_n, class_n = images.label_n, images.numbered_classes[1]
     features_nF = describe_cells(images, CENTRAL_CELLS).reshape(len(label_n), -1)
-    control_n = cross_val_predict(_build_classifier("corners"), features_nF, label_n, cv=folds)
+    control_n = _guess_labels("corners", features_nF, label_n, fold_n)
     lead_n = ((guess_n == label_n).astype(float) - (control_n == label_n)) / np.bincount(class_n)[
         class_n
     ]
@@ -206,6 +205,23 @@ def _encode_values(values: Sequence[str]) -> np.ndarray:
     """Return a column of zeros and ones for each common value."""
     common = [value for value, _ in Counter(values).most_common(MAX_VALUES)]
     return np.array([[value == other for other in common] for value in values], float)
+
+
+def _guess_labels(
+    kind: str, features_nF: np.ndarray, label_n: np.ndarray, fold_n: np.ndarray
+) -> np.ndarray:
+    """Predict the labels of each fold with trees that are fitted to the other folds."""
+    features = features_nF.astype(np.float32).tobytes()  # The trees compute in this type.
+    return _cross_validate(kind, features, tuple(label_n.tolist()), tuple(fold_n.tolist())).copy()
+
+
+@lru_cache(maxsize=32)  # An audit's first answer and its verdicts examine the same properties.
+def _cross_validate(
+    kind: str, features: bytes, labels: tuple[int, ...], folds: tuple[int, ...]
+) -> np.ndarray:
+    features_nF = np.frombuffer(features, np.float32).reshape(len(labels), -1)
+    classifier, splits = _build_classifier(kind), PredefinedSplit(folds)
+    return np.asarray(cross_val_predict(classifier, features_nF, np.array(labels), cv=splits))
 
 
 def _build_classifier(kind: str) -> DecisionTreeClassifier | ExtraTreesClassifier:
