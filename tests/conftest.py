@@ -31,7 +31,8 @@ def starts_jobs(path: str) -> bool:
 
 
 def pytest_collection_modifyitems(items):
-    """Run the modules that start jobs first, because they take longest."""
+    """Run the modules that start jobs first, and then the tutorial, because they take longest."""
+    items.sort(key=lambda item: item.path.name != "test_tutorial.py")
     items.sort(key=lambda item: not starts_jobs(item.nodeid.split("::")[0]))
 
 
