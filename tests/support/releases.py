@@ -1,0 +1,44 @@
+"""Open the run directories that earlier releases have written."""
+
+import shutil
+import tarfile
+from contextlib import chdir, contextmanager
+from pathlib import Path
+
+import pytest
+from filelock import FileLock
+
+from tests.support.processes import ROOT
+
+
+@contextmanager
+def unpack_release(commit: str):
+    """Work in the directory in which a release's archive was made, whose path its files hold."""
+    directory = Path(f"/tmp/pixel-quorum-{commit}")
+    with FileLock(f"{directory}.lock"):
+        shutil.rmtree(directory, ignore_errors=True)
+        directory.mkdir(mode=0o700)
+        with tarfile.open(ROOT / "tests" / "fixtures" / f"release_{commit}.tar.xz") as archive:
+            archive.extractall(directory, filter="data")
+        with chdir(directory):
+            yield
+        shutil.rmtree(directory)
+
+
+def read_row_files(out):
+    return {path: path.read_bytes() for path in Path(out, "results").rglob("*.parquet")}
+
+
+def list_numbers(summary):
+    return {
+        (row["method"], row["objective"], row["masking"], row["judge"], column): value
+        for row in summary.to_pylist()
+        for column, value in row.items()
+        if isinstance(value, int | float)
+    }
+
+
+def assert_has_numbers(summary, stored):
+    before, after = list_numbers(stored), list_numbers(summary)
+    assert before and len(summary) == len(stored)
+    assert {key: after[key] for key in before} == pytest.approx(before, nan_ok=True)
