@@ -7,7 +7,7 @@ A reference from the caller's own objects goes with them, and proves that nothin
 import json
 import os
 import shutil
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -68,6 +68,7 @@ class PreparedCommand:
         *,
         verbose: bool,
         accepted_statuses: Collection[int] = (0,),
+        functions: Mapping[str, Any] | None = None,
     ) -> None:
         """Run a job, and keep the reference in the run directory meanwhile."""
         arguments = [*self.arguments, *further_arguments]
@@ -79,7 +80,12 @@ class PreparedCommand:
             if self.dataset.guesses_normalisation:
                 warn_of_assumed_colours(job, settings, config)
         start = partial(
-            run_command, job, arguments, verbose=verbose, accepted_statuses=accepted_statuses
+            run_command,
+            job,
+            arguments,
+            verbose=verbose,
+            accepted_statuses=accepted_statuses,
+            functions=functions,
         )
         if self.reference is None:
             start()

@@ -1,18 +1,17 @@
-"""Run a command as a process, so that the caller gets neither Ray nor new signal handlers."""
+"""Run a command for a Python function. Ray never starts in the caller's own process."""
 
 import json
 import os
 import subprocess
 import sys
-from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import yaml
 
 from ..errors import RunError, UsageError
-
-REPORT_PREFIX = "report: "
+from .caller_process import run_in_this_process
+from .command_output import CommandOutput
 
 
 def check_settings(settings: Sequence[str]) -> None:
@@ -52,21 +51,35 @@ def run_command(
     verbose: bool,
     accepted_statuses: Collection[int] = (0,),
     variables: Mapping[str, str] | None = None,
+    functions: Mapping[str, Any] | None = None,
 ) -> str:
     """Run a command with the caller's import path, and return the report that it names, if any.
 
     Any other exit status than the accepted ones raises the command's error. `variables` are added
-    to its environment.
+    to its environment. With `cluster.actors=0`, it runs in this process, and calls the `functions`
+    themselves, which are given by their references.
     """
+    output = CommandOutput(verbose=verbose)
+    if read_setting([word for word in arguments if "=" in word], "cluster.actors") == 0:
+        status = run_in_this_process(job, arguments, output, variables or {}, functions or {})
+    else:
+        status = _run_in_new_process(job, arguments, output, variables or {})
+    if status not in accepted_statuses:
+        message = "".join(["\n", *output.last_lines]).rpartition("\nerror: ")[2]
+        raise (UsageError if status == 2 else RunError)(message.strip())
+    return output.report
+
+
+def _run_in_new_process(
+    job: str, arguments: Sequence[str], output: CommandOutput, variables: Mapping[str, str]
+) -> int:
     environment = os.environ | {
         "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
         "PYTHONIOENCODING": "utf8",
-        **(variables or {}),
+        **variables,
     }
     if torch := sys.modules.get("torch"):  # The workers need the memory that a training has cached.
         torch.cuda.empty_cache()
-    last_lines = deque[str](maxlen=20)
-    report = ""
     with subprocess.Popen(
         [sys.executable, "-m", "pixel_quorum", job, *arguments],
         stdout=subprocess.PIPE,
@@ -79,17 +92,9 @@ def run_command(
         assert process.stdout is not None
         try:
             for line in process.stdout:
-                last_lines.append(line)
-                if line.startswith(REPORT_PREFIX):
-                    report = line.removeprefix(REPORT_PREFIX).strip()
-                if verbose or line.startswith(("warning:", "labels:")):
-                    print(line, end="", flush=True)
+                output.add_line(line, sys.stdout)
         except KeyboardInterrupt:
             process.terminate()  # The command then saves its finished images, and reports them.
             print(process.communicate()[0], end="")
             raise
-    if process.returncode not in accepted_statuses:
-        message = "".join(["\n", *last_lines]).rpartition("\nerror: ")[2]
-        error_type = UsageError if process.returncode == 2 else RunError
-        raise error_type(message.strip())
-    return report
+    return process.returncode

@@ -1,4 +1,4 @@
-"""Run `pixel-quorum run` from Python, as a process of its own, and read its results."""
+"""Run `pixel-quorum run` from Python, and read its results."""
 
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -28,7 +28,7 @@ from ..runtime.verification import read_last_accepted_settings
 from ..studies.base import AggregationOptions
 from .borrowing import use_pytorch_defaults
 from .command_inputs import build_command
-from .commands import as_list
+from .commands import as_list, check_settings, read_setting
 from .transforms import Transform
 
 
@@ -92,10 +92,11 @@ def compare_methods(
     transform: Transform | None = None,
     class_names: Sequence[str] | str | None = None,
     masks: str | os.PathLike[str] | None = None,
+    workers: int | None = None,
     settings: Sequence[str] = (),
     verbose: bool = True,
 ) -> MethodComparison:
-    """Compare attribution methods on a data set with Ray workers, as `pixel-quorum run` does.
+    """Compare attribution methods on a data set, as `pixel-quorum run` does.
 
     A repeated call computes only what is missing, such as a new or edited method, or new images.
     Before any row is stored or reused, the command must reproduce the inputs, logits and gradients
@@ -115,6 +116,9 @@ def compare_methods(
             unless it comes from timm or transformers, or the data set returns tensors.
         class_names: The names of the model's outputs in their order, or `imagenet`.
         masks: A folder with a mask of the object in each image, for the metrics that need one.
+        workers: The number of Ray workers. None fills the GPUs, or else the CPU cores. With 0, no
+            Ray starts, and your own functions run in the calling thread, where `print`,
+            `breakpoint()` and profilers work. The rows are the same.
         settings: Further arguments of the command, such as `["masking=blur", "players.grid=14"]`.
         verbose: Whether to print the command's output while it runs.
 
@@ -130,11 +134,14 @@ def compare_methods(
         >>> print(result.aucs.select(["method", "objective", "auc_probability"]))
     """
     choice = [] if masks is None else [f"masks.folder={os.fspath(masks)}"]
+    if workers is not None:
+        choice.append(_format_workers(workers, settings))
+    functions: dict[str, Any] = {}
     for name, entries in {"methods": methods, "metrics": metrics}.items():
         if entries is not None:
-            choice.append(_format_choice(name, entries, Storage(os.fspath(out))))
+            choice.append(_format_choice(name, entries, Storage(os.fspath(out)), functions))
     command = build_command(model, data, out, transform, class_names, settings)
-    command.run("run", choice, verbose=verbose)
+    command.run("run", choice, verbose=verbose, functions=functions)
     *_, accepted = read_last_accepted_settings(RunDir(os.fspath(out), CURVES))
     return load_comparison(out, rows="last", plugins=accepted["plugins"])
 
@@ -169,8 +176,21 @@ def load_comparison(
     return MethodComparison(aggregate_curves(run, options), options)
 
 
-def _format_choice(setting: str, entries: Any, run: Storage) -> str:
-    """Store the caller's functions, and return the argument that chooses the methods or metrics."""
+def _format_workers(workers: Any, settings: Sequence[str]) -> str:
+    """Return the argument of the command that stands for `workers`."""
+    check_settings(settings)
+    if not str(workers).isdecimal():
+        raise UsageError(f"workers={workers!r}: Pass a whole number of at least 0, or None.")
+    if (actors := read_setting(settings, "cluster.actors")) not in (None, workers):
+        raise UsageError(f"workers={workers} contradicts cluster.actors={actors}. Remove either.")
+    return f"cluster.actors={workers}"
+
+
+def _format_choice(setting: str, entries: Any, run: Storage, functions: dict[str, Any]) -> str:
+    """Return the argument that chooses the methods or metrics.
+
+    The caller's functions are stored in the run directory, and added to `functions`.
+    """
     if isinstance(entries, Mapping):
         named = [(str(name), entry) for name, entry in entries.items()]
     else:
@@ -188,4 +208,5 @@ def _format_choice(setting: str, entries: Any, run: Storage) -> str:
             words.append(f"{quote(name, safe='')}={entry}" if name else entry)
         else:
             words.append(store_function(entry, run, name))
+            functions[words[-1]] = entry
     return f"{setting}=[{','.join(dict.fromkeys(words))}]"

@@ -100,9 +100,8 @@ class RunAnnouncer:
         """Time the model on this CPU, and set and print the estimated duration of the whole run."""
         from ..preflight import measure_seconds_per_forward
 
-        self.estimated_s = self._estimate_total_forwards(counts) * measure_seconds_per_forward(
-            model
-        )
+        n_forwards = self._estimate_total_forwards(counts)
+        self.estimated_s = n_forwards * measure_seconds_per_forward(model, n_forwards)
         # The workers may be faster than this process, or slower if other programs use the machine.
         duration = format_duration_range(0.6 * self.estimated_s, 1.6 * self.estimated_s)
         print(f"This will take about {duration}. Ctrl-C stops it and reports the finished images.")

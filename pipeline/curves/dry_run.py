@@ -99,7 +99,7 @@ def run_dry_run(
     """
     image_CHW = make_example_image(model.preprocessing["input_size"])[0]
     session = ImageSession(model, View(image_CHW, model.preprocessing, blank=True), regions_HW, "")
-    engine = Engine(model)
+    engine = Engine(model, counts_flops=False)
     for setting, masking in maskings.items():
         _, n_classes = _run_for_setting(setting, engine, session.evaluate_full_image(masking, None))
         _run_for_setting(setting, engine, session.open_game(masking))

@@ -9,8 +9,8 @@ PyTorch is imported late, so that Ray can start meanwhile.
 """
 
 import itertools
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from typing import Any
 
 from ..core.compat.old_settings import upgrade_settings
@@ -23,11 +23,12 @@ from ..runtime.completion import complete_study, print_failed_rows, print_summar
 from ..runtime.config import history, record_command
 from ..runtime.config.composition import list_presets, load_preset
 from ..runtime.run.outcome import Outcome
-from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, select_preview
+from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
 from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
+from ..studies.base import StudySummary
 from .announcer import RunAnnouncer
 from .estimates import drop_completed_estimates
 from .rows import CURVES
@@ -63,13 +64,21 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
     print("Checking a few images ...", flush=True)
     announcer = RunAnnouncer(data, is_local=settings["cluster"]["address"] is None)
     is_new = not RunDir(settings["out"], CURVES).list_parts()
-    preview = build_preview_settings(evaluation, n_images) if is_new else None
+    session: RunSession | None = None
+
+    def report_preview() -> None:
+        if session and announcer.estimated_s > PREVIEW_THRESHOLD_S:
+            write_report(settings, PARTIAL_REPORT_PREFIX, session.scope, is_tracked=False)
+
+    preview_settings = build_preview_settings(evaluation, n_images) if is_new else None
+    preview = Preview(preview_settings, n_images, report_preview) if preview_settings else None
     announcer.total_images = n_images if preview else 0
 
-    # 2. The workers compute and store the rows.
-    session = None
-    try:
-        with tracking.track_evaluation(evaluation) as log_outcome:
+    with ExitStack() as tracked_run:
+        log_outcome = tracked_run.enter_context(tracking.track_evaluation(evaluation))
+
+        # 2. The workers compute and store the rows.
+        try:
             with (
                 listen_for_stop(evaluation) as stop,
                 RunSession(
@@ -80,41 +89,25 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
                     images=announcer.total_images,
                 ) as session,
             ):
-                if preview:
-                    scope = _raise_early_end(session.complete(preview)).scope
-                    if announcer.estimated_s > PREVIEW_THRESHOLD_S:
-                        write_report(settings, PARTIAL_REPORT_PREFIX, scope, is_tracked=False)
-                outcome = _raise_early_end(session.complete(evaluation))
-                scope = outcome.scope
-                for further_run in further_runs:
-                    scope |= _raise_early_end(session.complete(further_run)).scope
-                if preview or further_runs:
-                    total = session.compute_total_outcome()
-                    outcome = replace(total, max_failed=outcome.max_failed, scope=scope)
-            print_summary(outcome)
-            log_outcome(outcome)
-    except RunError:
-        scope = session.scope if session else RowScope()
-        if scope.entries and scope.open(settings["out"], CURVES).count_rows():
-            write_report(settings, PARTIAL_REPORT_PREFIX, scope)
-        raise
-    if outcome.failure is None:
-        print_failed_rows(outcome)
-        drop_completed_estimates(settings, outcome.scope)
+                outcome = session.complete_after_preview(evaluation, preview, further_runs)
+        except RunError as error:
+            tracked_run.__exit__(type(error), error, error.__traceback__)
+            scope = session.scope if session else RowScope()
+            if scope.entries and scope.open(settings["out"], CURVES).count_rows():
+                write_report(settings, PARTIAL_REPORT_PREFIX, scope)
+            raise
+        tracked_run.callback(log_outcome, outcome)
+        print_summary(outcome)
+        if outcome.failure is None:
+            print_failed_rows(outcome)
+            drop_completed_estimates(settings, outcome.scope)
 
-    # 3. The rows become curves, a report and a W&B run.
-    counts = outcome.row_counts
-    if outcome.failure is None or counts.failures.total() < counts.present:
-        write_report(settings, scope=outcome.scope)
+        # 3. The rows become a table, and then a report and a W&B run.
+        counts = outcome.row_counts
+        if outcome.failure is None or counts.failures.total() < counts.present:
+            write_report(settings, scope=outcome.scope, after_table=tracked_run.close)
     if outcome.failure is not None:
         raise outcome.failure
-
-
-def _raise_early_end(outcome: Outcome) -> Outcome:
-    """Return the outcome of a run that has stored all its rows, and otherwise raise its error."""
-    if outcome.error is not None:
-        raise outcome.error
-    return outcome
 
 
 def write_report(
@@ -125,8 +118,9 @@ def write_report(
     is_tracked: bool = True,
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
+    after_table: Callable[[], None] = lambda: None,
 ) -> None:
-    """Aggregate the rows of a run into the HTML report, and print its main result and its path.
+    """Print the main result of a run, call `after_table`, and then write and track the report.
 
     Without a `scope`, the report covers all current curves. `cells` and `notes` describe a sweep.
     """
@@ -136,13 +130,23 @@ def write_report(
     request = [settings, prefix, cells, notes]
     settings = aggregation.build_report_settings(settings, is_tracked=is_tracked)
     record = ReportRecord(settings, CURVES, scope, request)
-    if (answer := record.read_answer()) is None:
-        scopes = {"evaluate": scope}
-        _, _, (summary,) = aggregation.aggregate_and_report(settings, scopes, cells, notes)
+
+    def format_answer(summaries: Sequence[StudySummary]) -> str:
+        (summary,) = summaries
         headline = "" if len(cells) > 1 else summary.texts.get("answer", "")  # It is for one cell.
-        answer = "\n".join(filter(None, [f"\n{summary.main_result}\n", prefix + headline]))
-        record.save(answer, [summary])
-    print(answer)
+        return "\n".join(filter(None, [f"\n{summary.main_result}\n", prefix + headline]))
+
+    def show(answer: str) -> None:
+        print(answer, flush=True)
+        after_table()
+
+    if (stored_answer := record.read_answer()) is not None:
+        show(stored_answer)
+    else:
+        _, _, summaries = aggregation.aggregate_and_report(
+            settings, {"evaluate": scope}, cells, notes, lambda found: show(format_answer(found))
+        )
+        record.save(format_answer(summaries), summaries)
     aggregation.print_tracking_location(settings)
     print(f"report: {RunDir(settings['out'], CURVES).location('report', 'index.html')}", flush=True)
 

@@ -10,6 +10,7 @@ import fsspec
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from ..core.system.command_caches import cache_for_command
 from .byte_ranges import read_with_retries
 from .locations import to_local_path
 
@@ -141,7 +142,7 @@ def _get_column(table: pa.Table, name: str) -> pa.ChunkedArray:
     return column.flatten()[column.type.get_field_index(field_name)]
 
 
-@lru_cache(maxsize=256)
+@cache_for_command
 def _read_parquet_footer(url: str) -> pq.FileMetaData:
     """Read the metadata of a Parquet file, retrying while the storage fails."""
 

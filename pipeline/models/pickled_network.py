@@ -3,9 +3,7 @@
 import hashlib
 import io
 import sysconfig
-from collections.abc import Callable
 from dataclasses import dataclass, replace
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -14,6 +12,10 @@ import cloudpickle
 import torch
 from torch import nn
 
+from ..core.components.user_code.pickling import (
+    ClassKeepingPickler,
+    _fill_new_class,  # noqa: F401  The modules that earlier releases saved look for it here.
+)
 from ..core.system.error_messages import translate_errors
 from ..core.system.files import write_atomically
 from ..errors import UsageError
@@ -147,27 +149,6 @@ def _check_python_version(file: Path) -> None:
 def _serialise(module: nn.Module) -> bytes:
     """Pickle a module, together with the code of the classes that no package defines."""
     buffer = io.BytesIO()
-    pickle_module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=_ClassKeepingPickler)
+    pickle_module = SimpleNamespace(__name__=cloudpickle.__name__, Pickler=ClassKeepingPickler)
     torch.save(module, buffer, pickle_module=pickle_module)
     return buffer.getvalue()
-
-
-class _ClassKeepingPickler(cloudpickle.Pickler):
-    """Writes pickles that leave the caller's classes alone when the caller's process opens them.
-
-    cloudpickle would replace their methods with copies that no longer see the caller's globals.
-    """
-
-    def reducer_override(self, obj: Any) -> Any:
-        """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""
-        reduction: Any = super().reducer_override(obj)
-        if isinstance(obj, type) and isinstance(reduction, tuple) and callable(reduction[-1]):
-            return (*reduction[:-1], partial(_fill_new_class, reduction[-1]))
-        return reduction
-
-
-def _fill_new_class(set_state: Callable[[type, Any], Any], cls: type, state: Any) -> None:
-    """Set the attributes of a class unless it has them. Saved modules refer to this function."""
-    attributes, _ = state
-    if attributes.keys() - vars(cls).keys() - {"__slots__"}:
-        set_state(cls, state)

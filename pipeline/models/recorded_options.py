@@ -8,12 +8,13 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD
 
+from ..core.system.command_caches import cache_for_command
 from ..core.system.training_files import ARCHITECTURE_KEYS, read_options_beside, remove_hub_prefix
 from .image_processors import compute_crop_pct
 from .model import Model
@@ -226,7 +227,7 @@ def mark_architecture(module: Any, name: str, kwargs: Mapping[str, Any]) -> None
         }
 
 
-@cache
+@cache_for_command
 def log_once(level: int, message: str) -> None:
     """Log a message once, although a command may load its model several times."""
     logger.log(level, message)

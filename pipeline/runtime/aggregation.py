@@ -1,6 +1,6 @@
 """From stored rows to the summary files, the HTML report and the tracker, for every study."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from shlex import quote
 from typing import Any
@@ -10,6 +10,7 @@ from ..analysis.report import Section, page
 from ..analysis.report.tables import Table
 from ..core.components.options import read_options
 from ..core.storage import RowScope, RunView, Storage
+from ..core.system.terminal import announce_if_slow
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
 from .config.job_schemas import AggregateConfig
@@ -26,6 +27,7 @@ def aggregate_and_report(
     scopes: Mapping[str, RowScope | None] | None = None,
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
+    on_summaries: Callable[[Sequence[StudySummary]], None] = lambda summaries: None,
 ) -> tuple[str, str, Sequence[StudySummary]]:
     """Summarise the studies of a run, write the result files and the report, and track them.
 
@@ -37,6 +39,7 @@ def aggregate_and_report(
             chooses among the rows of all studies.
         cells: The sweep that `scopes` belong to. Without `scopes`, all recorded cells are used.
         notes: Further warnings for the top of the report.
+        on_summaries: Called as soon as the statistics are known, before any file is written.
 
     Returns:
         The text for the terminal, the path of the report, and the summary of each study. The
@@ -50,6 +53,7 @@ def aggregate_and_report(
     run = Storage(config.out)
     sweep_cells = load_cell_records(run) if scopes is None else cells
     summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes)
+    on_summaries(summaries)
     for summary in summaries:
         save_study_files(run, summary, sweep_cells)
     notes = [*notes, *_list_notes(summaries)]
@@ -59,23 +63,26 @@ def aggregate_and_report(
         save_study_files(run, conclusion.summary, [])
         summaries = [conclusion.summary, *summaries]
     paragraphs = [summary.terminal_text for summary in summaries]
-    sections = _build_study_sections(summaries, config.gallery)
 
     scores = [score for summary in summaries for score in summary.cell_scores]
     scored_cells = comparison.match_scores_to_cells(sweep_cells, scores)
     if scored_cells:
         paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
-        sections.append(comparison.build_sweep_section(scored_cells))
 
     table_names = [name for summary in summaries for name in summary.tables]
     _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
 
-    report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
+    with announce_if_slow("Writing the report ..."):
+        sections = _build_study_sections(summaries, config.gallery)
+        if scored_cells:
+            sections.append(comparison.build_sweep_section(scored_cells))
+        report_path = page.write_report(run, sections, confidence=config.confidence, notes=notes)
 
-    tracking.log_aggregation(settings, summaries)
-    for cell in scored_cells:
-        numbers = {title: score.value for title, score in cell.scores.items()}
-        tracking.log_sweep_cell(settings, cell.options, numbers)
+    with announce_if_slow("Logging the results ..."):
+        tracking.log_aggregation(settings, summaries)
+        for cell in scored_cells:
+            numbers = {title: score.value for title, score in cell.scores.items()}
+            tracking.log_sweep_cell(settings, cell.options, numbers)
     return "\n".join(["\n\n".join(paragraphs), *notes]), report_path, summaries
 
 

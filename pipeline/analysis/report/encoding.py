@@ -49,7 +49,7 @@ def encode_booleans(values: Sequence[bool]) -> str:
 
 def encode_rgb_image(pixels_HWC: np.ndarray) -> str:
     """Encode RGB values from 0 to 1 as a lossy WebP data URI, of about 10 KB for 224 x 224."""
-    return _to_data_uri(Image.fromarray(_to_uint8(pixels_HWC)), "WEBP", quality=80)
+    return _to_data_uri(Image.fromarray(_to_uint8(pixels_HWC)), "WEBP", quality=80, method=2)
 
 
 def encode_grey_image(values_HW: np.ndarray) -> str:

@@ -135,7 +135,7 @@ def highlight_image(pixels_HWC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
 
     All values lie between 0 and 1. A pixel becomes dark grey at 0, and is unchanged at 1.
     """
-    dark_HWC = 0.16 * pixels_HWC.mean(2, keepdims=True) + 0.09
+    dark_HWC = 0.16 * _average_channels(pixels_HWC) + 0.09
     visibility_HW = np.where(heat_HW > 0, 0.4 + 0.6 * heat_HW, 0)
     return dark_HWC + (pixels_HWC - dark_HWC) * visibility_HW[..., None]
 
@@ -145,4 +145,9 @@ def tint_image(pixels_HWC: np.ndarray, share_HW: np.ndarray) -> np.ndarray:
     from matplotlib import colormaps
 
     colours_HWC = colormaps["viridis"](share_HW)[..., :3]
-    return 0.7 * colours_HWC + 0.3 * pixels_HWC.mean(2, keepdims=True)
+    return 0.7 * colours_HWC + 0.3 * _average_channels(pixels_HWC)
+
+
+def _average_channels(pixels_HWC: np.ndarray) -> np.ndarray:
+    """Return the grey image (H, W, 1). `mean` is slow along such a short axis."""
+    return np.einsum("hwc->hw", pixels_HWC)[..., None] / pixels_HWC.shape[2]

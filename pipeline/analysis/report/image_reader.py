@@ -4,6 +4,7 @@ import hashlib
 import json
 import logging
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -58,6 +59,9 @@ class RunImageReader:
         self._shards: dict[str, ShardIndex] = {}
         self._class_names: list[str] | None = None
         self._has_warned = False
+        self._current: tuple[str, ...] = ()
+        self._regions: dict[Any, np.ndarray] = {}
+        self._region_names: dict[int, tuple[np.ndarray, str]] = {}
         self.open_error: str | None = None
         self.preprocessing = provenance[fingerprint]["preprocessing"]
         self.transform = ImagePreprocessor(self.preprocessing)
@@ -87,17 +91,20 @@ class RunImageReader:
         """
         if self.open_error:
             raise ValueError(self.open_error)
+        if self._current == (shard, key, *members):
+            return
         ref = self.find_sample(shard, key)
         if ref is None:
             raise ValueError(
                 f"The shard {shard} no longer contains the image {key}. Restore the dataset that "
                 "the run used."
             )
-        self._ref = ref
         sample = self.data.read(ref, members)
         self.view = View(read_model_input(sample, self.transform), self.preprocessing, sample)
         self.pixels_HWC = self.view.pixels_HWC / 255
         self.encoded_regions: dict[str, str] = {}
+        self._ref, self._current = ref, (shard, key, *members)
+        self._regions, self._region_names = {}, {}
 
     def try_read(self, shard: str, key: str) -> bool:
         """Read an example image, and return whether that worked. The first failure is logged."""
@@ -116,14 +123,20 @@ class RunImageReader:
         """Divide the current image into the players that a row used.
 
         Returns:
-            The player index of each pixel, with shape (H, W).
+            The player index of each pixel, with shape (H, W). Rows share it, so do not change it.
 
         Raises:
             ValueError: If the players depend on a heatmap and the row does not store its regions.
         """
-        if row.get("regions") is not None:
-            return decode_regions(row["regions"]).numpy()
-        players = self._build_component(self._provenance[row["fingerprint"]]["config"]["players"])
+        stored, settings = row.get("regions"), self._provenance[row["fingerprint"]]["config"]
+        if (key := stored or repr(settings["players"])) not in self._regions:
+            self._regions[key] = (
+                decode_regions(stored).numpy() if stored else self._segment(settings["players"])
+            )
+        return self._regions[key]
+
+    def _segment(self, players_settings: Mapping[str, Any]) -> np.ndarray:
+        players = self._build_component(players_settings)
         if PlayersTraits(players).prior is not None:
             raise ValueError(
                 "The players were derived from a heatmap, and the row does not store their "
@@ -140,10 +153,12 @@ class RunImageReader:
         Returns:
             A hash of the regions, which is their name on the page.
         """
-        name = hashlib.sha256(regions_HW.astype("<i8").tobytes()).hexdigest()[:12]
-        if name not in self.encoded_regions:
-            self.encoded_regions[name] = encoding.encode_regions(regions_HW)
-        return name
+        if id(regions_HW) not in self._region_names:
+            content = regions_HW.astype("<u2").tobytes()
+            name, encoded = _encode_regions(content, regions_HW.shape)
+            self.encoded_regions[name] = encoded
+            self._region_names[id(regions_HW)] = regions_HW, name  # The array keeps its id taken.
+        return self._region_names[id(regions_HW)][1]
 
     def build_method(self, row: GalleryRow) -> Any:
         """Build the explanation method that produced a row.
@@ -212,3 +227,10 @@ class RunImageReader:
         if cache_key not in self._components:
             self._components[cache_key] = build_component(component_settings, allowed=self._plugins)
         return self._components[cache_key]
+
+
+@lru_cache(maxsize=8)  # A grid of patches is the same for all images.
+def _encode_regions(content: bytes, shape: tuple[int, ...]) -> tuple[str, str]:
+    """Return the name and the data URI of regions, given their bytes as uint16."""
+    encoded = encoding.encode_regions(np.frombuffer(content, "<u2").reshape(shape))
+    return hashlib.sha256(encoded.encode()).hexdigest()[:12], encoded

@@ -12,7 +12,7 @@ Shape suffixes: n counts images, R resamples, and K or G columns.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from scipy import special
@@ -82,6 +82,12 @@ class BootstrapSums:
             n=self.n + other.n,
         )
 
+    def select_columns(self, columns: slice) -> "BootstrapSums":
+        """Return a view of the sums of some columns."""
+        return replace(
+            self, weighted_sum_RK=self.weighted_sum_RK[:, columns], sum_K=self.sum_K[columns]
+        )
+
     def compute_mean(self) -> np.ndarray:
         """Return the unweighted mean of each column, with shape (K,), or NaN without images."""
         return self.sum_K / self.n if self.n else np.full_like(self.sum_K, np.nan)
@@ -95,7 +101,7 @@ class BootstrapSums:
 
         `n_units` counts the independent images or clusters. Without images, the band is NaN.
         """
-        if not self.n:
+        if not self.n or np.isnan(self.sum_K).all():
             return Band.build_empty(len(self.sum_K))
         mean_K = self.compute_mean()
         draws_RK = self.compute_resampled_means()
@@ -159,12 +165,25 @@ def compute_interval_from_draws(
     if n_units < 2:
         return np.full(mean_K.shape, np.nan), np.full(mean_K.shape, np.nan)
     tail = (1 - confidence) / 2
-    low_K, high_K = np.quantile(draws_RK, [tail, 1 - tail], axis=0)
+    low_K, high_K = _compute_quantiles(draws_RK, np.array([tail, 1 - tail]))
     factor = compute_widening_factor(n_units, confidence)
     return (
         np.minimum(mean_K, mean_K + factor * (low_K - mean_K)),
         np.maximum(mean_K, mean_K + factor * (high_K - mean_K)),
     )
+
+
+def _compute_quantiles(draws_RK: np.ndarray, level_Q: np.ndarray) -> np.ndarray:
+    """Return `np.quantile` of each column, several times faster, because sorting is vectorised."""
+    is_defined_K = ~np.isnan(draws_RK).any(0)
+    sorted_kR = np.ascontiguousarray(np.moveaxis(draws_RK, 0, -1)[is_defined_K])
+    sorted_kR.sort()
+    position_Q = level_Q * (len(draws_RK) - 1)
+    below_kQ = sorted_kR[:, np.floor(position_Q).astype(int)]
+    above_kQ = sorted_kR[:, np.ceil(position_Q).astype(int)]
+    quantiles_KQ = np.full((*is_defined_K.shape, len(level_Q)), np.nan)
+    quantiles_KQ[is_defined_K] = below_kQ + (above_kQ - below_kQ) * (position_Q % 1)
+    return np.moveaxis(quantiles_KQ, -1, 0)
 
 
 def compute_widening_factor(n_units: int, confidence: float) -> float:

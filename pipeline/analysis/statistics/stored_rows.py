@@ -154,21 +154,22 @@ class StoredRows:
             for position, image in enumerate(images)
             if image in number_by_name
         }
-        is_wanted = pa.array(np.isin(self.image_N, list(position_by_number)))
-        identity_columns = [
-            self.rows[name].filter(is_wanted).to_pylist() for name in kind.identity_columns
-        ]
-        wanted_identities = set(zip(*identity_columns, strict=True))
+        is_wanted_N = np.isin(self.image_N, list(position_by_number))
+        wanted = self.rows.filter(pa.array(is_wanted_N))
+        identities = zip(*(wanted[name].to_pylist() for name in kind.identity_columns), strict=True)
+        positions = [position_by_number[number] for number in self.image_N[is_wanted_N].tolist()]
+        position_by_identity = dict(zip(identities, positions, strict=True))
 
         positions_and_rows = []
         for part_name, indices in self.row_indices_by_part.items():
-            numbers_in_part = set(self.image_N[indices[indices >= 0]].tolist())
-            for number in position_by_number.keys() & numbers_in_part:
-                position = position_by_number[number]
-                _, shard, key = images[position]
-                for row in self.run.read_rows(part_name, shard=shard, key=key):
-                    if tuple(row[name] for name in kind.identity_columns) in wanted_identities:
-                        positions_and_rows.append((position, row))
+            numbers = position_by_number.keys() & set(self.image_N[indices[indices >= 0]].tolist())
+            if not numbers:
+                continue
+            _, shards, keys = zip(*(images[position_by_number[x]] for x in numbers), strict=True)
+            for row in self.run.read_rows(part_name, shard=list(shards), key=list(keys)):
+                identity = tuple(row[name] for name in kind.identity_columns)
+                if identity in position_by_identity:
+                    positions_and_rows.append((position_by_identity[identity], row))
         rows = [row for _, row in sorted(positions_and_rows, key=itemgetter(0))]
         table = pa.Table.from_pylist(rows, schema=kind.schema)
         return parts.drop_duplicate_rows(table, kind.identity_columns)

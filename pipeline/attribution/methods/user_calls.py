@@ -2,6 +2,7 @@
 
 import copy
 import gc
+from bdb import BdbQuit
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
@@ -12,14 +13,16 @@ import torch
 from torch import Tensor, nn
 
 from ...core.components.user_code import UserFunction
-from ...core.components.user_code.snapshot import locate_own_line
+from ...core.components.user_code.debugging import DEBUGGING_HINT, locate_own_lines, notice_error
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.random_state import seed_global_generators
+from ...core.system.torch_state import preserve_torch_settings
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows
 from ...inference.masking import WholeImageProgram
 from ...models import Model
 from ...models.logits_adapter import LogitsOf
+from .network_state import NetworkState
 
 Result = TypeVar("Result", Tensor, float)
 
@@ -34,6 +37,7 @@ class UserCallProgram(WholeImageProgram):
 
     name: str
     gradients = True
+    is_sequential = True  # A larger batch would only make more calls pay for counting FLOPs.
 
     def launch(
         self, model: Model, pieces: list[ObjectRows], count_forwards: ForwardCounter
@@ -65,22 +69,27 @@ def call_user_function(
     while isinstance(source, LogitsOf):
         source = source.network
     if source not in component.state_by_network:
-        # A function may remember its network, so each network gets a newly loaded function.
-        component.state_by_network[source] = replace(component), _Sandbox()
+        component.state_by_network[source] = _assign_function(component, source)
     loader, sandbox = component.state_by_network[source]
 
     def run(network: nn.Module) -> Result:
         with (
-            loader.open(model.device) as function,
             _restore_torch_state(),
+            loader.open(model.device) as function,
+            torch.enable_grad(),
             seed_global_generators(seed, model.device),
         ):
             try:
                 return call(function, network)
             except (torch.OutOfMemoryError, UsageError):
                 raise
+            except BdbQuit as error:
+                notice_error(error)
+                raise UsageError(
+                    f"The function {component.name} has started a debugger. {DEBUGGING_HINT}"
+                ) from None
             except Exception as error:
-                location = f" in {line}" if (line := locate_own_line(error)) else ""
+                location = f" in {lines}" if (lines := locate_own_lines(error)) else ""
                 raise UsageError(
                     f"The function {component.name} raised {type(error).__name__}{location}: "
                     f"{end_sentence(format_one_line(error))}"
@@ -88,6 +97,17 @@ def call_user_function(
 
     with torch.inference_mode(False):
         return sandbox.call(source, run)
+
+
+def _assign_function(component: UserFunction, source: nn.Module) -> "tuple[UserFunction, _Sandbox]":
+    """Give each network a function of its own, because a function may remember its network.
+
+    A function that the caller has lent goes to the first network, and all others get a copy.
+    """
+    if (lent := component.lent) and lent.state_by_network.keys() <= {source}:
+        sandbox = lent.state_by_network.setdefault(source, _Sandbox())
+        return replace(component, function=lent.value), sandbox
+    return replace(component), _Sandbox()
 
 
 class _Sandbox:
@@ -104,17 +124,20 @@ class _Sandbox:
     def call(self, source: nn.Module, run: Callable[[nn.Module], Result]) -> tuple[Result, int]:
         """Return the result of `run`, and the number of images that the network has seen."""
         self._copy = self._copy or _NetworkCopy(source)
+        has_changed = None
         try:
             for sizes in self._copy.batch_sizes:
                 sizes.clear()
             result = run(self._copy.network)
             n_forwards = next((sum(sizes) for sizes in self._copy.batch_sizes if sizes), 0)
-            if self._may_be_preparation and self._copy.has_changed():
+            has_changed = self._copy.has_changed()
+            if has_changed and self._may_be_preparation:
                 self._may_be_preparation = self._copy.accept_if_repeatable(run, result)
+                has_changed = not self._may_be_preparation
             return result, n_forwards
         finally:
-            self._copy.network.zero_grad()
-            if self._copy.has_changed():
+            self._copy.clear_gradients()
+            if has_changed or (has_changed is None and self._copy.has_changed()):
                 self._copy = None
                 gc.collect()  # Hooks usually form cycles, which would keep the weights in memory.
 
@@ -133,32 +156,28 @@ class _NetworkCopy:
         if self.network is not source and not isinstance(source, torch.jit.ScriptModule):
             layers = (x for x in self.network.modules() if isinstance(x, nn.Conv2d | nn.Linear))
             self.batch_sizes = list(map(_record_batch_sizes, [self.network, *islice(layers, 1)]))
-        self._structure = _list_structure(self.network)
-        self._weights = _list_weights(source)
+        self._state = NetworkState(self.network, source)
 
     def has_changed(self) -> bool:
         """Check whether any layer, hook, attribute or weight differs from the accepted state."""
-        structure, weights = _list_structure(self.network), _list_weights(self.network)
-        if list(map(id, structure)) != list(map(id, self._structure)):
-            return True
-        return not all(
-            (now.dtype, now.device) == (before.dtype, before.device) and torch.equal(now, before)
-            for now, before in zip(weights, self._weights, strict=True)
-        )
+        return self._state.has_changed()
+
+    def clear_gradients(self) -> None:
+        """Drop the gradients of the weights."""
+        for weight in self._state.weights:
+            weight.grad = None
 
     def accept_if_repeatable(self, run: Callable[[nn.Module], Result], result: Result) -> bool:
         """Accept the present state if another call keeps both that state and the result."""
-        earlier = self._structure, self._weights
-        self._structure = _list_structure(self.network)
-        self._weights = [weight.detach().clone() for weight in _list_weights(self.network)]
+        state = NetworkState(self.network)
         self.network.zero_grad()
         with suppress(UsageError):
             first, second = torch.as_tensor(result), torch.as_tensor(run(self.network))
             tolerance = 1e-5 * float(first.abs().nan_to_num().max())  # A GPU sums in any order.
             is_same = torch.allclose(first, second, rtol=0, atol=tolerance, equal_nan=True)
-            if is_same and not self.has_changed():
+            if is_same and not state.has_changed():
+                self._state = state
                 return True
-        self._structure, self._weights = earlier
         return False
 
 
@@ -191,28 +210,10 @@ def _copy_network(source: nn.Module) -> nn.Module:
     return network
 
 
-def _list_structure(network: nn.Module) -> list[Any]:
-    """List the objects that the layers hold, except for activations that they have stored."""
-    objects: list[Any] = [weight.requires_grad for weight in network.parameters()]
-    for layer in network.modules():
-        objects.append(type(layer))
-        for value in vars(layer).values():
-            if isinstance(value, dict):
-                objects += value.values()
-            elif not isinstance(value, Tensor):
-                objects.append(value)
-    return objects
-
-
-def _list_weights(network: nn.Module) -> list[Tensor]:
-    return [*network.parameters(), *network.buffers()]
-
-
 @contextmanager
 def _restore_torch_state() -> Iterator[None]:
-    """Enable gradients, and undo the block's hooks on all modules and its default dtype."""
-    with torch.enable_grad(), ExitStack() as undo:
-        undo.callback(torch.set_default_dtype, torch.get_default_dtype())
+    """Undo the block's hooks on all modules, and its changes of PyTorch's settings."""
+    with preserve_torch_settings(), ExitStack() as undo:
         for name, hooks in vars(nn.modules.module).items():
             if name.startswith("_global_") and isinstance(hooks, dict):
                 undo.callback(hooks.update, dict(hooks))

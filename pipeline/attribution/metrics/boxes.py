@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, ClassVar, Literal
 
 from torch import Tensor
@@ -19,6 +20,7 @@ from ..methods import Attribution
 from .importance import compute_pixel_importance
 from .localisation import compute_energy, compute_pointing
 from .protocol import Verdict
+from .replay_cache import compute_once
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -74,7 +76,8 @@ class Boxes(Component, place="judge"):
                 "judge: This metric needs the boxes of a dataset's samples, but the image was "
                 "passed without a sample. Use `pixel-quorum evaluate`, or choose another metric."
             )
-        inside_HW = self.mark_object(view.sample, game.target, view.preprocessing)
+        mark = partial(self.mark_object, view.sample, game.target, view.preprocessing)
+        inside_HW = compute_once(view, (self, game.target), mark)
         heatmap_HW = compute_pixel_importance(attribution, game)
         if self.measure == "energy":
             value = compute_energy(heatmap_HW, inside_HW)

@@ -3,7 +3,7 @@
 import torch
 from torch import Tensor
 
-from .importance import is_constant, scale_heatmap
+from .importance import scale_heatmap
 
 
 def compute_pointing(heatmap_HW: Tensor, object_HW: Tensor, tolerance: int) -> float:
@@ -11,12 +11,14 @@ def compute_pointing(heatmap_HW: Tensor, object_HW: Tensor, tolerance: int) -> f
 
     This is the pointing game (Zhang et al., ECCV 2016). A constant heatmap points nowhere.
     """
-    if is_constant(heatmap_HW):
+    heat_HW = heatmap_HW.numpy(force=True)
+    row, column = divmod(int(heat_HW.argmax()), heat_HW.shape[1])
+    if heat_HW[row, column] == heat_HW.min():
         return 0.0
-    row, column = divmod(int(heatmap_HW.argmax()), heatmap_HW.shape[1])
-    object_rows, object_columns = object_HW.nonzero().T
-    squared_distances = (object_rows - row) ** 2 + (object_columns - column) ** 2
-    return float((squared_distances <= tolerance**2).any())
+    top, left = max(0, row - tolerance), max(0, column - tolerance)
+    near_hw = object_HW.numpy()[top : row + tolerance + 1, left : column + tolerance + 1]
+    rows, columns = near_hw.nonzero()
+    return float(((top + rows - row) ** 2 + (left + columns - column) ** 2 <= tolerance**2).any())
 
 
 def compute_energy(heatmap_HW: Tensor, object_HW: Tensor) -> float:
@@ -24,9 +26,9 @@ def compute_energy(heatmap_HW: Tensor, object_HW: Tensor) -> float:
 
     It is 0 if no value is positive.
     """
-    positive_HW = heatmap_HW.double().clamp_min(0)
-    total = positive_HW.sum()
-    return float(positive_HW[object_HW].sum() / total) if total else 0.0
+    positive_HW = heatmap_HW.numpy(force=True).clip(min=0)
+    total = positive_HW.sum(dtype=float)
+    return float(positive_HW[object_HW.numpy()].sum(dtype=float) / total) if total else 0.0
 
 
 def compute_average_precision(heatmap_HW: Tensor, object_HW: Tensor, background: bool) -> float:

@@ -20,6 +20,7 @@ from ..methods import Attribution
 from .importance import compute_pixel_importance
 from .localisation import compute_average_precision, compute_energy, compute_iou, compute_pointing
 from .protocol import Verdict
+from .replay_cache import compute_once
 
 MaskMeasure = Literal["mask_pointing", "mask_energy", "mask_ap", "mask_iou"]
 
@@ -65,7 +66,9 @@ class MaskReader:
             )
         if view.sample is None:  # The image of the dry run has no mask.
             return torch.ones(view.image_CHW.shape[1:], dtype=torch.bool).tril()
-        object_HW = read_object_mask(source, view)
+        object_HW = compute_once(
+            view, (self.folder, self.member), lambda: read_object_mask(source, view)
+        )
         if not object_HW.any():
             raise ValueError(
                 f"{view.sample.key}: The mask marks no pixel of the model's input as the object. "

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -115,10 +116,27 @@ def assign_pixel_steps(heatmap_HW: Tensor, steps: int | None, pixels: int | None
     Each step has `pixels` pixels. If `pixels` is None, there are `steps` steps of equal size.
     """
     n_pixels = heatmap_HW.numel()
-    rank_P = torch.empty(n_pixels, dtype=torch.long)
-    rank_P[heatmap_HW.flatten().argsort(descending=True, stable=True)] = torch.arange(n_pixels)
     if pixels is not None:
-        return (rank_P // pixels).view(heatmap_HW.shape)
-    assert steps is not None
-    boundaries = torch.linspace(0, n_pixels, min(steps, n_pixels) + 1, dtype=torch.float64).long()
-    return torch.bucketize(rank_P, boundaries[1:], right=True).view(heatmap_HW.shape)
+        boundaries = np.append(np.arange(0, n_pixels, pixels), n_pixels)
+    else:
+        assert steps is not None
+        n_boundaries = min(steps, n_pixels) + 1
+        boundaries = torch.linspace(0, n_pixels, n_boundaries, dtype=torch.float64).long().numpy()
+    step_P = np.empty(n_pixels, np.int64)
+    step_P[_sort_pixels(heatmap_HW)] = np.arange(len(boundaries) - 1).repeat(np.diff(boundaries))
+    return torch.from_numpy(step_P).view(heatmap_HW.shape)
+
+
+def _sort_pixels(heatmap_HW: Tensor) -> np.ndarray:
+    """Return the flat indices of the pixels from the highest value down, with ties in order.
+
+    A stable sort would take ten times as long as this sort of integers that hold value and index.
+    """
+    heat_P = heatmap_HW.detach().flatten()
+    if heat_P.dtype != torch.float32:
+        return heat_P.argsort(descending=True, stable=True).numpy()
+    bits_P = (0 - heat_P.numpy()).view(np.int32)  # Unlike a negation, this gives no -0.
+    bits_P ^= (bits_P >> 31) & 0x7FFFFFFF  # The bits of negative numbers run backwards.
+    key_P = bits_P.astype(np.int64) << 32 | np.arange(len(bits_P))
+    key_P.sort()
+    return key_P & 0xFFFFFFFF

@@ -60,11 +60,12 @@ def select_rows(
 ) -> pa.Table:
     """Filter a migrated table in memory, as the Parquet reader would filter a current file.
 
-    `where` gives the required value by column. Any `columns` that the table lacks are ignored.
+    `where` gives a value or a list of values by column. `columns` that the table lacks are ignored.
     """
     if where:
+        allowed = {name: x if isinstance(x, list) else [x] for name, x in where.items()}
         matches = [
-            all(row[name] == value for name, value in where.items())
+            all(row[name] in values for name, values in allowed.items())
             for row in table.select(list(where)).to_pylist()
         ]
         table = table.filter(pa.array(matches, pa.bool_()))

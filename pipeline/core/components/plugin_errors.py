@@ -28,7 +28,7 @@ def locate_plugin_error(error: BaseException) -> str | None:
     }
     for frame, line in reversed(frames):
         if _get_package(frame) in plugins.difference(PROJECT_PACKAGES):
-            return f"{frame.f_code.co_filename}, line {line}"
+            return describe_line(frame, line)
     return None
 
 
@@ -41,3 +41,11 @@ def _belongs_to_component(frame: FrameType) -> bool:
     """Check whether a frame runs a method of a component, which a network's `forward` is not."""
     instance = frame.f_locals.get("self")
     return isinstance(instance, Component) or dataclasses.is_dataclass(instance)
+
+
+def describe_line(frame: FrameType, line: int) -> str:
+    """Return `<file>, line <number>`."""
+    file = frame.f_code.co_filename
+    if file.startswith("<"):  # cloudpickle erases the name of the file, and a notebook has none.
+        file = frame.f_globals.get("__file__") or f"{frame.f_code.co_name}()"
+    return f"{file}, line {line}"

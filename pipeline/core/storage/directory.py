@@ -92,7 +92,7 @@ class RunDir(Storage):
         """Read the rows of one Parquet file, without adding the columns that it lacks.
 
         A part is one finished Parquet file of rows. `path` comes from `get_part_path`, and `where`
-        holds column values that the rows must have.
+        holds column values that the rows must have, or lists of such values.
         """
         return parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
 

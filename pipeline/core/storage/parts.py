@@ -147,7 +147,7 @@ def _read_matching_rows(
         portion = groups[start : start + GROUPS_PER_READ]
         table = parquet.read_row_groups(portion, needed_columns, use_threads=False)
         for column, value in where.items():
-            table = table.filter(pc.equal(table[column], value))
+            table = table.filter(_mark_matches(table[column], value))
         batches += table.select(columns).to_batches()
     schema = parquet.read_row_groups([], columns, use_threads=False).schema
     return pa.Table.from_batches(batches, schema).combine_chunks()
@@ -155,13 +155,17 @@ def _read_matching_rows(
 
 def _find_candidate_groups(footer: pq.FileMetaData, where: Mapping[str, Any]) -> list[int]:
     """Return the row groups whose minima and maxima do not rule out the values of `where`."""
+    if not where:
+        return list(range(footer.num_row_groups))
     paths = [footer.schema.column(index).path for index in range(footer.num_columns)]
 
     def may_hold(group: int, column: str, value: Any) -> bool:
         bounds = footer.row_group(group).column(paths.index(column)).statistics
         if value is None or bounds is None or not bounds.has_min_max:
             return True
-        return bounds.min <= value <= bounds.max
+        return any(
+            bounds.min <= x <= bounds.max for x in (value if isinstance(value, list) else [value])
+        )
 
     return [
         group
@@ -291,3 +295,8 @@ def dictionary_encode(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.
         column = column.dictionary_encode()
     values = column.dictionary
     return values, np.asarray(pc.fill_null(column.indices, len(values)))
+
+
+def _mark_matches(column: pa.ChunkedArray, value: Any) -> pa.ChunkedArray:
+    """Return which entries of a column equal a value, or any value of a list."""
+    return pc.is_in(column, pa.array(value)) if isinstance(value, list) else pc.equal(column, value)

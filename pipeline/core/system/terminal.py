@@ -2,11 +2,27 @@
 
 import os
 import sys
-from collections.abc import Iterable
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any, TextIO
 
 from .credentials import redact_secrets
+
+SLOW_STEP_S = 3.0
+
+
+@contextmanager
+def announce_if_slow(message: str) -> Iterator[None]:
+    """Print a line of progress if a block is still running after `SLOW_STEP_S`."""
+    timer = threading.Timer(SLOW_STEP_S, lambda: print(message, file=sys.stderr, flush=True))
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 def guard_output() -> None:

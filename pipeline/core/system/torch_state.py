@@ -5,6 +5,7 @@ This module imports PyTorch, so commands must import it lazily.
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from threading import Lock
 from typing import Any, Generic, TypeVar
 
@@ -63,6 +64,23 @@ def seed_host_generator(seed: int) -> Iterator[None]:
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(seed)
         yield
+
+
+@contextmanager
+def preserve_torch_settings() -> Iterator[None]:
+    """Undo a block's changes of the precision, threads, default dtype and choice of kernels."""
+    saved = []
+    for read, write in _list_settings():
+        with suppress(RuntimeError):  # An older switch is unreadable if a newer one disagrees.
+            saved.append((read, write, read()))
+    try:
+        yield
+    finally:
+        for read, write, value in saved:
+            with suppress(RuntimeError):
+                if read() == value:
+                    continue
+            write(value)
 
 
 def set_default_dtype(dtype: torch.dtype) -> ExitStack:
@@ -124,6 +142,27 @@ def uses_tf32(device: torch.device) -> bool:
     if hasattr(torch.backends, "fp32_precision"):
         return matmul.fp32_precision == "tf32"
     return matmul.allow_tf32
+
+
+def _list_settings() -> list[tuple[Callable[[], Any], Callable[[Any], Any]]]:
+    """Return the getter and the setter of each setting, before any that follows its value."""
+    backends: Any = torch.backends
+    cudnn, mkldnn = backends.cudnn, backends.mkldnn
+    attributes = [(cudnn, name) for name in ("enabled", "benchmark", "deterministic", "allow_tf32")]
+    attributes.append((mkldnn, "enabled"))
+    if hasattr(backends, "fp32_precision"):
+        switches = (backends, cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn)
+        switches += (mkldnn.matmul, mkldnn.conv, mkldnn.rnn)
+        attributes += [(switch, "fp32_precision") for switch in switches]
+    return [
+        (torch.get_default_dtype, torch.set_default_dtype),
+        (torch.get_num_threads, torch.set_num_threads),
+        (torch.is_grad_enabled, torch.set_grad_enabled),
+        (torch.is_anomaly_enabled, torch.set_anomaly_enabled),
+        (torch.get_deterministic_debug_mode, torch.set_deterministic_debug_mode),
+        (torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
+        *((partial(getattr, *place), partial(setattr, *place)) for place in attributes),
+    ]
 
 
 def _set_older_matmul_switch(undo: ExitStack, precision: str) -> None:

@@ -375,14 +375,14 @@ class GroupSummarizer:
         return float(labelled.mean()) if len(labelled) else math.nan
 
     def _compute_band(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+        self, groups: Sequence[int], columns: slice, correctness: Sequence[int] = ANY_CORRECTNESS
     ) -> Band | None:
-        """Return the means and intervals of the groups' scalar results and curve points.
+        """Return the means and intervals of some columns of the groups' sums.
 
         The result is None if the groups have no successful row with this correctness.
         """
         all_sums = [
-            self.sums[group].by_correctness[value]
+            self.sums[group].by_correctness[value].select_columns(columns)
             for group in groups
             for value in correctness
             if value in self.sums[group].by_correctness
@@ -411,7 +411,8 @@ class GroupSummarizer:
         They cover `columns`, the normalised AUC, and the `REMOVAL_COLUMNS` that any row has.
         """
         means: dict[str, float] = {}
-        band = self._compute_band(groups) or Band.build_empty(len(SCALAR_COLUMNS))
+        n_scalars = len(SCALAR_COLUMNS)
+        band = self._compute_band(groups, slice(n_scalars)) or Band.build_empty(n_scalars)
         for column in columns:
             means |= _get_mean_columns(column, band, SCALAR_COLUMNS.index(column))
 
@@ -429,12 +430,12 @@ class GroupSummarizer:
         self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
     ) -> dict[str, Band]:
         """Return the mean curve of each of `CURVE_COLUMNS`, or no curves if there are no rows."""
-        band = self._compute_band(groups, correctness)
+        band = self._compute_band(groups, slice(len(SCALAR_COLUMNS), None), correctness)
         if band is None:
             return {}
         curves = {}
         for index, column in enumerate(CURVE_COLUMNS):
-            start = len(SCALAR_COLUMNS) + index * self.options.grid
+            start = index * self.options.grid
             points = slice(start, start + self.options.grid)
             arrays = {name: values_K[points] for name, values_K in vars(band).items()}
             if column in UNIT_RANGE_COLUMNS:

@@ -147,12 +147,12 @@ def build_tracker_samples(
     Only the fingerprints in `names` are included. An image that cannot be read is skipped, because
     the report gives the cause.
     """
-    gallery = Gallery(run, names, plugins)
+    drawer = ThumbnailDrawer(Gallery(run, names, plugins))
     for row in _read_first_image_rows(run, limit):
         order = row["order"]
         if row["fingerprint"] not in names or not order:
             continue
-        if not (thumbnails := draw_order_thumbnails(gallery, row)):
+        if not (thumbnails := drawer.draw(row)):
             continue
         ellipsis = ", ..." if len(order) > MAX_LISTED_PLAYERS else ""
         yield {
@@ -175,15 +175,27 @@ def read_segmented_image(gallery: Gallery, row: GalleryRow) -> tuple[np.ndarray,
         return None
 
 
-def draw_order_thumbnails(gallery: Gallery, row: GalleryRow) -> dict[str, np.ndarray]:
-    """Return small pictures of a row's image and its order, or nothing if it cannot be read."""
-    if not (image := read_segmented_image(gallery, row)):
-        return {}
-    pixels_HWC, regions_HW = image
-    return {
-        "photograph": _make_thumbnail(pixels_HWC),
-        "order drawn": _make_thumbnail(_overlay_order(pixels_HWC, regions_HW, row["order"])),
-    }
+class ThumbnailDrawer:
+    """Draws each photograph and each order once, however many metrics have a row for it."""
+
+    def __init__(self, gallery: Gallery):
+        self._gallery = gallery
+        self._photographs: dict[tuple[Any, ...], np.ndarray] = {}
+        self._orders: dict[tuple[Any, ...], np.ndarray] = {}
+
+    def draw(self, row: GalleryRow) -> dict[str, np.ndarray]:
+        """Return small pictures of a row's image and its order, or nothing if it is unreadable."""
+        image = (self._gallery.get_image_reader(row), *_get_image_name(row))
+        order = (*image, row["order_fingerprint"] or row["fingerprint"], *row["order"])
+        if order not in self._orders:
+            if not (segmented := read_segmented_image(self._gallery, row)):
+                return {}
+            if image not in self._photographs:
+                self._photographs[image] = _make_thumbnail(segmented[0])
+            self._orders[order] = _overlay_order(
+                self._photographs[image], segmented[1], row["order"]
+            )
+        return {"photograph": self._photographs[image], "order drawn": self._orders[order]}
 
 
 def _arrange_panels(panels: Sequence[Panel]) -> list[list[Panel | None]]:
@@ -297,6 +309,7 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
         return [row for row in rows if _get_image_name(row) in images]
 
     other_columns = ("status", "fingerprint", "method", "order", "regions", "stride")
+    other_columns += ("order_fingerprint",)
     columns = list(dict.fromkeys((*IMAGE_COLUMNS, *TRACKED_COLUMNS, *other_columns)))
     rows = [row for part_rows in run.map_part_tables(columns, select_rows) for row in part_rows]
     sort_columns = (*IMAGE_COLUMNS, "method", "objective")
@@ -309,12 +322,15 @@ def _get_image_name(row: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 def _overlay_order(
-    pixels_HWC: np.ndarray, regions_HW: np.ndarray, order: Sequence[int]
+    thumbnail_hwC: np.ndarray, regions_HW: np.ndarray, order: Sequence[int]
 ) -> np.ndarray:
-    """Darken each player of an image according to its rank, so that the first is the brightest."""
-    rank_N = np.full(int(regions_HW.max()) + 1, len(order))
-    rank_N[list(order)] = np.arange(len(order))
-    return figures.highlight_image(pixels_HWC, 1 - rank_N[regions_HW] / max(1, len(order)))
+    """Darken each player of a thumbnail by its rank, so that the first is the brightest."""
+    heat_N = np.zeros(int(regions_HW.max()) + 1, np.float32)
+    heat_N[list(order)] = np.linspace(1, 0, len(order), endpoint=False)
+    height, width, _ = thumbnail_hwC.shape
+    heat = Image.fromarray(heat_N[regions_HW]).resize((width, height), Image.Resampling.NEAREST)
+    picture_hwC = figures.highlight_image(thumbnail_hwC / np.float32(255), np.asarray(heat))
+    return (255 * picture_hwC).clip(0, 255).astype(np.uint8)
 
 
 def _make_thumbnail(pixels_HWC: np.ndarray) -> np.ndarray:

@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -13,7 +14,7 @@ from ...studies.base import Chart
 from ...studies.base.summary import Panel
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.interactions import InteractionShare, InteractionSummary
-from .image_figure import draw_order_thumbnails
+from .image_figure import ThumbnailDrawer
 
 REAL_CURVE_TITLE = "real curve"
 OWN_CURVE_TITLE = "own values alone"
@@ -103,13 +104,14 @@ def build_interaction_panels(
         for summary in aggregate.interactions
         for target, share in summary.by_class.items()
     ]
-    example_rows = list(_iter_example_rows(aggregate, gallery))[:n_images] if n_images else []
+    example_rows = list(islice(_iter_example_rows(aggregate, gallery), n_images))
     tables = {"interactions/by_class": class_rows, "interactions/images": example_rows}
     return {name: Panel("table", rows) for name, rows in tables.items() if rows}
 
 
 def _iter_example_rows(aggregate: CurvesAggregate, gallery: Gallery) -> Iterator[dict[str, Any]]:
     """Yield the pictures and the share of each example that can still be read."""
+    drawer = ThumbnailDrawer(gallery)
     images = list(dict.fromkeys(list_example_images(aggregate)))
     rows = aggregate.stored_rows.read_full_rows(images).to_pylist()
     rows_by_id: dict[tuple[str, ...], dict[str, Any]] = {
@@ -119,7 +121,7 @@ def _iter_example_rows(aggregate: CurvesAggregate, gallery: Gallery) -> Iterator
     for summary in aggregate.interactions:
         for image, share in summary.examples.items():
             row = rows_by_id[summary.fingerprint, summary.objective, *image]
-            if thumbnails := draw_order_thumbnails(gallery, row):
+            if thumbnails := drawer.draw(row):
                 names = {"method": summary.name.title, "objective": summary.objective}
                 yield thumbnails | names | {"key": row["key"], "share": share}
 

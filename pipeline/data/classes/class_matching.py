@@ -1,9 +1,9 @@
 """Match class names to the classes of another list, allowing for spellings and synonyms."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, lru_cache, partial
 from hashlib import blake2b
 from unicodedata import normalize
 
@@ -85,6 +85,12 @@ def match_class_names(names: Sequence[str], known: ClassSpellings) -> list[tuple
     return [_match_name(name, lookups) for name in names]
 
 
+@lru_cache(maxsize=8)
+def build_name_matcher(class_names: tuple[str, ...]) -> Callable[[str], tuple[int, ...]]:
+    """Return `match_class_names` for single names, with all spellings of the classes indexed."""
+    return partial(_match_name, lookups=_build_lookups(expand_class_spellings(class_names)))
+
+
 def match_class_synonyms(names: Sequence[str], known: Sequence[str]) -> list[tuple[int, ...]]:
     """Match names to a plain list, or else through the ImageNet class that both of them name.
 
@@ -158,6 +164,7 @@ def remap_sample_label(sample: Sample, mapping: ClassMapping) -> Sample:
     )
 
 
+@lru_cache(maxsize=2**15)  # Each work of a command matches ImageNet's names again.
 def _simplify_name(name: str) -> str:
     """Remove case, accents and word separators, but keep a separator between two digits."""
     return _IGNORED_CHARACTERS.sub("", normalize("NFD", name.casefold()))

@@ -81,18 +81,22 @@ class Engine:
         model: The model, already on its device.
         tokens_per_batch: A fixed token budget for all batches. With None, each program starts with
             the device's default and raises it for as long as larger batches are faster.
+        counts_flops: Whether `counters` has the FLOPs, which slows the first batches down.
 
     Attributes:
         counters: The work done so far.
         in_flight: The number of tasks that were added and have not finished.
     """
 
-    def __init__(self, model: Model, *, tokens_per_batch: int | None = None):
+    def __init__(
+        self, model: Model, *, tokens_per_batch: int | None = None, counts_flops: bool = True
+    ):
         self.model = model
         default_tokens = GPU_TOKENS_PER_BATCH if model.uses_gpu_batching else CPU_TOKENS_PER_BATCH
         self.tokens_per_batch = tokens_per_batch or default_tokens
         self.counters = Counters()
         self.in_flight = 0
+        self._counts_flops = counts_flops
         self._has_fixed_budget = tokens_per_batch is not None
         self._programs: dict[Program, _ProgramState] = {}
         self._pools: defaultdict[PoolKey, Pool] = defaultdict(Pool)
@@ -272,7 +276,8 @@ class Engine:
 
     def _launch_batch(self, key: PoolKey) -> None:
         """Cut a batch from a pool and start it on the device."""
-        entries = self._pools[key].take(key[0].budget.tokens)
+        is_sequential = getattr(key[0].program, "is_sequential", False)
+        entries = self._pools[key].take(1 if is_sequential else key[0].budget.tokens)
         self._current_key = key
         if not self._pools[key].entries:
             del self._pools[key]
@@ -298,7 +303,10 @@ class Engine:
         flop_counter = None
         # Counting slows a batch down, so only a program's first few lengths are counted.
         if pool_length not in flops_by_length and len(flops_by_length) < COUNTED_LENGTHS:
-            flop_counter = TotalFlopCounter()
+            if self._counts_flops:
+                flop_counter = TotalFlopCounter()
+            else:
+                flops_by_length[pool_length] = 0.0
         # Programs may rely on gradients, even if the engine's caller has turned them off.
         with torch.inference_mode(False), torch.enable_grad(), flop_counter or nullcontext():
             outputs = state.program.launch(self.model, pieces, self._count_forwards)

@@ -2,7 +2,6 @@
 
 import json
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -11,7 +10,9 @@ from torch import Tensor
 
 from ...data import Sample
 from ...data.annotations.frames import fit_boxes_to_image
-from ...data.classes.class_matching import expand_class_spellings, match_class_names
+from ...data.classes.class_matching import (
+    build_name_matcher,
+)
 from ...data.decoding.images import orient_label_map, read_image_size
 from .label_transform import transform_label_map
 
@@ -80,7 +81,7 @@ def find_model_classes(category: str | int | None, class_names: Sequence[str]) -
         return ()
     if isinstance(category, int):
         return (category,)
-    indices = _match_class_name(category, tuple(class_names))
+    indices = build_name_matcher(tuple(class_names))(category) if class_names else ()
     return indices or ((int(category),) if category.isdecimal() else ())
 
 
@@ -89,12 +90,6 @@ def select_boxes_of_class(
 ) -> list[LabelledBox]:
     """Keep the boxes whose category is the model's class `label`."""
     return [box for box in boxes if label in find_model_classes(box.category, class_names)]
-
-
-@lru_cache(maxsize=4096)
-def _match_class_name(name: str, class_names: tuple[str, ...]) -> tuple[int, ...]:
-    """Return the classes with a name. The result is cached, because every image asks again."""
-    return match_class_names([name], expand_class_spellings(class_names))[0] if class_names else ()
 
 
 def rasterise_boxes(

@@ -17,6 +17,7 @@ from torchvision.transforms.functional import to_pil_image
 
 from ...core.components import format_with_changed_settings
 from ...core.components.limits import Component, at_least, setting
+from ...core.system.command_caches import cache_for_command
 from ...core.system.devices import choose_device
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
@@ -146,7 +147,7 @@ def _check_name(name: str) -> None:
         )
 
 
-@cache
+@cache_for_command
 def _load_pipeline(name: str) -> Any:
     """Return the mask generator of transformers, which all threads share."""
     network, loading_info = _load_named(
@@ -174,7 +175,7 @@ def _check_checkpoint_exists(checkpoint: str, network: str) -> None:
         )
 
 
-@cache
+@cache_for_command
 def _load_generator(players: SegmentAnything) -> Any:
     """Load the checkpoint, and return Meta's mask generator for it.
 

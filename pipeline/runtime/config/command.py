@@ -20,8 +20,10 @@ from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
 
+from ...core.components.user_code.debugging import allow_debugging
 from ...core.components.user_code.functions import unpack_functions
 from ...core.system.allocation import count_usable_cores
+from ...core.system.command_caches import clear_command_caches
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
 from ...core.system.pipe_permission import allow_pipes
@@ -90,15 +92,36 @@ class Command:
         """Run the command with the arguments in `sys.argv`, and exit if it fails.
 
         The exit status is 2 for a usage error, 1 if the work had to stop, and 130 after an
-        interrupt. Any other exception is raised again. A sweep always exits, with its own status.
+        interrupt. Any other exception is raised again. A sweep has its own status.
         The call also configures the whole process: its output streams, logging, import path and
         cache directories.
         """
         _prepare_process()
         try:
-            self._dispatch(self.translate(sys.argv[1:]))
+            status = self.run(sys.argv[1:], owns_process=True)
         except (Exception, KeyboardInterrupt) as error:
             _exit_with_message(error)
+        if status:
+            sys.exit(status)
+
+    def run(self, arguments: Sequence[str], *, owns_process: bool = False) -> int:
+        """Run a command line in this process, and return its exit status. Errors are raised.
+
+        Logging is configured only if the command owns its process.
+        """
+        previous_command = history.CURRENT_COMMAND.copy()
+        clear_command_caches()
+        try:
+            with allow_debugging():
+                self._dispatch(self.translate(list(arguments)), owns_process)
+        except SystemExit as end:
+            if not isinstance(end.code, int):
+                raise
+            return end.code
+        finally:
+            history.CURRENT_COMMAND[:] = previous_command
+            clear_command_caches()
+        return 0
 
     def _compose_settings(
         self,
@@ -118,7 +141,7 @@ class Command:
         check_hydra_settings(config, is_sweep=is_sweep)
         return resolve_settings(config, self.schema, here=here)
 
-    def _dispatch(self, arguments: Sequence[str]) -> None:
+    def _dispatch(self, arguments: Sequence[str], owns_process: bool) -> None:
         """Print the help, hand over to Hydra or run the job, as the flags request."""
         arguments = unpack_functions(arguments)
         flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
@@ -132,7 +155,7 @@ class Command:
             hydra.main(str(CONF_DIR), self.name, **VERSION_BASE_OPTIONS)(lambda config: None)()
         else:
             with allow_pipes(find_typed_pipes(overrides)):
-                self._run(flags, overrides)
+                self._run(flags, overrides, owns_process)
 
     def _print_help(self, overrides: Sequence[str], *, complete: bool) -> None:
         """Print the job's module docstring and its settings."""
@@ -140,7 +163,7 @@ class Command:
         choices, _ = split_overrides(overrides, self.schema)
         print(format_help(self.name, description, choices, complete=complete))
 
-    def _run(self, flags: Mapping[str, str], overrides: Sequence[str]) -> None:
+    def _run(self, flags: Mapping[str, str], overrides: Sequence[str], owns_process: bool) -> None:
         """Compose the settings, and then print them (`--cfg`), run a sweep or run the job once.
 
         A sweep ends the process with its exit status instead of returning.
@@ -154,7 +177,8 @@ class Command:
         if "--cfg" in flags:
             print(_format_config(config, flags), end="")
             return
-        _configure_logging(config, overrides)
+        if owns_process:
+            _configure_logging(config, overrides)
         # HOME may be redirected only after the settings are read, in which `~` is the real home.
         if is_sweep:
             compose = partial(self._compose_settings, is_sweep=True, config_name=config_name)

@@ -26,6 +26,7 @@ from omegaconf.errors import (
 from ...core.compat import old_settings
 from ...core.components import check_plugins, check_targets
 from ...core.components.limits import check_limits
+from ...core.system.command_caches import cache_for_command
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...core.system.retry import may_be_transient
@@ -326,7 +327,7 @@ def _continues_old_run(config: DictConfig) -> bool:
     return False
 
 
-@lru_cache
+@cache_for_command
 def _warn_of_unread_history(out: str, cause: str) -> None:
     """Warn only once, although a sweep composes its settings for every cell."""
     logger.warning(

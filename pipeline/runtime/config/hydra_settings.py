@@ -2,11 +2,12 @@
 
 import logging
 from collections.abc import Sequence
-from functools import lru_cache, reduce
+from functools import reduce
 from typing import Any
 
 from omegaconf import DictConfig, OmegaConf
 
+from ...core.system.command_caches import cache_for_command
 from ...errors import UsageError
 from .composition import compose_cached
 
@@ -53,7 +54,7 @@ def check_hydra_settings(config: DictConfig, *, is_sweep: bool) -> None:
             _warn_once(key)
 
 
-@lru_cache
+@cache_for_command
 def _warn_once(key: str) -> None:
     """Warn of an ignored setting only once, although every cell of a sweep has it."""
     logger.warning("hydra.%s has no effect. %s", key, ADVICE[key])

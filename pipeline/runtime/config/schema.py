@@ -79,7 +79,7 @@ class ClusterConfig:
     """The placement and time limits of workers. `conf/cluster/local.yaml` explains each field."""
 
     address: str | None = setting(_CLUSTER_DEFAULTS["address"], REACHABLE_ADDRESS)
-    actors: int | None = setting(_CLUSTER_DEFAULTS["actors"], at_least(1))
+    actors: int | None = setting(_CLUSTER_DEFAULTS["actors"], at_least(0))
     threads: int | None = setting(_CLUSTER_DEFAULTS["threads"], at_least(1))
     gpus_per_actor: float | None = setting(_CLUSTER_DEFAULTS["gpus_per_actor"], GPU_AMOUNT)
     cpu_actors: int = setting(_CLUSTER_DEFAULTS["cpu_actors"], at_least(0))

@@ -4,15 +4,12 @@ The driver keeps only counts. The workers write their rows to the run directory 
 """
 
 import logging
-import queue
 import time
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
-
-from ray.exceptions import RayError, RayTaskError
 
 from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
@@ -22,10 +19,9 @@ from ...core.system.error_messages import end_sentence
 from ...data import StorageUnavailableError
 from ...errors import RunError, StorageError, UsageError
 from ...studies.base.work import build_provenance
-from .actors import ActorPool, PoolActor, PoolJob, describe_actor_error
 from .crash_history import CrashHistory
 from .errors import translate_write_errors
-from .health import HealthMonitor
+from .pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_worker_error
 from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
 from .status import ActorStatus, Status
 from .stopping import StopSignal
@@ -72,7 +68,7 @@ class Driver:
         self,
         settings: Mapping[str, Any],
         worklist: Worklist,
-        pool: ActorPool,
+        pool: WorkerPool,
         report_progress: Callable[[Status], None],
         check_lock: Callable[[], None],
         stop: "StopSignal | EarlyStopping",
@@ -97,6 +93,7 @@ class Driver:
         self._started_at = time.monotonic()
         self._last_tick_at = 0.0
         self._grace_deadline: float | None = None
+        self._check_cluster: Callable[[], Collection[str]] = frozenset
 
     @property
     def is_finished(self) -> bool:
@@ -117,18 +114,16 @@ class Driver:
             RunError: If workers cannot start or commit, the lock is lost, or Ray dies.
         """
         self.pool.job = PoolJob(self.run, dict(self.settings))
-        self.health = HealthMonitor()
         try:
-            while not self._should_end():
-                if time.monotonic() - self._last_tick_at > TICK_INTERVAL_S:
-                    self._tick()
-                self._handle_next_answer()
-            return self._finish()
+            with self.pool.watch_cluster() as self._check_cluster:
+                while not self._should_end():
+                    if time.monotonic() - self._last_tick_at > TICK_INTERVAL_S:
+                        self._tick()
+                    self._handle_next_answer()
+                return self._finish()
         except BaseException:
             self.pool.kill_all()
             raise
-        finally:
-            self.health.stop()
 
     def get_status(self) -> Status:
         """Return the current progress of the run and of each actor."""
@@ -225,13 +220,14 @@ class Driver:
         self._last_tick_at = now
         self.check_lock()
         self._schedule_scanned_images()
-        draining_nodes = self.health.check()
+        draining_nodes = self._check_cluster()
         if self._grace_deadline is None and self.stop.reason is not None:
             self._begin_grace(now)
         if self._grace_deadline is None:
             self._fill_actor_slots(now)
             self._check_placement_timeout(now)
-        self._kill_overdue_actors(now)
+        if self.pool.can_replace_hung_workers:
+            self._kill_overdue_actors(now)
         for member in list(self.pool.members.values()):
             if member.node in draining_nodes:
                 self._drain_actor(member, "its node is about to be removed")
@@ -337,34 +333,28 @@ class Driver:
 
     def _handle_next_answer(self) -> None:
         """Wait up to one tick for an actor call to end, and handle it unless the actor is gone."""
-        try:
-            name, method, future = self.pool.inbox.get(timeout=TICK_INTERVAL_S)
-        except queue.Empty:
-            return
-        if member := self.pool.members.get(name):
-            self._handle_answer(member, method, future)
+        if answer := self.pool.wait_for_answer(TICK_INTERVAL_S):
+            name, method, future = answer
+            if member := self.pool.members.get(name):
+                self._handle_answer(member, method, future)
 
     def _handle_answer(self, member: PoolActor, method: str, future: Future) -> None:
         """Handle the result of a call to an actor: a value, an exception, or the actor's death.
 
         `UsageError` or `RunError` is raised if the failure of the actor must end the run.
         """
-        try:
-            result = future.result()
-        except RayTaskError as error:
+        error = future.exception()
+        if isinstance(error, WorkerDiedError):
+            self._handle_death(member, str(error), blame_images=not error.has_node_died)
+        elif error is not None:
             handle = self._handle_begin_error if method == "begin" else self._handle_worker_error
-            handle(member, error.cause or error)
-            return
-        except RayError as error:  # The process has ended, for example for lack of memory.
-            node_has_died = "its node" in str(error)
-            self._handle_death(member, describe_actor_error(error), blame_images=not node_has_died)
-            return
-        if method == "begin":
-            self._handle_ready(member, *result)
+            handle(member, error)
+        elif method == "begin":
+            self._handle_ready(member, *future.result())
         elif method == "drain":
-            self.schedule.take_back_images(member.name, result)
+            self.schedule.take_back_images(member.name, future.result())
         else:
-            self._handle_report(member, result)
+            self._handle_report(member, future.result())
 
     def _handle_ready(
         self,
@@ -422,7 +412,7 @@ class Driver:
 
         An input that the store has refused ends the run too if no other actor is left.
         """
-        reason = end_sentence(describe_actor_error(error))
+        reason = end_sentence(describe_worker_error(error))
         is_refused = isinstance(error, StorageError) and len(self.pool.members) > 1
         is_input_missing = is_refused or isinstance(error, StorageUnavailableError)
         if is_input_missing:
@@ -445,7 +435,7 @@ class Driver:
         healthy_nodes = active_nodes - self._commit_errors_by_node.keys()
         if isinstance(error, UsageError) or (is_persistent and not healthy_nodes):
             raise _build_fatal_error(error) from None
-        reason = end_sentence(describe_actor_error(error))
+        reason = end_sentence(describe_worker_error(error))
         logger.warning("A worker could not commit its rows and is replaced: %s", reason)
         self._handle_death(member, reason, blame_images=False)
 
@@ -562,7 +552,7 @@ class Driver:
 
 def _build_fatal_error(error: BaseException) -> UsageError | RunError:
     """Return the error with which a worker's error ends the run."""
-    message = f"A worker cannot continue: {end_sentence(describe_actor_error(error))}"
+    message = f"A worker cannot continue: {end_sentence(describe_worker_error(error))}"
     if isinstance(error, UsageError):
         return UsageError(message)
     return RunError(

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from ...core.components.user_code.description import name_changed_parts
 from ...core.components.user_code.functions import iter_function_settings, save_functions
 from ...core.components.user_code.versions import CodeVersion, find_code_versions, name_function
 from ...core.storage import RunDir
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
 ORDER_SETTINGS = ("players", "masking", "answer")
 METRIC_SETTINGS = ("judge", "curve_masking")
-MAX_NAMED_PARTS = 4
 UNKNOWN_VERSION = "unknown"
 
 
@@ -208,11 +208,8 @@ def _describe_edit(
     name: str, old_version: str, old_parts: Mapping[str, str] | None, code: CodeVersion
 ) -> str:
     """Say which functions and values differ between two versions."""
-    labels = [label for label, part in code.parts.items() if (old_parts or {}).get(label) != part]
-    changed = list(dict.fromkeys(label.partition("#")[0] for label in labels)) if old_parts else []
-    if len(changed) > MAX_NAMED_PARTS:
-        changed[MAX_NAMED_PARTS:] = [f"and {len(changed) - MAX_NAMED_PARTS} more"]
+    changed = name_changed_parts(old_parts, code.parts) if old_parts else ""
     return (
-        f"{name} has changed ({', '.join(changed) or 'code_version'}), so its rows are replaced. "
+        f"{name} has changed ({changed or 'code_version'}), so its rows are replaced. "
         f"The previous code_version was {old_version}."
     )

@@ -1,4 +1,4 @@
-"""Errors that end a run from outside: the loss of the Ray cluster, and a failing store."""
+"""Errors that end a run from outside: Ctrl-C, the loss of Ray, and a failing store."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -9,6 +9,10 @@ from ...errors import RunError, UsageError
 
 class ClusterLostError(RunError):
     """Ray has died during the run, so an orderly shutdown of Ray would hang."""
+
+
+class RunInterruptedError(RunError):
+    """Ctrl-C has stopped the run, and its finished images are saved."""
 
 
 @contextmanager

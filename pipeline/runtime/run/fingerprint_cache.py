@@ -19,13 +19,17 @@ import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from functools import cache
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...core.storage import Storage
 from ...core.system.reference_location import get_reference_location
 from ...core.system.training_files import read_options_beside
 from ...data import build_dataset
+
+if TYPE_CHECKING:
+    from ...studies.base.work import Work
 
 logger = logging.getLogger(__name__)
 
@@ -37,7 +41,7 @@ IGNORED_SETTINGS = (
     *("label_check", "max_failed", "retry", "until"),
 )
 """The settings that no row depends on."""
-UNCACHEABLE_SETTINGS = ("plugins", "orders", "sweep", "metrics")
+UNCACHEABLE_SETTINGS = ("plugins", "orders", "sweep")
 CACHEABLE_MODELS = (
     "pipeline.models.timm.TimmModel",
     "pipeline.models.torchvision.TorchvisionModel",
@@ -58,6 +62,10 @@ class CachedFingerprints(NamedTuple):
         reading_stamp: The work's `reading_stamp`.
         model_name: The name of the model in result rows.
         class_names: The class names, as the provenance of the rows stores them.
+        own_provenance: The work's `own_provenance`.
+        own_settings: The settings in which a part differs from its run.
+        omitted_settings: The settings of the run that a part lacks.
+        parts: The same facts for each of the work's parts.
     """
 
     expected_rows: Sequence[tuple[str, Any]]
@@ -65,6 +73,37 @@ class CachedFingerprints(NamedTuple):
     reading_stamp: str = ""
     model_name: str = ""
     class_names: list[str] | str | None = None
+    own_provenance: Mapping[str, Any] | None = None
+    own_settings: Mapping[str, Any] | None = None
+    omitted_settings: Sequence[str] = ()
+    parts: Sequence["CachedFingerprints"] = ()
+
+    def select_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings of this part, given those of its run."""
+        kept = {name: settings[name] for name in settings if name not in self.omitted_settings}
+        return kept | dict(self.own_settings or {})
+
+
+def describe_work(work: "Work", settings: Mapping[str, Any]) -> CachedFingerprints:
+    """Reduce the work of a run to the facts that check, count and describe its rows."""
+    from ...studies.base.work.provenance import describe_class_names
+
+    class_names = describe_class_names(work)
+
+    def describe(part: "Work") -> CachedFingerprints:
+        own = part.select_settings(settings)
+        return CachedFingerprints(
+            expected_rows=part.expected_rows,
+            fingerprints=part.fingerprints,
+            reading_stamp=part.reading_stamp,
+            model_name=part.model.name,
+            class_names=class_names,
+            own_provenance=part.own_provenance,
+            own_settings={name: own[name] for name in own if own[name] is not settings.get(name)},
+            omitted_settings=[name for name in settings if name not in own],
+        )
+
+    return describe(work)._replace(parts=list(map(describe, work.parts)))
 
 
 def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
@@ -81,6 +120,7 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
     inputs = [
         study,
         row_settings,
+        [list(settings.get(name) or ()) for name in ("methods", "metrics")],  # Their order counts.
         class_names,
         *describe_installation(),
     ]
@@ -98,6 +138,7 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
     return digest.hexdigest()
 
 
+@cache  # This process keeps running the code that it has imported.
 def describe_installation() -> list[Any]:
     """Return values that change with Python, with our source code and with any package."""
     return [platform.python_version(), _list_source_files(), _list_installed_packages()]
@@ -110,8 +151,7 @@ def load_cached_fingerprints(storage: Storage, cache_key: str | None) -> CachedF
     """
     with suppress(OSError):  # A broken directory is reported when the run first writes to it.
         if entry := storage.read_optional_json(CACHE_FILE, dict).get(cache_key):
-            expected_rows = [(method, variant) for method, variant in entry[0]]
-            return CachedFingerprints(expected_rows, *entry[1:])
+            return _decode_entry(entry)
     return None
 
 
@@ -130,6 +170,14 @@ def save_cached_fingerprints(
             storage.write(storage.path(CACHE_FILE), json.dumps(recent).encode())
     except Exception as error:
         logger.debug("%s could not be written: %s", CACHE_FILE, error)
+
+
+def _decode_entry(entry: Sequence[Any]) -> CachedFingerprints:
+    stored = CachedFingerprints(*entry)
+    return stored._replace(
+        expected_rows=[(method, variant) for method, variant in stored.expected_rows],
+        parts=list(map(_decode_entry, stored.parts)),
+    )
 
 
 def _is_cacheable(settings: Mapping[str, Any]) -> bool:

@@ -62,7 +62,8 @@ class ImagePipeline:
         images_in_engine: The number of images that the engine works on at once.
         threads: The number of PyTorch threads for the engine.
         deadline_s: The time limit of one image. Images past half of it are reported as slow.
-        on_fatal_error: Called with an exception that has ended the engine thread.
+        on_fatal_error: Called with an exception that has ended the engine thread. With None, there
+            is no such thread, and the owner calls `step_engine` instead.
         cores: The number of CPU cores that this worker may use.
         max_images: If it is given, the number of images in the engine follows their requests, up
             to this limit.
@@ -84,7 +85,7 @@ class ImagePipeline:
         images_in_engine: int,
         threads: int,
         deadline_s: float,
-        on_fatal_error: Callable[[BaseException], None],
+        on_fatal_error: Callable[[BaseException], None] | None,
         cores: int = 1,
         max_images: int | None = None,
         gpu: str = "",
@@ -101,7 +102,6 @@ class ImagePipeline:
             self.limit = AdaptiveImageLimit(engine, images_in_engine, max_images)
         self.threads = threads
         self.deadline_s = deadline_s
-        self.on_fatal_error = on_fatal_error
         self.on_out_of_memory = on_out_of_memory
         self._gpu = gpu
         self._host_threads = host_threads
@@ -131,7 +131,9 @@ class ImagePipeline:
         self._host_pool = ThreadPoolExecutor(host_threads, "host")
         self._committer = threading.Thread(target=self._run_committer, name="commit", daemon=True)
         self._committer.start()
-        threading.Thread(target=self._run_engine, name="engine", daemon=True).start()
+        if on_fatal_error is not None:
+            run_engine = partial(self._run_engine, on_fatal_error)
+            threading.Thread(target=run_engine, name="engine", daemon=True).start()
 
     def add_leases(self, leases: Iterable[Lease] = ()) -> None:
         """Queue images, and start decoding as many queued images as fit into the window."""
@@ -141,6 +143,16 @@ class ImagePipeline:
                 lease = self._queue.popleft()
                 self._in_flight_since[lease.image] = time.monotonic()
                 self._host_pool.submit(self._decode, lease)
+
+    def step_engine(self, timeout_s: float | None = None) -> None:
+        """Compute one batch in this thread. An empty engine waits up to `timeout_s` for images."""
+        self._feed_engine(timeout_s)
+        # After `close`, the engine may already belong to the pipeline of the next run.
+        if not self._is_closed and (n_sharing := self.engine.in_flight):
+            started_at = time.monotonic()
+            self.engine.step()
+            # The wait is added only after the step, so a step that hangs counts for all images.
+            self._shared_wait_s += (time.monotonic() - started_at) * (1 - 1 / n_sharing)
 
     def drain(self) -> list[Image]:
         """Empty the queue and return its images. The images in flight are still finished."""
@@ -261,36 +273,28 @@ class ImagePipeline:
         abandoned.set_exception(StopIteration(()))
         return abandoned
 
-    def _run_engine(self) -> None:
-        """Feed decoded images to the engine and step it, until the pipeline is closed."""
+    def _run_engine(self, on_fatal_error: Callable[[BaseException], None]) -> None:
+        """Step the engine until the pipeline is closed."""
         torch.set_num_threads(self.threads)  # OpenMP keeps this setting per thread.
         try:
-            # After `close`, the engine may already belong to the pipeline of the next run.
-            while self._feed_engine() and not self._is_closed:
-                started_at = time.monotonic()
-                n_sharing = self.engine.in_flight
-                self.engine.step()
-                # The wait is added only after the step, so a step that hangs counts for all images.
-                self._shared_wait_s += (time.monotonic() - started_at) * (1 - 1 / n_sharing)
+            while not self._is_closed:
+                self.step_engine()
         except BaseException as error:
             logger.exception("The engine stopped with an unexpected error.")
-            self.on_fatal_error(error)
+            on_fatal_error(error)
 
-    def _feed_engine(self) -> bool:
-        """Add decoded images to the engine, and return False if the pipeline has been closed.
-
-        This waits for an image only if the engine has none.
-        """
+    def _feed_engine(self, timeout_s: float | None) -> None:
+        """Add decoded images to the engine. This waits for an image only if the engine has none."""
         engine = self.engine
-        while not engine.in_flight or (
-            engine.in_flight < self.limit.n_images and not self._tasks.empty()
-        ):
-            item = self._tasks.get()
+        while not engine.in_flight or engine.in_flight < self.limit.n_images:
+            try:
+                item = self._tasks.get(block=not engine.in_flight, timeout=timeout_s)
+            except queue.Empty:
+                return
             if item is None:
-                return False
+                return
             lease, task = item
             engine.add(task, partial(self._queue_rows, lease, self.limit.n_images))
-        return True
 
     def _queue_rows(self, lease: Lease, n_allowed: int, rows: Sequence[Row]) -> None:
         """Pass the rows of an image to the commit thread, or start it again if memory ran out.

@@ -50,14 +50,14 @@ class LockedDirectory(ExitStack):
         self.callback(self._save_scope)
 
     def record_settings(
-        self, settings: Settings, record: SettingsRecorder, *, is_helper: bool
+        self, part_settings: Sequence[Settings], record: SettingsRecorder, *, is_helper: bool
     ) -> None:
-        """Record the settings of a run after those of the earlier runs."""
+        """Record the settings of each part of a run after those of the earlier runs."""
         if not (is_helper or self._recorded_settings):
             # If this process is killed, the previous command must not pass for the last one.
             self._directory.remove(self._directory.path(LAST_SCOPE_FILE))
-        record([*self._recorded_settings, settings], bool(self._recorded_settings))
-        self._recorded_settings.append(settings)
+        record([*self._recorded_settings, *part_settings], bool(self._recorded_settings))
+        self._recorded_settings += part_settings
 
     def announce_dataset(self, settings: Settings, data: Shards, *, is_helper: bool) -> None:
         """Print how a dataset was read unless an earlier run has, and store that for the report."""
@@ -80,7 +80,6 @@ class LockedDirectory(ExitStack):
         work: CachedFingerprints,
         selections: Sequence[ShardSelection],
         settings: Settings | None = None,
-        own_provenance: Mapping[str, Any] | None = None,
     ) -> RowScope:
         """Add the rows of a run to `scope`, and return its own scope.
 
@@ -89,7 +88,7 @@ class LockedDirectory(ExitStack):
         settings = settings or self._recorded_settings[-1]
         provenance = {
             "metric_list": None,  # The rows may have been stored by a command with other metrics.
-            **(own_provenance or {}),
+            **(work.own_provenance or {}),
             "config": redact_secrets(json.loads(json.dumps(settings))),
             "fingerprints": dict(work.fingerprints),
             "wanted": [list(row) for row in work.expected_rows],

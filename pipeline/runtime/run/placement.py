@@ -6,8 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-import ray
-
 from ...core.system.allocation import read_memory_limit
 from ...errors import UsageError
 from .embedded_ray import PREPARED_RESOURCE
@@ -53,6 +51,7 @@ class ActorLayout:
         free_gpu_bytes: The free memory of the fullest GPU before the first actor started, if the
             GPUs are on this machine.
         fitting_workers_per_gpu: The actors for which each GPU is known to have cores and memory.
+        is_in_process: Whether the only worker is the driver's own process.
     """
 
     groups: tuple[ActorGroup, ...]
@@ -62,6 +61,7 @@ class ActorLayout:
     divides_gpus: bool = False
     free_gpu_bytes: int | None = None
     fitting_workers_per_gpu: int = 1
+    is_in_process: bool = False
 
     def with_whole_gpus(self) -> "ActorLayout":
         """Return the layout with one actor on each of the GPUs that its actors share."""
@@ -72,6 +72,10 @@ class ActorLayout:
 
     def describe(self) -> str:
         """Return the line that tells the user on which devices the run computes."""
+        threads = f"{self.threads} thread{'s' * (self.threads > 1)}"
+        if self.is_in_process:
+            device = f"the GPU ({self.gpu_name})" if self.gpu_name else f"the CPU with {threads}"
+            return f"Computing in this process, on {device}."
         parts = []
         for group in self.groups:
             workers = "1 worker" if group.actors == 1 else f"up to {group.actors} workers"
@@ -80,7 +84,6 @@ class ActorLayout:
                 name = f" ({self.gpu_name})" if self.gpu_name else ""
                 parts.append(f"{n_gpus} GPU{'s' * (n_gpus > 1)}{name} with {workers}")
             else:
-                threads = f"{self.threads} thread{'s' * (self.threads > 1)}"
                 parts.append(f"the CPU with {workers} of {threads}")
         return f"Computing on {', and on '.join(parts)}. {self.gpu_problem}".rstrip()
 
@@ -119,6 +122,8 @@ def plan_actor_layout(
         UsageError: If an embedded Ray lacks the resources for even one actor.
     """
     if total is None:
+        import ray  # A run without actors needs only the classes of this module.
+
         total = ray.cluster_resources()
         nodes = [node["Resources"] for node in ray.nodes() if node["Alive"]]
     nodes = nodes or [total]
@@ -135,7 +140,7 @@ def plan_actor_layout(
         workload = None
     if not total.get("GPU", 0.0) or cluster["gpus_per_actor"] == 0:
         return _plan_without_gpus(cluster, total, nodes, workload)
-    if model and str(model.get("_target_")).endswith(".OnnxFile"):
+    if model and is_onnx_file(model):
         layout = _plan_without_gpus(cluster, total, nodes, workload)
         return replace(layout, gpu_problem="An ONNX file runs only on CPUs, so no GPU is reserved.")
     if cluster["address"] is not None or PREPARED_RESOURCE not in total:  # It is not embedded.
@@ -156,6 +161,11 @@ def plan_actor_layout(
         free_gpu_bytes = measure_free_cuda_memory()
     layout = _plan_with_gpus(cluster, total, nodes, workload, free_gpu_bytes)
     return replace(layout, gpu_name=describe_device(device), free_gpu_bytes=free_gpu_bytes)
+
+
+def is_onnx_file(model: Mapping[str, Any]) -> bool:
+    """Check whether the settings of a model name an ONNX file, which runs only on CPUs."""
+    return str(model.get("_target_")).endswith(".OnnxFile")
 
 
 def list_intended_nodes(cluster: ClusterSettings, present: Sequence[Resources]) -> list[Resources]:

@@ -91,6 +91,7 @@ class ActorReport:
         window: The number of images that can be in flight until the next report, if it is known.
         gpu: A name of the worker's GPU that is unique in the cluster, or "" on a CPU.
         gpu_busy: In the last report, the busy share of that GPU by its own counter, if it has one.
+        output: The lines that the user's code has printed in another process.
     """
 
     done: list[Image]
@@ -107,6 +108,7 @@ class ActorReport:
     window: int | None = None
     gpu: str = ""
     gpu_busy: float | None = None
+    output: str = ""
 
 
 @dataclass

@@ -11,10 +11,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ...core.components.options import read_options
+from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.storage import RowScope, RunDir
+from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
 from ...data.shards import Shards
-from ...errors import RunError
+from ...errors import UsageError
 from ...studies.base import registry
 from .driver_model import DriverModel
 from .edits import EditTracker
@@ -22,6 +24,7 @@ from .errors import translate_write_errors
 from .fingerprint_cache import (
     CachedFingerprints,
     compute_cache_key,
+    describe_work,
     load_cached_fingerprints,
     save_cached_fingerprints,
 )
@@ -42,9 +45,9 @@ from .worklist import ShardSelection, Worklist, prepare_worklist, select_samples
 if TYPE_CHECKING:
     from ...models import Model
     from ...studies.base.work import Work
-    from .actors import ActorPool
     from .early_stopping import EarlyStopping
     from .placement import ActorLayout
+    from .pool import WorkerPool
 
 SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
@@ -70,6 +73,19 @@ class _RunOptions:
     max_failed: float = 1.0
     until: Mapping[str, Any] | None = None
 
+    def __post_init__(self) -> None:
+        for name in ("address", "cpu_actors") if self.is_in_process else ():
+            if self.cluster[name]:
+                raise UsageError(
+                    f"cluster.actors=0 computes in this process, but cluster.{name} asks for "
+                    "workers of Ray. Remove one of the two settings."
+                )
+
+    @property
+    def is_in_process(self) -> bool:
+        """Whether this process computes the rows itself, without Ray."""
+        return self.cluster.get("actors") == 0
+
     @property
     def retries_failed_rows(self) -> bool:
         """Whether stored rows that have failed are computed again."""
@@ -78,7 +94,7 @@ class _RunOptions:
     @property
     def uses_embedded_ray(self) -> bool:
         """Whether the workers run on this machine, in a Ray that the run starts itself."""
-        return self.cluster["address"] is None
+        return self.cluster["address"] is None and not self.is_in_process
 
 
 @dataclass
@@ -201,7 +217,7 @@ class RunSession(ExitStack):
         self._locked_out = ""
         self._locked: LockedDirectory
         self._directory_stack = self.enter_context(ExitStack())
-        self._workers = self.enter_context(WorkerCache())
+        self._workers = self.enter_context(WorkerCache(self.model.load))
 
     @property
     def scope(self) -> RowScope:
@@ -246,7 +262,7 @@ class RunSession(ExitStack):
             # The recorded settings must give the same labels to commands that load no model.
             dataset_settings = {**settings["dataset"], "class_level": level}
             run = run._replace(settings={**settings, "dataset": dataset_settings})
-        work.check_settings()
+        _check_settings(run, work)
         selections = select_samples(work, settings["dataset"])
         self.model.check_files(work)
         self.model.check_labels(settings, work)
@@ -258,7 +274,7 @@ class RunSession(ExitStack):
         outcome = self._complete_work(run, work, selections)
         edits.finish(is_complete=outcome.error is None)
         if outcome.failure is None:
-            save_cached_fingerprints(run.directory, cache_key, _describe_work(work))
+            save_cached_fingerprints(run.directory, cache_key, describe_work(work, run.settings))
         return outcome
 
     def complete_step(
@@ -342,8 +358,7 @@ class RunSession(ExitStack):
         """Lock the run directory, and store the checked settings and a summary of the dataset."""
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
-        for settings in part_settings:
-            self._locked.record_settings(settings, run.study.record, is_helper=is_helper)
+        self._locked.record_settings(part_settings, run.study.record, is_helper=is_helper)
         self._locked.announce_dataset(run.settings, data, is_helper=is_helper)
 
     def _complete_or_raise(self, settings: Settings) -> Outcome:
@@ -366,13 +381,15 @@ class RunSession(ExitStack):
             return None
         selections = list(data.select_samples())
         stamps = ShardStamps(run.directory)
-        if not all(stamps.are_rows_valid(index, cached) for index, _ in selections):
+        if not all(
+            stamps.are_rows_valid(index, part) for part in cached.parts for index, _ in selections
+        ):
             return None
         counts = count_rows(run.directory, (cached, selections))
         needs_retry = run.options.retries_failed_rows and counts.failures
         if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
             return None
-        self._record_run(run, [run.settings], data)
+        self._record_run(run, [part.select_settings(run.settings) for part in cached.parts], data)
         self._announce_nothing_to_compute(run, counts.present)
         with translate_write_errors(run.directory.out):
             record_removed_shards(run.directory, data, run.settings["dataset"])
@@ -443,12 +460,7 @@ class RunSession(ExitStack):
             # The scan writes stamps, which it must not do once the next run has released this lock.
             worklist.is_cancelled = True
             scanned = [(shard.index, shard.positions) for shard in worklist.shards]
-            scope = RowScope()
-            for part in work.parts:
-                part_run = run._replace(settings=part.select_settings(run.settings))
-                scope |= self._remember_request(
-                    part_run, _describe_work(part), scanned, part.own_provenance
-                )
+            scope = self._remember_request(run, describe_work(work, run.settings), scanned)
         with translate_write_errors(run.directory.out):
             stamps.save()
         return self._conclude(run, worklist, replace(computed, scope=scope), early_stopping)
@@ -482,7 +494,8 @@ class RunSession(ExitStack):
             self._display.announce_rows(
                 describe_missing_rows(run.options.out, worklist, self._display.unit)
             )
-        release_freed_memory()  # The checks have run the model, which only the workers do from now.
+        if not run.options.is_in_process:
+            release_freed_memory()  # From now on, only other processes run the model.
         pool = self._wait_for_workers(run)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
         self._raise_if_stopped()
@@ -503,14 +516,15 @@ class RunSession(ExitStack):
         driver = Driver(
             run.settings, worklist, pool, show_progress, self._locked.lock.check, stop, take_spans
         )
-        driver.evaluate()
+        with freeze_existing_objects():
+            driver.evaluate()
         usage = describe_gpu_usage(pool.job.closing_reports, pool.layout.fitting_workers_per_gpu)
 
         error = None
         if not driver.is_finished:
             counts = worklist.counts
             n_done = counts.images - counts.missing_images + driver.schedule.done
-            error = RunError(
+            error = self.stop.build_error(
                 f"The run was stopped by {stop.reason}. {n_done} of "
                 f"{max(counts.images, run.study.images)} {self._display.unit} are done and saved. "
                 "Run the same command again to compute the rest."
@@ -524,7 +538,7 @@ class RunSession(ExitStack):
             error=error,
         )
 
-    def _wait_for_workers(self, run: _Run) -> "ActorPool":
+    def _wait_for_workers(self, run: _Run) -> "WorkerPool":
         """Return the actor pool for a run once Ray is connected.
 
         An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
@@ -594,15 +608,13 @@ class RunSession(ExitStack):
             _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
 
     def _remember_request(
-        self,
-        run: _Run,
-        work: CachedFingerprints,
-        selections: list[ShardSelection],
-        own_provenance: Mapping[str, Any] | None = None,
+        self, run: _Run, work: CachedFingerprints, selections: list[ShardSelection]
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
         run.study.requests_by_out.setdefault(run.directory.out, []).append((work, selections))
-        scope = self._locked.add_request(work, selections, run.settings, own_provenance)
+        scope = RowScope()
+        for part in work.parts:
+            scope |= self._locked.add_request(part, selections, part.select_settings(run.settings))
         if run.study.on_scope:
             run.study.on_scope(scope)
         return scope
@@ -617,23 +629,23 @@ class RunSession(ExitStack):
     def _raise_if_stopped(self) -> None:
         """Raise `RunError` if a stop was requested before the workers have begun."""
         if self.stop.reason is not None:
-            raise RunError(
+            raise self.stop.build_error(
                 f"The run was stopped by {self.stop.reason} before its work began. Run the "
                 "same command again."
             )
 
 
-def _describe_work(work: "Work") -> CachedFingerprints:
-    """Reduce a work to the facts that check, count and describe its rows."""
-    from ...studies.base.work.provenance import describe_class_names
+def _check_settings(run: _Run, work: "Work") -> None:
+    """Try the settings on the CPU, unless a worker in this process tries them on its GPU."""
+    if not run.options.is_in_process:
+        with skip_breakpoints():
+            work.check_settings()
+        return
+    from .local_pool import choose_local_device
 
-    return CachedFingerprints(
-        expected_rows=work.expected_rows,
-        fingerprints=work.fingerprints,
-        reading_stamp=work.reading_stamp,
-        model_name=work.model.name,
-        class_names=describe_class_names(work),
-    )
+    # The caller's own function may remember its first network, which must be the worker's.
+    if choose_local_device(run.settings) == "cpu":
+        work.check_settings()
 
 
 def _log(message: str) -> None:

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from types import FrameType
 from typing import Any
 
+from ...errors import RunError
+from .errors import RunInterruptedError
 from .settings import ClusterSettings
 
 DUPLICATE_SIGTERM_S = 2.0
@@ -41,6 +43,10 @@ class StopSignal:
         if self._signal_name is None and time.monotonic() > self.deadline:
             return f"the time limit of {self.limit_s:g} s"
         return self._signal_name
+
+    def build_error(self, message: str) -> RunError:
+        """Return the error with which a stopped run ends."""
+        return (RunInterruptedError if self._signal_name == "Ctrl-C" else RunError)(message)
 
     def install_handlers(self) -> None:
         """Make this object the handler of its signals, replacing the current handlers."""

@@ -1,7 +1,7 @@
 """Keep Ray and the actors that hold a model alive from one run to the next."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Any
 from .settings import ClusterSettings
 
 if TYPE_CHECKING:
-    from .actors import ActorPool
+    from ...models import Model
+    from .pool import WorkerPool
 
 
 def build_model_key(settings: Mapping[str, Any]) -> str:
@@ -21,39 +22,48 @@ def build_model_key(settings: Mapping[str, Any]) -> str:
 class WorkerCache(ExitStack):
     """Starts Ray and an actor pool in the background, and reuses them while the model is the same.
 
-    Leaving the context kills the actors and then disconnects from Ray.
+    Leaving the context kills the actors and then disconnects from Ray. `load_model` gives the
+    driver's own model, with which a run without actors computes.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, load_model: "Callable[[Mapping[str, Any]], Model]"):
         super().__init__()
+        self._load_model = load_model
         self._ray_stack = self.enter_context(ExitStack())
         self._pool_stack = self.enter_context(ExitStack())
         self._is_connected = False
-        self._model_key: str | None = None
-        self._pool: Future[ActorPool] | None = None
+        self._pool_key: tuple[str, bool] | None = None
+        self._pool: Future[WorkerPool] | None = None
         # An embedded Ray ends with the thread that started it, so that thread must stay alive.
         self._starter = ThreadPoolExecutor(1, "start")
 
-    def start(self, settings: Mapping[str, Any]) -> "Future[ActorPool]":
+    def start(self, settings: Mapping[str, Any]) -> "Future[WorkerPool]":
         """Start a pool for a run's model without waiting, unless there already is such a pool.
 
         The actors of another model are killed first. The future is done once Ray is connected and
         the first actor is requested.
         """
-        model_key = build_model_key(settings)
-        if self._pool is None or self._model_key != model_key:
+        is_local = settings["cluster"]["actors"] == 0
+        pool_key = build_model_key(settings), is_local
+        if self._pool is None or self._pool_key != pool_key:
             self._pool_stack.close()
-            self._pool = self._starter.submit(self._create_pool, settings)
+            if is_local:
+                from .local_pool import LocalPool
+
+                self._pool = Future()
+                self._pool.set_result(LocalPool(settings, self._load_model))
+            else:
+                self._pool = self._starter.submit(self._create_pool, settings)
             self._pool_stack.callback(_kill_pool, self._pool)
-            self._model_key = model_key
+            self._pool_key = pool_key
         return self._pool
 
-    def restart(self, settings: Mapping[str, Any]) -> "Future[ActorPool]":
+    def restart(self, settings: Mapping[str, Any]) -> "Future[WorkerPool]":
         """Forget the current pool, kill any actors that it has, and start a new pool."""
         self._pool = None
         return self.start(settings)
 
-    def _create_pool(self, settings: Mapping[str, Any]) -> "ActorPool":
+    def _create_pool(self, settings: Mapping[str, Any]) -> "WorkerPool":
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
         from .actors import ActorPool
         from .cluster import connect_to_ray
@@ -68,7 +78,7 @@ class WorkerCache(ExitStack):
         return pool
 
 
-def _kill_pool(pool: "Future[ActorPool]") -> None:
+def _kill_pool(pool: "Future[WorkerPool]") -> None:
     """Wait until a pool has started or failed to start, and kill its actors."""
     if pool.exception() is None:
         pool.result().kill_all()

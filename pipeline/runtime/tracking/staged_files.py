@@ -21,7 +21,7 @@ KEPT_FOLDER = "artifacts/kept"
 
 @contextmanager
 def keep_staged_files(run_folder: Path) -> Iterator[None]:
-    """Let W&B stage files in a run's folder inside this block, and keep a copy of each."""
+    """Let W&B stage files in a run's folder inside this block, and keep each of them."""
     previous = os.environ.get(DATA_VARIABLE)
     os.environ[DATA_VARIABLE] = str(run_folder)
     try:
@@ -35,8 +35,9 @@ def keep_staged_files(run_folder: Path) -> Iterator[None]:
         kept_folder.mkdir(parents=True, exist_ok=True)
         for staged in (run_folder / STAGING_FOLDER).glob("*"):
             with suppress(FileNotFoundError):  # An online run has uploaded the file already.
-                kept = shutil.copyfile(staged, kept_folder / staged.name)
-                shutil.copymode(kept, staged)  # W&B lets only a pod's own user read the file.
+                # W&B lets only a pod's own user read the file.
+                staged.chmod(kept_folder.stat().st_mode & 0o666)
+                _link_or_copy(staged, kept_folder / staged.name)
 
 
 def relocate_staged_files(run_folder: Path) -> None:
@@ -64,6 +65,14 @@ def relocate_staged_files(run_folder: Path) -> None:
                 len(missing),
                 missing[0],
             )
+
+
+def _link_or_copy(source: Path, destination: Path) -> None:
+    if not destination.exists():
+        try:
+            destination.hardlink_to(source)
+        except OSError:  # Not every file system has links.
+            shutil.copyfile(source, destination)
 
 
 def _find_or_copy(staged: Path, run_folder: Path) -> Path:

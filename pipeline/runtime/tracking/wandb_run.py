@@ -260,10 +260,13 @@ def _init_run(
         return wandb.init(
             mode=mode,
             name=sanitize_name("label", name),
+            reinit="create_new",  # The process may be a caller's, with a run of its own.
             resume="allow" if mode == "online" else None,
             settings=wandb.Settings(
                 silent=True,
                 console="off",
+                # Listing the packages is slow, and the run that computes the rows has them.
+                x_save_requirements=arguments["job_type"] not in ("aggregate", "cell"),
                 init_timeout=PATIENCE_S,
                 finish_timeout=4 * PATIENCE_S,
                 finish_timeout_raises=True,
@@ -281,8 +284,9 @@ def _shut_down_service() -> None:
     A scheduler may have signalled all processes of the job. If W&B missed its service only at exit,
     it would print a long traceback.
     """
-    with suppress(Exception):
-        wandb.teardown()
+    if wandb.run is None:  # Otherwise the run of a caller still needs the service.
+        with suppress(Exception):
+            wandb.teardown()
 
 
 def _build_table(rows: Sequence[Mapping[str, Any]]) -> Any:
@@ -290,8 +294,8 @@ def _build_table(rows: Sequence[Mapping[str, Any]]) -> Any:
 
     There must be at least one row, and all rows must have their keys in the same order.
     """
-    data: list[Any] = [
-        [wandb.Image(value) if isinstance(value, np.ndarray) else value for value in row.values()]
-        for row in rows
-    ]
+    # W&B stores a picture once for each `Image` object, and many rows share their arrays.
+    arrays = {id(x): x for row in rows for x in row.values() if isinstance(x, np.ndarray)}
+    images = {key: wandb.Image(array, file_type="jpg") for key, array in arrays.items()}
+    data: list[Any] = [[images.get(id(value), value) for value in row.values()] for row in rows]
     return wandb.Table(columns=list[Any](rows[0]), data=data)

@@ -4,7 +4,6 @@ import hashlib
 import logging
 import math
 from dataclasses import dataclass
-from functools import cache, lru_cache
 from typing import Any, ClassVar, NamedTuple
 
 import torch
@@ -12,6 +11,7 @@ from safetensors import SafetensorError, safe_open
 from torch import Tensor
 
 from ....core.components.limits import Component
+from ....core.system.command_caches import cache_for_command
 from ....errors import UsageError
 from ....inference.game import Outputs
 from ....models import Model
@@ -95,7 +95,7 @@ def _compute_entropy_confidence(outputs: Outputs) -> Tensor:
     return 1 - outputs.entropy_C.double() / math.log(outputs.n_classes)
 
 
-@cache
+@cache_for_command
 def _warn_if_trained_for_another_model(path: str, weights_hash: str) -> None:
     """Warn once. It is no error, because two classifiers can share the same features."""
     if _load_head(path).model_hash not in ("", weights_hash):
@@ -117,7 +117,7 @@ class _EvidentialHead(NamedTuple):
     model_hash: str  # The hash of the model that it was trained for, or "" if that is unknown.
 
 
-@lru_cache(maxsize=4)
+@cache_for_command
 def _load_head(path: str) -> _EvidentialHead:
     """Read an evidential head from a safetensors file, and cache it by its path.
 

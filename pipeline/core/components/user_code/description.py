@@ -27,6 +27,7 @@ from .function_code import is_stale, iter_imports, list_global_reads, normalize_
 from .ownership import find_project_root, is_own_namespace
 
 ROOT_PART = "its arguments or attributes"
+MAX_NAMED_PARTS = 4
 VERSION_ATTRIBUTE = "code_version"
 """The attribute by which a function or a class declares its version, whatever its code is."""
 _IGNORED_ATTRIBUTES = frozenset(
@@ -80,6 +81,15 @@ def describe_code(
         label, walk.file, list_content = walk.pending.popleft()
         parts[label] = walk.hash_value(list_content())
     return CodeDescription(parts, walk.modules, len(parts) > 1, walk.stale_files)
+
+
+def name_changed_parts(old_parts: Mapping[str, str], new_parts: Mapping[str, str]) -> str:
+    """Name the first functions and values that differ between two descriptions, if any."""
+    labels = [label for label, part in new_parts.items() if old_parts.get(label) != part]
+    changed = list(dict.fromkeys(label.partition("#")[0] for label in labels))
+    if len(changed) > MAX_NAMED_PARTS:
+        changed[MAX_NAMED_PARTS:] = [f"and {len(changed) - MAX_NAMED_PARTS} more"]
+    return ", ".join(changed)
 
 
 def is_importable(definition: Any) -> bool:

@@ -8,6 +8,7 @@ that reads stored settings admits nothing, so it can build their components but 
 import base64
 import dataclasses
 import json
+import logging
 import os
 import re
 import zlib
@@ -24,8 +25,11 @@ from ...system.error_messages import translate_errors
 from ...system.retry import call_with_retries
 from ..limits import Component
 from ..suggestions import suggest_names
+from .description import describe_code, name_changed_parts
 from .snapshot import Snapshot, capture_object, capture_reference, is_method_object
 from .sources import Source, SourceImporter
+
+logger = logging.getLogger(__name__)
 
 CODE_FOLDER = "code"
 FUNCTIONS_FLAG = "--functions="
@@ -38,6 +42,21 @@ _STORED_REFERENCE = re.compile(rf"{CODE_FOLDER}/({_DIGEST})\.zip:([\w%.~-]+)")
 _ADMITTED: dict[str, Snapshot] = {}
 _CAPTURED: dict[str, Snapshot] = {}
 """The snapshot of each reference in this command, so that all cells of a sweep get the same."""
+
+
+@dataclass
+class LentFunction:
+    """A caller's own object, which a command in the caller's process runs instead of a copy.
+
+    Attributes:
+        state_by_network: What all components that call the function share between their calls.
+    """
+
+    value: Any
+    state_by_network: dict[Any, Any] = field(default_factory=dict)
+
+
+_LENT: dict[str | None, LentFunction] = {}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,6 +84,11 @@ class UserFunction(Component):
         """Whether this process may run the function."""
         return not isinstance(self.function, str) or self.snapshot in _ADMITTED
 
+    @property
+    def lent(self) -> LentFunction | None:
+        """The object from which the snapshot was taken, inside `lend_functions`."""
+        return _LENT.get(self.snapshot)
+
     @contextmanager
     def open(self, device: Any = "cpu") -> Iterator[Any]:
         """Yield the user's object with `arguments` applied. Its imports work inside the block.
@@ -88,7 +112,9 @@ class UserFunction(Component):
 
     def _load(self, device: str) -> tuple[Any, SourceImporter]:
         value, importer = self.function, SourceImporter({})
-        if isinstance(value, str):
+        if self.lent and is_method_object(self.lent.value):
+            value = self.lent.value
+        elif isinstance(value, str):
             value, importer = get_snapshot(vars(self)).load(self.name, device)
         if isinstance(value, type):
             with importer.activate():
@@ -120,6 +146,26 @@ def store_function(value: Any, directory: Directory, name: str = "") -> str:
     snapshot = capture_object(value, name)
     _write_snapshot(snapshot, directory)
     return f"{CODE_FOLDER}/{snapshot.digest}.zip:{quote(name, safe='')}"
+
+
+@contextmanager
+def lend_functions(functions: Mapping[str, Any]) -> Iterator[None]:
+    """Let a command in this process run the objects behind some results of `store_function`.
+
+    Afterwards, the process forgets the snapshots that the command has admitted.
+    """
+    matches = filter(None, map(_STORED_REFERENCE.fullmatch, functions))
+    lent = {match[1]: LentFunction(functions[match[0]]) for match in matches}
+    admitted_before = set(_ADMITTED)
+    _LENT.update(lent.items())
+    try:
+        yield
+        for digest in lent.keys() & _ADMITTED.keys():
+            _warn_of_changed_values(lent[digest].value, _ADMITTED[digest])
+    finally:
+        _LENT.clear()
+        for digest in _ADMITTED.keys() - admitted_before:
+            del _ADMITTED[digest]
 
 
 def build_function_settings(target: str, reference: str, name: str = "") -> dict[str, Any]:
@@ -220,6 +266,16 @@ def unpack_functions(arguments: Sequence[str]) -> list[str]:
             }
             _CAPTURED[reference] = Snapshot(**values | {"sources": sources, "pickled": b""})
     return [word for word in arguments if word not in packed]
+
+
+def _warn_of_changed_values(value: Any, snapshot: Snapshot) -> None:
+    if changed := name_changed_parts(snapshot.parts, describe_code(value).parts):
+        logger.warning(
+            "%s has changed values that it uses (%s). The next call starts from them and, without "
+            "a code_version, takes that for an edit. Reset any that hold the model or its results.",
+            get_function_name(value),
+            changed,
+        )
 
 
 def _capture_once(reference: str) -> Snapshot:

@@ -8,7 +8,8 @@ import sys
 import threading
 from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
-from functools import lru_cache
+from functools import lru_cache, partial
+from importlib import import_module
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
@@ -32,7 +33,7 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
     """
     modules = {module: names for module, names in modules.items() if module.__name__ != "__main__"}
 
-    class Pickler(cloudpickle.Pickler):
+    class Pickler(ClassKeepingPickler):
         def __init__(self, *args: Any, **kwargs: Any):
             super().__init__(*args, **kwargs)
             # A function must see what other code assigns to the attributes of its module.
@@ -44,6 +45,8 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
                 if "__path__" in vars(obj):
                     attributes["__path__"] = list(obj.__path__)
                 return _create_module, (obj.__name__, attributes)
+            if isinstance(obj, ModuleType) and type(obj) is not ModuleType:  # As torch.backends is.
+                return import_module, (obj.__name__,)
             if type(obj) is _CACHED_FUNCTION and obj.__module__ in own_names:
                 return _cache_function, (obj.__wrapped__, obj.cache_parameters())
             if type(obj) in _LOCK_FACTORIES:
@@ -106,3 +109,24 @@ def _create_module(name: str, attributes: Mapping[str, Any]) -> ModuleType:
 def _cache_function(function: Callable[..., Any], parameters: Mapping[str, Any]) -> Any:
     """Give a function an empty cache. Stored functions refer to this function."""
     return lru_cache(**parameters)(function)
+
+
+class ClassKeepingPickler(cloudpickle.Pickler):
+    """Writes pickles that leave the caller's classes alone when the caller's process opens them.
+
+    cloudpickle would replace their methods with copies that no longer see the caller's globals.
+    """
+
+    def reducer_override(self, obj: Any) -> Any:
+        """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""
+        reduction: Any = super().reducer_override(obj)
+        if isinstance(obj, type) and isinstance(reduction, tuple) and callable(reduction[-1]):
+            return (*reduction[:-1], partial(_fill_new_class, reduction[-1]))
+        return reduction
+
+
+def _fill_new_class(set_state: Callable[[type, Any], Any], cls: type, state: Any) -> None:
+    """Set the attributes of a class unless it has them. Stored pickles refer to this function."""
+    attributes, _ = state
+    if attributes.keys() - vars(cls).keys() - {"__slots__"}:
+        set_state(cls, state)

@@ -6,7 +6,6 @@ import json
 import logging
 import sys
 import sysconfig
-import traceback
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -23,8 +22,9 @@ from ..fingerprints import compute_fingerprint
 from ..names import get_component_name
 from ..plugin_errors import is_plugin
 from ..suggestions import suggest_names
+from .debugging import locate_own_lines
 from .description import VERSION_ATTRIBUTE, CodeDescription, describe_code
-from .ownership import find_import_root, is_own_namespace
+from .ownership import find_import_root
 from .sources import Source, SourceImporter
 
 logger = logging.getLogger(__name__)
@@ -145,14 +145,6 @@ def is_method_object(value: Any) -> bool:
     return explain is not None and (has_protocol or not callable(value))
 
 
-def locate_own_line(error: BaseException) -> str | None:
-    """Return the innermost line of the user's code in a traceback, as `<file>, line <number>`."""
-    for frame, line in reversed(list(traceback.walk_tb(error.__traceback__))):
-        if is_own_namespace(frame.f_globals):
-            return f"{frame.f_code.co_filename}, line {line}"
-    return None
-
-
 def _build_snapshot(value: Any, description: CodeDescription, importer: SourceImporter) -> Snapshot:
     for module in description.modules:
         importer.add_imported(module.__name__)
@@ -244,9 +236,10 @@ def _import_entry(entry: str, name: str) -> Any:
 def _run_user_modules(name: str) -> Iterator[None]:
     """Give modules the same random constants in each process, and name the line of an error."""
     from ...system.random_state import seed_global_generators
+    from ...system.torch_state import preserve_torch_settings
 
     try:
-        with seed_global_generators(0):
+        with seed_global_generators(0), preserve_torch_settings():
             yield
     except UsageError:
         raise
@@ -256,7 +249,7 @@ def _run_user_modules(name: str) -> Iterator[None]:
             '`if __name__ == "__main__":`.'
         ) from None
     except Exception as error:
-        location = f" in {line}" if (line := locate_own_line(error)) else ""
+        location = f" in {line}" if (line := locate_own_lines(error)) else ""
         cause = end_sentence(format_one_line(error))
         raise UsageError(
             f"{name}: Loading the code raised {type(error).__name__}{location}: {cause}"

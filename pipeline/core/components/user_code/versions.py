@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary
 
+from ...system.command_caches import cache_for_command
 from ..building import PROJECT_PACKAGES, import_component_class
 from ..fingerprints import get_component_id
 from .description import VERSION_ATTRIBUTE, describe_code
@@ -34,10 +34,6 @@ class CodeVersion(NamedTuple):
         return [file for file, text in (self.files or {}).items() if _read_syntax(file) != text]
 
 
-_PLUGIN_VERSIONS: WeakKeyDictionary[type, CodeVersion] = WeakKeyDictionary()
-"""Each class is described once, before it has run and filled any cache."""
-
-
 def find_code_versions(tree: Any, plugins: Sequence[str], key: str = "") -> dict[str, CodeVersion]:
     """Return the version of each function and plugin in nested settings, by a lasting name."""
     if is_function_settings(tree):
@@ -48,9 +44,7 @@ def find_code_versions(tree: Any, plugins: Sequence[str], key: str = "") -> dict
         for name, value in tree.items() if isinstance(tree, Mapping) else enumerate(tree):
             if name == "_target_" and value.partition(".")[0] not in PROJECT_PACKAGES:
                 cls = import_component_class({"_target_": value}, key, plugins)
-                if cls not in _PLUGIN_VERSIONS:
-                    _PLUGIN_VERSIONS[cls] = _describe_plugin(cls)
-                versions[get_component_id(cls)] = _PLUGIN_VERSIONS[cls]
+                versions[get_component_id(cls)] = _describe_plugin(cls)
             versions |= find_code_versions(value, plugins, f"{key}.{name}".lstrip("."))
     return versions
 
@@ -63,6 +57,7 @@ def name_function(node: Mapping[str, Any]) -> str:
     return f"{node['name']} ({os.path.relpath(location)})"
 
 
+@cache_for_command  # A class is described before it has run and filled any cache.
 def _describe_plugin(cls: type) -> CodeVersion:
     if (declared := getattr(cls, VERSION_ATTRIBUTE, None)) is not None:
         return CodeVersion(str(declared), {}, {})

@@ -16,6 +16,7 @@ from torch import Tensor
 
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
+from ....core.components.user_code.debugging import notice_error
 from ....core.storage import RowKind
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
@@ -435,7 +436,9 @@ class Work:
         """
         is_expected = isinstance(error, str | UsageError) or type(error) is ValueError
         message = str(error) if is_expected else f"{type(error).__name__}: {error}"
-        if isinstance(error, Exception) and (location := locate_plugin_error(error)):
-            message += f" (in {location})"
+        if isinstance(error, Exception):
+            notice_error(error)
+            if location := locate_plugin_error(error):
+                message += f" (in {location})"
         failure = columns | {"status": "failed", "error": message}
         return [self.build_row(shard, key, name, facet) | failure for name, facet in requested]
