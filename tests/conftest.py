@@ -2,38 +2,23 @@ from tests.support import gc_thresholds  # noqa: F401
 
 # isort: split
 import atexit
-import functools
 import gc
-import re
 import socket
 from pathlib import Path
 
 import pytest
 import torch
 
-from jobs import demo
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
-from tests.support.forked_workers import add_import_path, use_forked_workers
+from tests.support.commands import run_job_inline
+from tests.support.forks import build_forking_environment
 from tests.support.games import LinearClassifier
 from tests.support.hub import skip_without_hub
 from tests.support.processes import ROOT, serve_ray_cluster
 
 PRESET_TEST_MODULES = ("test_components.py", "test_fake_gpu.py", "test_fingerprints.py")
 """These modules share an xdist worker, because each process composes a preset only once."""
-
-
-@functools.cache
-def starts_jobs(path: str) -> bool:
-    """Return whether a test module starts jobs in separate processes."""
-    pattern = r"processes import .*\b(run_job|JobProcess)\b"
-    return bool(re.search(pattern, (ROOT / path).read_text()))
-
-
-def pytest_collection_modifyitems(items):
-    """Run the modules that start jobs first, and then the tutorial, because they take longest."""
-    items.sort(key=lambda item: item.path.name != "test_tutorial.py")
-    items.sort(key=lambda item: not starts_jobs(item.nodeid.split("::")[0]))
 
 
 def pytest_collection_finish():
@@ -94,21 +79,20 @@ def photographs() -> dict[str, bytes]:
 @pytest.fixture(scope="session")
 def demo_shards(tmp_path_factory) -> str:
     folder = tmp_path_factory.mktemp("demo")
-    demo.main.job(demo.main.settings([f"out={folder}"]))
+    run_job_inline("demo", f"out={folder}")
     return f"{folder}/demo-*.tar"
 
 
 @pytest.fixture(scope="session")
 def forked_worker_env():
-    """Yield the environment for a Ray whose workers are forked and can import the test plugins."""
-    with use_forked_workers(str(ROOT / "tests" / "fixtures")) as env:
-        yield env
+    """Return the environment for a Ray whose workers are forks that can import the test plugins."""
+    return build_forking_environment()
 
 
 @pytest.fixture
 def forked_processes(forked_worker_env, monkeypatch):
     """Fork all workers that the test starts, and all commands that it runs through the API."""
-    for name, value in add_import_path(forked_worker_env, ROOT).items():
+    for name, value in forked_worker_env.items():
         monkeypatch.setenv(name, value)
     monkeypatch.syspath_prepend(ROOT / "tests/fixtures/forked")  # The API passes `sys.path` on.
 
@@ -118,6 +102,12 @@ def shared_ray(forked_worker_env):
     """Yield the override that makes a job join a shared Ray, which is faster than starting one."""
     for address in serve_ray_cluster(forked_worker_env):
         yield f"cluster.address={address}"
+
+
+@pytest.fixture
+def without_report(monkeypatch):
+    """Let `run` end with its rows, because its report takes longer than a few tiny images."""
+    monkeypatch.setattr("pipeline.curves.run.write_report", lambda *_, **__: None)
 
 
 @pytest.fixture(scope="session")

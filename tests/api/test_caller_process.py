@@ -29,10 +29,9 @@ from pipeline.models.torchvision import TorchvisionModel
 from pipeline.models.transformers import TransformersModel
 from pixel_quorum import UsageError, explain
 from tests.api.test_audit import TRANSFORM
-from tests.api.test_repairs import SETTINGS, OneProbability
+from tests.api.test_repairs import IN_PROCESS, SETTINGS, OneProbability
 from tests.audits.findings.test_concepts import write_dataset
 from tests.support.computing_gpu import use_computing_gpus
-from tests.support.inline_commands import use_inline_commands
 
 SWITCHES = [
     *("fp32_precision", "cudnn.fp32_precision", "cuda.matmul.fp32_precision"),
@@ -118,8 +117,6 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     shufflenet = TorchvisionModel(name="shufflenet_v2_x0_5", weights="random", preprocessing=size)
     network, image, heatmap = build_network(), torch.randn(3, 32, 32), torch.rand(32, 32)
 
-    # The jobs run inline. All that the caller's process does is real.
-    use_inline_commands(monkeypatch)
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
     biased, shards, out = OneProbability(), write_dataset(tmp_path)["shards"], tmp_path / "run"
 
@@ -127,11 +124,13 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
         pixel_quorum.audit(biased, shards, out=out, transform=TRANSFORM, settings=SETTINGS)
 
     def repair():
-        assert pixel_quorum.repair(out, plugins=["torch"]).model is not None
+        assert pixel_quorum.repair(out, plugins=["torch"], settings=IN_PROCESS).model is not None
 
     def reevaluate():
         torch.save(biased.state_dict(), weights := tmp_path / "same.pth")
-        check = pixel_quorum.reevaluate(out, weights, out=tmp_path / "night", plugins=["torch"])
+        check = pixel_quorum.reevaluate(
+            out, weights, out=tmp_path / "night", plugins=["torch"], settings=IN_PROCESS
+        )
         assert check["verdict"] == "pass"
 
     def compare_methods():

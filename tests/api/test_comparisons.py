@@ -9,13 +9,11 @@ from torchvision.transforms import Compose, Normalize, ToTensor
 import pixel_quorum
 from pipeline import UsageError, api
 from tests.support import pets
-from tests.support.inline_commands import use_inline_commands
-from tests.support.inline_workers import run_job_inline
+from tests.support.commands import WITHOUT_RAY, run_job_inline
 
 
 @pytest.mark.thorough
 def test_a_module_and_a_dataset_give_the_rows_of_the_command(tmp_path, monkeypatch):
-    use_inline_commands(monkeypatch)
     monkeypatch.chdir(tmp_path)
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     torch.save(pets.network().state_dict(), "pets.pth")
@@ -23,7 +21,7 @@ def test_a_module_and_a_dataset_give_the_rows_of_the_command(tmp_path, monkeypat
     run_job_inline("evaluate", "pets", *pets.SETTINGS, *arguments)
 
     dataset = ImageFolder("pets", Compose([ToTensor(), Normalize([0.5] * 3, [0.5] * 3)]))
-    settings = ["players.grid=2", "plugins=[tests]"]
+    settings = ["players.grid=2", "plugins=[tests]", *WITHOUT_RAY]
     for methods in ("moxi_fast", ["saliency"]):
         result = pixel_quorum.compare_methods(
             pets.network(), dataset, methods=methods, out="python", settings=settings, verbose=False

@@ -17,10 +17,8 @@ from torchvision import transforms
 from torchvision.datasets import ImageFolder
 from torchvision.transforms import v2
 
-from pipeline.curves import run
 from pipeline.errors import UsageError
 from tests.support import plain_curves as plain
-from tests.support.inline_commands import use_inline_commands
 from tests.support.processes import ROOT
 
 pytestmark = [pytest.mark.thorough, pytest.mark.filterwarnings("ignore::UserWarning")]
@@ -160,8 +158,7 @@ def test_each_pair_of_forms_gives_the_plain_aucs_or_a_refusal(case, tmp_path, mo
         monkeypatch.setenv("RAY_AUTH_MODE", "token")
         arguments.append(request.getfixturevalue("shared_ray"))
     else:
-        use_inline_commands(monkeypatch)
-        monkeypatch.setattr(run, "write_report", lambda *_, **__: None)
+        request.getfixturevalue("without_report")
     if case == IN_NOTEBOOK:
         cell = nbformat.v4.new_code_cell(NOTEBOOK.format(out=arguments[0], ray=arguments[-1]))
         NotebookClient(nbformat.v4.new_notebook(cells=[cell])).execute(cwd=str(ROOT))

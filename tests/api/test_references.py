@@ -17,14 +17,12 @@ from pipeline.api import command_inputs, module_files, preprocessing_settings
 from pipeline.api.command_inputs import build_command
 from pipeline.api.input_files import InputWriter
 from pipeline.api.tensor_transforms import read_tensors
-from pipeline.curves import run
 from pipeline.errors import RunError, UsageError
 from pipeline.models import loading, pickled_network
 from pipeline.studies.base.work import load_configured_model
 from tests.support import plain_curves as plain
 from tests.support.computing_gpu import use_computing_gpus
 from tests.support.hub import skip_without_hub
-from tests.support.inline_commands import use_inline_commands
 
 IMAGES = plain.draw_images()
 PIXELS = list(map(transforms.ToTensor(), IMAGES))
@@ -44,12 +42,6 @@ def load(tmp_path):
         return model
 
     return hand_over
-
-
-@pytest.fixture
-def inline(monkeypatch):
-    use_inline_commands(monkeypatch)
-    monkeypatch.setattr(run, "write_report", lambda *_, **__: None)
 
 
 def guide_gradients(network):
@@ -72,7 +64,9 @@ def test_a_release_keeps_its_hook_and_its_classes(load, monkeypatch):
 
 @pytest.mark.parametrize("precision", ["fp32", "bf16"])
 @pytest.mark.thorough
-def test_a_lost_patch_stops_the_call_before_any_row(precision, inline, monkeypatch, tmp_path):
+def test_a_lost_patch_stops_the_call_before_any_row(
+    precision, without_report, monkeypatch, tmp_path
+):
     forward = Mlp.forward
     monkeypatch.setattr(pickled_network, "keep_class_patches", lambda copy: None)
     with monkeypatch.context() as patch:
@@ -250,7 +244,7 @@ def test_heatmaps_of_the_photographs_cannot_follow_an_unusual_crop(tmp_path):
 
 
 @pytest.mark.thorough
-def test_another_backward_pass_gets_its_own_rows(inline, tmp_path):
+def test_another_backward_pass_gets_its_own_rows(without_report, tmp_path):
     network = plain.build_cnn()
     plain.compare(network, INPUTS, tmp_path, methods=["input_x_gradient"])
     result = plain.compare(guide_gradients(network), INPUTS, tmp_path, methods=["input_x_gradient"])
@@ -262,7 +256,7 @@ def test_another_backward_pass_gets_its_own_rows(inline, tmp_path):
 
 
 @pytest.mark.thorough
-def test_an_attribute_of_a_timm_network_gets_its_own_rows(inline, tmp_path):
+def test_an_attribute_of_a_timm_network_gets_its_own_rows(without_report, tmp_path):
     network = plain.build_vit()
     for network.global_pool in ("token", "avg"):
         plain.assert_plain_aucs(plain.compare(network, INPUTS, tmp_path), network, INPUTS)
@@ -284,7 +278,7 @@ def test_recorded_activations_do_not_change_the_identity_of_a_network(tmp_path):
 
 
 @pytest.mark.thorough
-def test_two_data_sets_in_memory_keep_their_own_rows(inline, tmp_path):
+def test_two_data_sets_in_memory_keep_their_own_rows(without_report, tmp_path):
     network, others = plain.build_cnn(), list(map(plain.TRANSFORM, plain.draw_images(seed=1)))
     results = [plain.compare(network, inputs, tmp_path) for inputs in (INPUTS, others)]
     for result, inputs in zip(results, (INPUTS, others), strict=True):

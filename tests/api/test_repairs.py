@@ -23,10 +23,11 @@ from tests.api.test_audit import TRANSFORM
 from tests.audits.findings.test_concepts import write_dataset
 from tests.audits.repair.support import colour_network
 from tests.support import pets
-from tests.support.inline_commands import use_inline_commands
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 SETTINGS = ["dataset.image=png", "players.grid=2", "findings.concepts=0", "model.output=sigmoid"]
+IN_PROCESS = ["cluster.actors=0", "tracking=disabled"]
+SETTINGS += IN_PROCESS
 
 
 class OneProbability(nn.Module):
@@ -53,7 +54,6 @@ def classify_scenes(network: nn.Module) -> list[int]:
 def audited(tmp_path_factory):
     folder, module = tmp_path_factory.mktemp("repair"), OneProbability()
     with pytest.MonkeyPatch.context() as patch:
-        use_inline_commands(patch)
         patch.setattr(steps, "build_groups", lambda *_: [])
         arguments = {"out": folder / "run", "transform": TRANSFORM, "settings": SETTINGS}
         yield module, pixel_quorum.audit(module, write_dataset(folder)["shards"], **arguments)
@@ -61,7 +61,7 @@ def audited(tmp_path_factory):
 
 def test_repair_removes_the_shortcut_from_a_copy_and_prints_how_to_load_it(audited, capsys):
     module, result = audited
-    report, repaired = pixel_quorum.repair(result)
+    report, repaired = pixel_quorum.repair(result, settings=IN_PROCESS)
     assert report.status == "repaired" and "context-0" in report.findings
     assert type(repaired) is OneProbability and vars(repaired).keys() == vars(module).keys()
     assert classify_scenes(module) == [0, 0, 1] and classify_scenes(repaired) == [1, 0, 1]
@@ -74,7 +74,7 @@ def test_repair_removes_the_shortcut_from_a_copy_and_prints_how_to_load_it(audit
 
 def test_a_repair_without_weights_returns_its_own_report_and_no_module(audited, tmp_path):
     settings = ["export=true", f"to={tmp_path}", "plugins=[torch]"]
-    report, model = pixel_quorum.repair(audited[1].out, settings=settings)
+    report, model = pixel_quorum.repair(audited[1].out, settings=[*settings, *IN_PROCESS])
     assert (report.status, report.directory, model) == ("exported", str(tmp_path), None)
 
 
@@ -84,7 +84,7 @@ def test_the_arguments_become_settings_of_the_command(audited, monkeypatch):
 
     def list_arguments(*arguments, **keywords) -> list[str]:
         with pytest.raises(InterruptedError):
-            pixel_quorum.repair(*arguments, **keywords)
+            pixel_quorum.repair(*arguments, **{"settings": IN_PROCESS} | keywords)
         return run.call_args.args[1][:-1]
 
     assert list_arguments(result, ["a", group]) == [
@@ -105,7 +105,8 @@ def test_reevaluate_returns_a_regression_instead_of_raising(audited, tmp_path):
     constant = module.state_dict() | {"head.weight": torch.zeros(1, 3)}
     for verdict, state in (("pass", module.state_dict()), ("regression", constant)):
         torch.save(state, file := tmp_path / f"{verdict}, epoch=3.pth")
-        assert pixel_quorum.reevaluate(result, file, out=tmp_path / "nights")["verdict"] == verdict
+        check = pixel_quorum.reevaluate(result, file, out=tmp_path / "nights", settings=IN_PROCESS)
+        assert check["verdict"] == verdict
     with pytest.raises(UsageError, match=r"Save the model with torch\.save"):
         pixel_quorum.reevaluate(result, module, out=tmp_path / "nights")
 
@@ -147,8 +148,7 @@ def test_repair_is_a_function_and_a_package_in_every_import_order(first):
     assert pixel_quorum.repair.result.RepairResult is repairs.RepairResult
 
 
-def test_field_images_get_the_callers_own_transform(tmp_path, monkeypatch):
-    use_inline_commands(monkeypatch)
+def test_field_images_get_the_callers_own_transform(tmp_path):
 
     def transform(image):
         return TRANSFORM(image).flip(-1)
@@ -166,13 +166,13 @@ def test_field_images_get_the_callers_own_transform(tmp_path, monkeypatch):
         tmp_path / "pets",
         out=tmp_path / "run",
         transform=transform,
-        settings=[*settings, "evidence.enabled=false"],
+        settings=[*settings, "evidence.enabled=false", *IN_PROCESS],
     )
     with pytest.raises(UsageError, match="results of your own transform"):
         pixel_quorum.repair(result, field=tmp_path / "field")
     with pytest.raises(UsageError, match="Give both the same transform"):
         pixel_quorum.repair(result, field=tmp_path / "field", transform=halve)
     field = ImageFolder(tmp_path / "field", transform)
-    report, _ = pixel_quorum.repair(result, field=field)
+    report, _ = pixel_quorum.repair(result, field=field, settings=IN_PROCESS)
     assert report.decision == "accepted"
     assert [report.numbers[f"field/accuracy/{side}"] for side in ("before", "after")] == [0.5, 1]

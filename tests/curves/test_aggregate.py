@@ -6,13 +6,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from jobs import aggregate as job
 from pipeline.analysis.statistics import compute_bootstrap_intervals
 from pipeline.core.storage import RunDir
 from pipeline.curves.analysis.curve_readout import compute_highest_confidence
 from pipeline.curves.report.gallery_tiles import compute_pick_heatmap
 from pipeline.errors import UsageError
 from pipeline.studies.base import registry
+from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
@@ -157,7 +157,7 @@ def test_output_files_have_the_same_schema_in_every_run(tmp_path):
             for method in ("moxi", "rise")
         ]
         run = write_parts(tmp_path / name, *parts)
-        job.main.job(job.main.settings([f"out={run.out}", "tracking=disabled", "gallery=0"]))
+        run_job_inline("aggregate", f"out={run.out}", "tracking=disabled", "gallery=0")
         for path in (tmp_path / name).glob("*.parquet"):
             columns = pq.read_schema(path)
             schemas.setdefault(path.name, set()).add(

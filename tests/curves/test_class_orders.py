@@ -12,8 +12,7 @@ from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from tests.support import pets
-from tests.support.command_lines import dispatch_inline
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 SETTINGS = (*pets.SETTINGS, "methods=[random_0,moxi_fast]")
 
@@ -35,7 +34,6 @@ def test_classes_are_mapped_where_both_models_have_names(names, expected):
 @pytest.fixture
 def two_orders(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 2, with_boxes=False)
     state = pets.network().state_dict()
     torch.save({"state_dict": state, "classes": ["cat", "dog"]}, "a.pth")
@@ -46,7 +44,7 @@ def two_orders(tmp_path, monkeypatch):
 @pytest.mark.thorough
 def test_a_sweep_finds_that_two_class_orders_predict_alike(two_orders, capsys):
     assert (
-        dispatch_inline("run", "-m", "pets", *SETTINGS, "model.weights=a.pth,b.pth", "out=run") == 0
+        run_job_inline("run", "-m", "pets", *SETTINGS, "model.weights=a.pth,b.pth", "out=run") == 0
     )
     assert "4 of 4 images that all models predict" in " ".join(capsys.readouterr().out.split())
 

@@ -9,6 +9,7 @@ from pipeline.analysis import statistics
 from pipeline.core.storage import RunDir
 from pipeline.errors import UsageError
 from pipeline.studies.base import registry
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
@@ -48,7 +49,7 @@ def aggregated_run(run) -> RunDir:
 
 
 def call_job(job, *overrides: str) -> None:
-    job.main.job(job.main.settings(list(overrides)))
+    run_job_inline(job.main.name, *overrides)
 
 
 @pytest.mark.thorough

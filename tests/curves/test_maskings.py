@@ -16,7 +16,7 @@ from pipeline.curves.study import summarize_curves
 from pipeline.errors import UsageError
 from pipeline.studies.base import AggregationOptions
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 CLASSES = {
@@ -101,7 +101,6 @@ def test_too_few_images_prove_no_lead(tmp_path):
 @pytest.mark.thorough
 def test_one_command_searches_once_and_scores_under_every_masking(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     torch.save(pets.network().state_dict(), "pets.pth")
     searched_keys = []

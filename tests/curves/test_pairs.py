@@ -9,7 +9,6 @@ import pytest
 import torch
 from PIL import ImageColor
 
-from jobs import run, show
 from pipeline.attribution.methods.pairs.details import PairDetails, StrongPair
 from pipeline.curves.analysis.aggregate import aggregate_curves
 from pipeline.curves.report import pair_links
@@ -18,7 +17,7 @@ from pipeline.runtime import tracking
 from pipeline.runtime.sweep import CellRecord
 from pipeline.studies.base import AggregationOptions
 from tests.support import pets
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 METHODS = {"pairs": {"_target_": "pipeline.attribution.methods.banzhaf_pairs.BanzhafPairs"}}
@@ -90,16 +89,15 @@ def test_only_confirmed_pairs_are_drawn_in_the_colour_of_their_sign():
 @pytest.mark.thorough
 def test_all_outputs_say_that_an_additive_model_has_no_pair(tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     logged = []
     monkeypatch.setattr(tracking, "log_aggregation", lambda _, summaries: logged.extend(summaries))
     pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     torch.save(pets.network().state_dict(), "a.pth")
     settings = ["dataset=pets", *pets.SETTINGS, "model.weights=a.pth", "methods=[banzhaf_pairs]"]
-    run.main.job(run.main.settings([*settings, "tracking=disabled", "out=out"]))
+    run_job_inline("run", *settings, "tracking=disabled", "out=out")
     page = Path("out/report/index.html").read_text()
     assert "No pair is confirmed in 2 images." in page and page.count('<img class="links"') == 2
     (example,) = logged[0].build_panels(1)["pairs/images"].rows
     assert example["result"] == "No pair is confirmed. 0% of the variance is unexplained."
-    show.main.job(show.main.settings(["out=out", f"key={example['key']}"]))
+    run_job_inline("show", "out=out", f"key={example['key']}")
     assert capsys.readouterr().out.count(example["result"]) == 1

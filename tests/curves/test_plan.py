@@ -2,6 +2,7 @@
 
 import time
 from dataclasses import dataclass, replace
+from types import SimpleNamespace
 
 import pytest
 import torch
@@ -220,6 +221,9 @@ def test_planning_fails_without_a_readable_image(tiny_model, tmp_path):
         estimate_costs(work, list(work.data.index()), timed_images=1)
 
 
+SLOW_CALLS = []
+
+
 @dataclass(frozen=True, kw_only=True)
 class SlowSaliency(Saliency):
     """Needs 500 batches of 0.1 seconds, which exceeds the time limit of the plan."""
@@ -233,12 +237,15 @@ class SlowSaliency(Saliency):
         return heatmap
 
     def heatmaps(self, model, images_BCHW, targets):
+        SLOW_CALLS.append(len(images_BCHW))
         time.sleep(0.1)
         return super().heatmaps(model, images_BCHW, targets)
 
 
 @pytest.mark.thorough
-def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard):
+def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monkeypatch):
+    clock = SimpleNamespace(monotonic=lambda: len(SLOW_CALLS) / 4)
+    monkeypatch.setattr("pipeline.curves.plan.time", clock)
     methods, messages = {"slow": SlowSaliency(), "chance": Random()}, []
     work = CurvesWork(
         data=Shards(name="x", shards=shard),
@@ -252,14 +259,14 @@ def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard):
         fingerprints=dict.fromkeys(methods, "x"),
         order_fingerprints=dict.fromkeys(methods, "y"),
     )
-    refs, started = list(work.data.index()), time.monotonic()
+    refs = list(work.data.index())
     plans = {
         cost.method: cost
         for cost in estimate_costs(
             work, refs, timed_images=2, seconds=4, report_progress=messages.append
         )
     }
-    assert time.monotonic() - started < 25  # It would take 100 s without the limit.
+    assert clock.monotonic() <= 4  # It would take over 100 s without the limit.
     assert plans["slow"].is_upper_bound and plans["slow"].forwards == len(refs) * (500 + 2 * 15)
     assert plans["slow"].device_hours * 3600 > len(refs) * 500 * 0.02
     assert not plans["chance"].is_upper_bound

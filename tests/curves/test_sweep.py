@@ -11,7 +11,6 @@ from pipeline.core.system.csv_text import parse_csv
 from pipeline.runtime import tracking
 from pipeline.runtime.config.sweeps import parse_sweep
 from tests.support import pets
-from tests.support.inline_workers import use_inline_workers
 
 pytestmark = pytest.mark.thorough
 
@@ -19,7 +18,6 @@ pytestmark = pytest.mark.thorough
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     torch.save(pets.network().state_dict(), "a.pth")
     torch.save(pets.network(stamp=1).state_dict(), "b.pth")

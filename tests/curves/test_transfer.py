@@ -12,9 +12,7 @@ import pytest
 import torch
 from PIL import Image
 
-from jobs import aggregate, evaluate
-from jobs import compact as compaction
-from jobs import plan as planning
+from jobs import evaluate
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES, ORDER_COLUMNS
@@ -28,6 +26,7 @@ from pipeline.runtime.run.worklist import prepare_worklist
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import build_provenance
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.processes import ROOT, run_job
 from tests.support.report_data import read_inline_images
@@ -412,7 +411,7 @@ def test_transfer_into_the_source_directory_works_with_all_commands(
     source_settings = build_settings(shard, tmp_path, SOURCE_MODEL)
     source_run = run_inline(source_settings)[0]
     arguments = build_arguments(shard, source_run.out, SCORING_MODEL, f"orders={source_run.out}")
-    planning.main.job(planning.main.settings([*arguments, "timed_images=1"]))
+    run_job_inline("plan", *arguments, "timed_images=1")
     # The plan counts all four images, although one of them cannot be read.
     assert re.findall(r"^(\w+) +(\d+) ", capsys.readouterr().out, re.MULTILINE) == [
         ("moxi_insertion", f"{4 * 3}"),
@@ -431,7 +430,7 @@ def test_transfer_into_the_source_directory_works_with_all_commands(
         after,
         build_work("evaluate", build_settings(shard, source_run.out, SCORING_MODEL)).model,
     )
-    compaction.main.job(compaction.main.settings([f"out={source_run.out}"]))
+    run_job_inline("compact", f"out={source_run.out}")
     assert len(source_run.read()) == 24
     verification = verify_run(source_run)
     problems = {
@@ -440,9 +439,7 @@ def test_transfer_into_the_source_directory_works_with_all_commands(
         if tally.count
     }
     assert (verification.expected, problems) == (24, {"failed": 6})
-    aggregate.main.job(
-        aggregate.main.settings([f"out={source_run.out}", "tracking=disabled", "resamples=20"])
-    )
+    run_job_inline("aggregate", f"out={source_run.out}", "tracking=disabled", "resamples=20")
     source_name, scoring_name = (
         before["a", "random_0", "insertion"]["model"],
         transferred[0]["model"],

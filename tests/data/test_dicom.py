@@ -20,7 +20,7 @@ from pipeline.data.summary import summarize_dataset
 from pipeline.data.unpacked import Images
 from pipeline.errors import UsageError
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 SAMPLES = Path(pydicom.__file__).parent / "data/test_files"
 RAMP = np.array([[900, 1000, 1020, 1100, 1500]], np.uint16)
@@ -161,7 +161,6 @@ def test_an_audit_finds_the_failing_scanner_and_stores_no_personal_data(
     tmp_path, monkeypatch, capsys
 ):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     rng, names = np.random.default_rng(0), ("cat", "dog")
     for number in range(121):
         is_wrong = number < 30

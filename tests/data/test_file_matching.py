@@ -18,8 +18,8 @@ from pipeline.data.mask_files import MaskFolder
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
 from tests.support import pets
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
-from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 NUMBERED = "a.tar/0.png b.tar/0.png"
 NAMESAKES = "a.tar/cat/1.png a.tar/dog/1.png"
@@ -166,8 +166,7 @@ def test_maps_behind_a_link_are_found_and_checked():
 
 
 @pytest.mark.thorough
-def test_a_run_divides_no_image_by_the_label_map_of_another_shard(monkeypatch):
-    use_inline_workers(monkeypatch)
+def test_a_run_divides_no_image_by_the_label_map_of_another_shard():
     torch.save(pets.network(0).state_dict(), "pets.pth")
     image = pets.draw_pet("dog", np.random.default_rng(0))[0]
     for shard, n_regions in (("a", 2), ("b", 4)):

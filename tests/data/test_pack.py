@@ -15,7 +15,6 @@ from pathlib import Path
 import fsspec
 import pytest
 
-from jobs.pack import main as pack
 from pipeline.data.packers import derive_key
 from pipeline.data.packers.celeba import CelebA
 from pipeline.data.packers.cub import Cub
@@ -26,6 +25,7 @@ from pipeline.data.shards import Shards
 from pipeline.data.tar import tar_index as indexing
 from pipeline.errors import UsageError
 from tests.support import layouts
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 
@@ -36,7 +36,7 @@ def _own_cache(tmp_path_factory, monkeypatch):
 
 def run_pack(images: Path, out: Path | str, *overrides: str) -> dict:
     """Pack a folder with `jobs.pack`, and return the manifest."""
-    pack.job(pack.settings([f"images={images}", f"out={out}", *overrides]))
+    run_job_inline("pack", f"images={images}", f"out={out}", *overrides)
     with fsspec.open(f"{out}/manifest.json") as file:
         return json.load(file)
 

@@ -14,7 +14,7 @@ import torch
 import pixel_quorum
 from docs.notebooks import execute_notebook
 from tests.docs.test_docs import DOCS
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 
 @pytest.fixture
@@ -82,7 +82,6 @@ def test_a_planted_mark_is_found_repaired_and_noticed_when_it_returns(execute, m
     # The notebook ends with two nightly checks.
     monkeypatch.syspath_prepend(Path.cwd())
     monkeypatch.delitem(sys.modules, "marked_digits", raising=False)
-    use_inline_workers(monkeypatch)
     check, later_check = list_shell_commands("audit-and-repair.ipynb")
     verdict = Path("runs/nightly/verdict.json")
     assert run_job_inline(*check) == 0 and json.loads(verdict.read_text())["verdict"] == "pass"

@@ -15,8 +15,8 @@ import torchvision
 from PIL import Image
 
 from pipeline.inference.players import decode_heatmap
+from tests.support.commands import run_job_inline
 from tests.support.hub import skip_without_hub
-from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.processes import ROOT
 
 CODE = re.findall(r"```python\n(.*?)```", (ROOT / "docs/own-method.md").read_text(), re.DOTALL)
@@ -37,7 +37,6 @@ def test_a_run_gives_the_heatmaps_of_a_plain_call(
     with skip_without_hub():
         network = timm.create_model(name, pretrained=True).eval()
     transform = timm.data.create_transform(**timm.data.resolve_model_data_config(network))
-    use_inline_workers(monkeypatch)
     monkeypatch.chdir(tmp_path)
     model = [f"model={name}"]
     if "relevance" in functions:  # zennit's canonizer knows only the blocks of torchvision.

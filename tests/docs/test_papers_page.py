@@ -10,7 +10,7 @@ from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from tests.docs.test_docs import DOCS, compose_settings, read_commands
 from tests.support import layouts
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 TINY_MODEL = ("model.name=test_resnet", "model.weights=random")
@@ -58,11 +58,10 @@ def test_the_head_is_trained_for_the_evaluated_model_on_other_images(name):
 )
 def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     write_layout(tmp_path / "raw")
     for job, *arguments in read_experiment_commands(name):
         main = import_module(f"jobs.{job}").main
-        main.job(main.settings([*arguments, *SMALL_SETTINGS[job]]))
+        run_job_inline(main.name, *arguments, *SMALL_SETTINGS[job])
     rows = RunDir(f"runs/{name}", CURVES).read().to_pylist()
     assert {row["status"] for row in rows} == {"ok"}
     assert sorted({row["key"]: row["target"] for row in rows}.values()) == labels

@@ -10,12 +10,13 @@ import pytest
 import yaml
 from PIL import Image
 
-from jobs import aggregate, evaluate, run
+from jobs import evaluate, run
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.runtime.config import history
 from pipeline.runtime.verification.default_directory import check_run_directory
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT, JobProcess, run_job
 
 
@@ -149,6 +150,6 @@ def test_plugin_components_are_evaluated_and_reported(
     monkeypatch.syspath_prepend(ROOT / "tests" / "fixtures")
     arguments = [f"out={out}", "tracking=disabled", "resamples=10"]
     with pytest.raises(UsageError, match=r"tinypkg\.parts\.Stripes is not part of Pixel Quorum"):
-        aggregate.main.job(aggregate.main.settings(arguments))
-    aggregate.main.job(aggregate.main.settings([*arguments, "plugins=[tinypkg]"]))
+        run_job_inline("aggregate", *arguments)
+    run_job_inline("aggregate", *arguments, "plugins=[tinypkg]")
     assert Path(out / "report" / "index.html").exists()

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
-from jobs import aggregate, decide, reevaluate, run, verify
+from jobs import aggregate, decide, reevaluate, verify
 from pipeline.curves import announcer
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
@@ -20,7 +20,7 @@ from pipeline.runtime.run.session import RunSession
 from tests.jobs.test_run_metrics import SETTINGS as COMMON
 from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_count
 from tests.support import pets
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.thorough
 SETTINGS = ("metrics=[regions,rise,srg,energy]", "players.grid=4")
@@ -29,8 +29,7 @@ POINTS = "curve_points=3"
 
 @pytest.fixture(scope="module")
 def outputs(tmp_path_factory):
-    with chdir(tmp_path_factory.mktemp("project")), pytest.MonkeyPatch.context() as patch:
-        use_inline_workers(patch)
+    with chdir(tmp_path_factory.mktemp("project")):
         pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 2)
         torch.save(pets.network().state_dict(), "pets.pth")
         yield {
@@ -116,7 +115,7 @@ def test_a_long_run_says_what_the_setting_would_save(outputs, monkeypatch, capsy
     monkeypatch.setattr(announcer, "LONG_RUN_FORWARDS", 100)
     arguments = [*COMMON, "methods=[saliency]", "players.grid=7", "out=announced", setting]
     with pytest.raises(KeyboardInterrupt):
-        run.main.job(run.main.settings(arguments))
+        run_job_inline("run", *arguments)
     # An image takes 2 + 1 + 2 * 8 passes instead of 2 + 1 + 2 * 48.
     match = re.search(r"curve_points=8 would .* (\d+%) fewer", capsys.readouterr().out)
     assert (match and match[1]) == saving

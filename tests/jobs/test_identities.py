@@ -8,13 +8,12 @@ import pytest
 import torch
 from PIL import Image
 
-from jobs import pack, prototypes
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from pipeline.data.packers.celeba import N_PEOPLE
 from pipeline.data.packers.vggface2 import VggFace2
 from pipeline.errors import UsageError
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 PEOPLE = (7, 30, 512, 9000)
 SIZE = "model.preprocessing={input_size:[3,32,32]}"
@@ -27,7 +26,6 @@ EVALUATE = ("evaluate", "dataset=celeba", "target=label", "players.grid=2", "met
 def celeba(tmp_path, monkeypatch):
     """Ten faces of each person. The last two people form the official test split."""
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     Path("faces/img_align_celeba").mkdir(parents=True)
     people = {f"{number:06}.jpg": person for number, person in enumerate(PEOPLE * 10)}
     for number, (name, person) in enumerate(people.items()):
@@ -43,9 +41,9 @@ def celeba(tmp_path, monkeypatch):
 
 
 def pack_and_enrol(*settings):
-    pack.main.job(pack.main.settings(["dataset=celeba", "images=faces", *settings]))
+    run_job_inline("pack", "dataset=celeba", "images=faces", *settings)
     references = ("dataset=celeba", "dataset.split=train", "names=true", "out=people.safetensors")
-    prototypes.main.job(prototypes.main.settings([*references, *ENCODER]))
+    run_job_inline("prototypes", *references, *ENCODER)
 
 
 def build_classifier():

@@ -5,10 +5,10 @@ import json
 import pytest
 
 from jobs.evaluate import main as evaluate
-from jobs.pack import main as pack
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from tests.support import layouts
+from tests.support.commands import run_job_inline
 from tests.support.processes import run_job
 
 COMMON_SETTINGS = (
@@ -41,7 +41,7 @@ def test_same_command_evaluates_every_packed_dataset(name, tmp_path, monkeypatch
         tmp_path / "raw"
     )
     source = ["source=image_folder"] if name == "folder" else []
-    pack.job(pack.settings([f"dataset={name}", "images=raw", *source]))
+    run_job_inline("pack", f"dataset={name}", "images=raw", *source)
     settings = evaluate.settings([f"dataset={name}", *COMMON_SETTINGS])
     assert settings["dataset"]["shards"] == f"data/{name}"
     run_job("evaluate", f"dataset={name}", *COMMON_SETTINGS, shared_ray, cwd=tmp_path)

@@ -19,7 +19,7 @@ from pipeline.core.system.csv_text import parse_csv
 from pipeline.curves.explainer import Explainer
 from pipeline.errors import UsageError
 from tests.support import pets
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 pytestmark = pytest.mark.thorough
@@ -38,7 +38,7 @@ METRICS = "metrics=[regions,pointing,energy,sparseness,sanity]"
 
 def capture(job, *arguments):
     with redirect_stdout(StringIO()) as output:
-        job.main.job(job.main.settings(list(arguments)))
+        run_job_inline(job.main.name, *arguments)
     return output.getvalue()
 
 
@@ -67,8 +67,7 @@ def read_table(out):
 
 @pytest.fixture(scope="module")
 def first_run(tmp_path_factory):
-    with chdir(tmp_path_factory.mktemp("project")), pytest.MonkeyPatch.context() as patch:
-        use_inline_workers(patch)
+    with chdir(tmp_path_factory.mktemp("project")):
         pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * (N_IMAGES // 2))
         torch.save(pets.network().state_dict(), "pets.pth")
         name = "display_names.saliency='[1] <a> & 5%'"
@@ -192,9 +191,7 @@ def test_methods_of_one_name_and_other_settings_do_not_share_a_line(project):
 def test_a_sweep_has_a_table_for_each_cell(project, monkeypatch, capsys):
     arguments = [word for word in SETTINGS if word != "players.grid=2"]
     arguments += ["players.grid=2,4", "metrics=[regions,pointing]", "out=out"]
-    monkeypatch.setattr("pipeline.runtime.config.history.CURRENT_COMMAND", [])
-    with pytest.raises(SystemExit, match="0"):
-        run.main._dispatch(["-m", *run.main.translate(arguments)])
+    assert run_job_inline("run", "-m", *arguments) == 0
     output = capsys.readouterr().out
     assert output.count("pointing") == 2 and "Mean AUC over patches of each method" in output
 

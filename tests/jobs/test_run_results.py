@@ -23,7 +23,7 @@ from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.runtime.run.worklist import ScanCounts
 from tests.support import pets
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.one_image import build_curves_work
 from tests.support.searches import build_small_vit
 from tests.support.wandb_files import read_wandb_run
@@ -34,15 +34,14 @@ NAME = "<Ours> $1_$"
 
 def capture(job, *arguments):
     with redirect_stdout(StringIO()) as output:
-        job.main.job(job.main.settings(list(arguments)))
+        run_job_inline(job.main.name, *arguments)
     return output.getvalue()
 
 
 @pytest.fixture(scope="module")
 def output(tmp_path_factory):
     """Run the default methods in a new working directory, and yield what the command printed."""
-    with chdir(tmp_path_factory.mktemp("project")), pytest.MonkeyPatch.context() as patch:
-        use_inline_workers(patch)
+    with chdir(tmp_path_factory.mktemp("project")):
         pets.save_pets(Path("pets"), [{"name": "cat"}, {"name": "dog"}] * 3, with_boxes=False)
         torch.save(pets.network().state_dict(), "pets.pth")
         settings = (*pets.SETTINGS, "model.weights=pets.pth", "players.grid=8", "out=out")

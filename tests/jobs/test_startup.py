@@ -92,16 +92,15 @@ import os, sys
 import pipeline.runtime.run.image_pipeline, pipeline.curves.build
 print(*sys.modules)
 
-import pathlib, pytest, torch
+import pathlib, torch
 from pixel_quorum import compare_methods, explain
-from tests.support import inline_workers, pets
+from tests.support import commands, pets
 explain(pets.network(), torch.rand(1, 3, 32, 32), grid=2)
 sys.path.insert(0, os.getcwd())
 os.chdir({str(tmp_path)!r})
 pets.save_pets(pathlib.Path("pets"), [dict(name="cat")], with_boxes=False)
 torch.save(pets.network().state_dict(), "pets.pth")
-inline_workers.use_inline_workers(pytest.MonkeyPatch())
-inline_workers.run_job_inline("run", "pets", *pets.SETTINGS, "model.weights=pets.pth")
+commands.run_job_inline("run", "pets", *pets.SETTINGS, "model.weights=pets.pth")
 print(*sys.modules)
 """
     result = subprocess.run(

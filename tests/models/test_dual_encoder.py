@@ -8,7 +8,6 @@ from safetensors.torch import save_file
 from torch.nn.functional import normalize
 from torch.testing import assert_close
 
-from jobs.prototypes import main
 from jobs.training.features import extract_labelled_features
 from jobs.training.prototypes import compute_prototypes, train_prototypes
 from pipeline.attribution.methods.gradcam import GradCam
@@ -23,6 +22,7 @@ from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.prototypes import read_prototypes
 from pipeline.models.timm import TimmModel, find_quickgelu_architecture
 from pipeline.studies.base import work
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.games import compute_masked_logits, prepare_masking
 
@@ -274,7 +274,7 @@ def test_prototypes_of_images_recognise_their_crops(
     out = tmp_path / "prototypes.safetensors"
     model = [f"model.{key}={str(value).lower()}" for key, value in encoder.items()]
     options = ["dataset.name=crops", f"dataset.shards={crops['train']}", f"out={out}"]
-    main.job(main.settings([*model, *options, f"centre={str(centre).lower()}"]))
+    run_job_inline("prototypes", *model, *options, f"centre={str(centre).lower()}")
     heading, *details, result = capsys.readouterr().out.splitlines()
     assert heading == "Dataset crops: 24 images in 1 tar"
     assert all(line.startswith("  ") for line in details)
@@ -328,10 +328,12 @@ def test_prototypes_need_every_class_and_a_dual_encoder(crops, tmp_path):
     with pytest.raises(
         UsageError, match=r"out=a\.npy: The output must be the path of a \.safetensors file"
     ):
-        main.job(main.settings([*options, "out=a.npy"]))
+        run_job_inline("prototypes", *options, "out=a.npy")
     write_tar(tmp_path / "bare.tar", {"a.jpg": b"no image"})
     with pytest.raises(UsageError, match="None of the 1 samples is a readable image with a label"):
-        main.job(main.settings([*options[:1], *options[2:], f"dataset.shards={tmp_path}/bare.tar"]))
+        run_job_inline(
+            "prototypes", *options[:1], *options[2:], f"dataset.shards={tmp_path}/bare.tar"
+        )
     two_head_options = {
         "name": "deit_tiny_distilled_patch16_224",
         "weights": "random",

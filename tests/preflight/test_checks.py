@@ -11,7 +11,6 @@ from safetensors.torch import save_file
 from torch import nn
 from torch.testing import assert_close
 
-from jobs.check import main
 from pipeline.attribution.methods import HeatMap
 from pipeline.attribution.methods.input_x_gradient import InputXGradient
 from pipeline.attribution.methods.rollout import Rollout
@@ -31,6 +30,7 @@ from pipeline.models.torchvision import read_detector_preprocessing
 from pipeline.preflight import check_model_and_data
 from pipeline.preflight.preprocessing import list_variants
 from pipeline.preflight.significance import compute_sign_flip_p_value
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.small_detectors import SIZE, build_bright_square_detector
 
@@ -236,7 +236,7 @@ def test_unlabelled_images_are_compared_only_with_bgr(tiny_model, photographs, t
 def test_the_job_prints_tables(shard, capsys):
     arguments = ["dataset.name=x", f"dataset.shards={shard}", "images=2", "model=timm"]
     arguments += ["model.name=test_vit", "model.weights=random", "masking=token_drop"]
-    main.job(main.settings([*arguments, "masking@curve_masking=zero"]))
+    run_job_inline("check", *arguments, "masking@curve_masking=zero")
     output = capsys.readouterr().out
     for words in (
         "images     2,",

@@ -25,8 +25,8 @@ from pipeline.reevaluation import nightly
 from pipeline.studies.base.work import match_classes
 from tests.preflight.trained_models import SETTINGS, count_outcomes, read_fix
 from tests.support import pets
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
-from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 COLOURS = 28 + 50 * np.random.default_rng(1).permutation(list(np.ndindex(5, 5, 5)))
@@ -44,7 +44,6 @@ AUDIT_COMMAND = ("audit", *COMMAND, "players.grid=2", "findings.enabled=false")
 @pytest.fixture(autouse=True)
 def inline_run_environment(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     monkeypatch.setattr(label_check, "TIME_LIMIT_S", np.inf)
     monkeypatch.setattr(sampling, "MAX_INDEXING_S", np.inf)
 

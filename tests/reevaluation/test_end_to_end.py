@@ -11,11 +11,11 @@ import timm
 import torch
 from PIL import Image
 
-from jobs import evaluate, reevaluate
+from jobs import evaluate
 from pipeline.curves.build import build_curves_work
 from pipeline.inference.engine import Engine
-from pipeline.runtime.config import history
 from pipeline.studies.base.work import build_provenance
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.processes import run_job
 from tests.support.synthetic import write_parts
@@ -64,14 +64,7 @@ def run_reevaluate(directory, *overrides, out="v1"):
         f"baselines={directory}/names",
         "resamples=100",
     ]
-    arguments += ["tracking=disabled", "cluster.actors=1", *overrides]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(history, "CURRENT_COMMAND", ["jobs.reevaluate", *arguments])
-        try:
-            reevaluate.main.job(reevaluate.main.settings(arguments))
-        except SystemExit as system_exit:
-            return system_exit.code
-    return 0
+    return run_job_inline("reevaluate", *arguments, *overrides)
 
 
 @pytest.mark.thorough

@@ -14,7 +14,7 @@ from pipeline.audits.repair.retests import open_retests, read_checkpoints
 from pipeline.errors import UsageError
 from pipeline.reevaluation import nightly
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 PLUGINS = "plugins=[tests]"
@@ -25,7 +25,6 @@ CAT, DOG = {"name": "cat", "grass": True}, {"name": "dog"}
 @pytest.fixture(autouse=True)
 def checkpoints(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
     monkeypatch.setattr(nightly, "plot_trend", lambda _: "")  # Drawing it takes a second.
     for name, grass in (("biased", 20), ("similar", 20.1), ("repaired", 0)):

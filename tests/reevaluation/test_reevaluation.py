@@ -10,7 +10,6 @@ import pytest
 import wandb
 from PIL import Image
 
-from jobs import reevaluate
 from pipeline.curves.comparison.drift import compute_drift
 from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.rows import CURVES
@@ -22,6 +21,7 @@ from pipeline.reevaluation.result import NightlyResult
 from pipeline.reevaluation.verdicts import DecisionRule, Quantity, decide_quantity
 from pipeline.runtime import tracking
 from pipeline.studies.base.work import SCHEMA_VERSION
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -255,7 +255,7 @@ def test_inconclusive_night_fails_only_if_it_lacks_rows(monkeypatch, n_images, o
     result = build_result(SimpleNamespace(name="main"), None, [decide_quantity(quantity, RULE)])
     monkeypatch.setattr("pipeline.reevaluation.run.check_checkpoint", lambda settings: result)
     with pytest.raises(SystemExit) as caught:
-        reevaluate.main.job(reevaluate.main.settings(["baseline=main", "out=nightly"]))
+        run_job_inline("reevaluate", "baseline=main", "out=nightly")
     assert (result.verdict, caught.value.code) == ("inconclusive", status)
     assert (b"<failure" in result.to_junit()) == bool(status)
 

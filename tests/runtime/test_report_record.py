@@ -6,7 +6,7 @@ import pytest
 from PIL import Image
 
 from pipeline.runtime import aggregation
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.thorough
 
@@ -14,7 +14,6 @@ pytestmark = pytest.mark.thorough
 @pytest.fixture
 def writes_report(tmp_path, monkeypatch):
     """Return a function that runs the command, and tells whether it has written a report."""
-    use_inline_workers(monkeypatch)
     spy = Mock(wraps=aggregation.aggregate_and_report)
     monkeypatch.setattr(aggregation, "aggregate_and_report", spy)
     (tmp_path / "images").mkdir()

@@ -3,12 +3,12 @@
 import queue
 from unittest.mock import Mock
 
-from pipeline.runtime.run.actors import ActorPool, PoolActor, PoolJob
 from pipeline.runtime.run.placement import ActorGroup, ActorLayout
+from pipeline.runtime.run.pool import PoolActor, PoolJob, WorkerPool
 
 
 class FakeActorPool:
-    """Replaces `ActorPool`. Its actors record their calls and never answer by themselves.
+    """Replaces `WorkerPool`. Its actors record their calls and never answer by themselves.
 
     Attributes:
         assigned_positions: The positions of the images that each actor has received.
@@ -46,9 +46,12 @@ class FakeActorPool:
         self.assigned_positions[member.name] += [lease.image[1] for lease in leases]
         return object()
 
-    record_report = ActorPool.record_report
-    change_layout = ActorPool.change_layout
-    stop_sharing_gpus = ActorPool.stop_sharing_gpus
+    can_replace_hung_workers = True
+    wait_for_answer = WorkerPool.wait_for_answer
+    watch_cluster = WorkerPool.watch_cluster
+    record_report = WorkerPool.record_report
+    change_layout = WorkerPool.change_layout
+    stop_sharing_gpus = WorkerPool.stop_sharing_gpus
 
     def kill_member(self, member):
         del self.members[member.name]

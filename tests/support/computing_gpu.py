@@ -90,11 +90,13 @@ class Gpus:
     Attributes:
         operations: The number of operations that each device has computed.
         blocking_uploads: The number of copies from unpinned memory, each of which stalls the host.
+        waits: The number of times that the host has waited for a device.
     """
 
     def __init__(self):
         self.operations: Counter[torch.device] = Counter()
         self.blocking_uploads = 0
+        self.waits = 0
         self._downloads: defaultdict[torch.device, list[tuple[Tensor, Tensor]]] = defaultdict(list)
         self._n_arrived: Counter[torch.device] = Counter()
 
@@ -111,6 +113,7 @@ class Gpus:
     def wait(self, device: Any = "cuda", n_downloads: int | None = None) -> None:
         """Complete a device's first `n_downloads` copies, or all of them."""
         device = parse_device(device) or CPU
+        self.waits += device != CPU
         due = self._downloads[device][self._n_arrived[device] : n_downloads]
         self._n_arrived[device] += len(due)
         with torch._C.DisableTorchFunction(), torch.inference_mode():
@@ -160,6 +163,11 @@ class DeviceRules(TorchFunctionMode):
             )
         if name in ("device", "_parse_to", "__deepcopy__", "_has_compatible_shallow_copy_type"):
             return place(func(*args, **kwargs), home)
+        if name == "numpy" and kwargs.get("force"):
+            self._gpus.wait(home)
+            return func(*args, **kwargs)
+        if name == "cuda":
+            return self._move(Tensor.to, home, (args[0], "cuda"), kwargs)
         if name in ("pin_memory", "numpy", "__array__") and home != CPU:
             raise TypeError(f"{name} needs a tensor on the host, not on {home}.")
         if name == "pin_memory":  # Like the real function, this fails for an expanded tensor.
@@ -238,6 +246,9 @@ def use_computing_gpus() -> Iterator[Gpus]:
         "torch.cuda.Event": partial(Event, gpus),
         "torch.cuda.current_stream": lambda device="cuda": SimpleNamespace(device=device),
         "torch.cuda._lazy_init": lambda: None,
+        "torch.cuda.get_rng_state": lambda device="cuda": torch.get_rng_state(),
+        "torch.cuda.set_rng_state": lambda state, device="cuda": None,
+        "torch.cuda.manual_seed": lambda seed: None,
         "torch.xpu._lazy_init": lambda: None,
     }
     with ExitStack() as stack:

@@ -21,8 +21,11 @@ N_IMAGES = 90
 
 @pytest.fixture(scope="module")
 def shards(tmp_path_factory) -> str:
+    return write_shards(tmp_path_factory.mktemp("tars"))
+
+
+def write_shards(folder: Path) -> str:
     """Write `N_IMAGES` noise images into three tar shards, and return their pattern."""
-    folder = tmp_path_factory.mktemp("tars")
     for shard in range(3):
         members = {}
         for i in range(N_IMAGES // 3):

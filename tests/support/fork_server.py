@@ -2,8 +2,9 @@
 
     python fork_server.py <socket> <module>...
 
-A process asks for its fork in tests/fixtures/forked/sitecustomize.py. This script imports nothing
-of the project by itself, so that .ci/wheel can run it beside the installed package.
+A test asks for a fork through `ForkedProcess`, and any other process in
+tests/fixtures/forked/sitecustomize.py. The answers are two lines: its process ID and its exit code.
+This script imports nothing of the project, so that .ci/wheel can run it beside the installed one.
 """
 
 import atexit
@@ -46,10 +47,10 @@ def serve(listener: socket.socket, modules: list[str]) -> None:
 
 
 def _report_exit_status(caller: socket.socket, pid: int) -> None:
-    """Wait for a process, send its exit status as a shell would give it, and end."""
-    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    """Send the ID of a process and then its exit code, which is negative for a signal, and end."""
     with suppress(OSError):
-        caller.send(bytes([status if status >= 0 else 128 - status]))
+        caller.sendall(b"%d\n" % pid)
+        caller.sendall(b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
     os._exit(0)
 
 
@@ -79,13 +80,13 @@ def _replace_caller(caller: socket.socket) -> None:
     for number, stream in enumerate(socket.recv_fds(caller, 1, 3)[1]):
         os.dup2(stream, number)
         os.close(stream)
-    pid, words, environment, import_paths = json.loads(caller.makefile().readline())
-    folder = os.readlink(f"/proc/{pid}/cwd")
-    for kind in ("net", "mnt"):
+    pid, folder, words, environment, import_paths = json.loads(caller.makefile().readline())
+    for kind in ("net", "mnt") if sys.platform == "linux" else ():
         namespace = f"/proc/{pid}/ns/{kind}"
         if os.readlink(namespace) != os.readlink(f"/proc/self/ns/{kind}"):
             assert ctypes.CDLL(None).setns(os.open(namespace, os.O_RDONLY), 0) == 0
     os.chdir(folder)
+    os.environ.clear()
     os.environ.update(environment)
     threading.Thread(target=lambda: (caller.recv(1), os._exit(1)), daemon=True).start()
     if words[0] == "-m":

@@ -11,7 +11,7 @@ import pytest
 
 from tests.support import fault_runs, hosts
 from tests.support.fault_runs import N_IMAGES, FaultRun, assert_same_orders
-from tests.support.forked_workers import use_forked_workers
+from tests.support.forks import build_forking_environment
 
 shards = fault_runs.shards  # A fixture.
 N_WORKER_HOSTS = int(os.environ.get("WORKER_HOSTS", 2))
@@ -30,7 +30,12 @@ def simulated_hosts(tmp_path_factory):
     """Create the hosts without starting Ray, or skip the test if this machine cannot."""
     if reason := hosts.find_missing_requirement():
         pytest.skip(reason)
-    folder = tmp_path_factory.mktemp("hosts")
+    with create_forking_hosts(tmp_path_factory.mktemp("hosts"), N_WORKER_HOSTS) as cluster:
+        yield cluster
+
+
+def create_forking_hosts(folder: Path, n_workers: int):
+    """Return a context with hosts whose workers are forks, and log into a folder."""
     env = {
         "RAY_AUTH_MODE": "token",
         "RAY_AUTH_TOKEN": "0" * 64,
@@ -39,11 +44,7 @@ def simulated_hosts(tmp_path_factory):
         "FAULT_LOG": str(folder / "log"),
         "FAULT_GPUS": str(folder / "gpus"),
     }
-    with (
-        use_forked_workers(f"{hosts.ROOT}/tests/fixtures", str(hosts.ROOT)) as forked_worker_env,
-        hosts.create_hosts(folder / "of", N_WORKER_HOSTS, env | forked_worker_env) as cluster,
-    ):
-        yield cluster
+    return hosts.create_hosts(folder / "of", n_workers, env | build_forking_environment())
 
 
 @pytest.fixture

@@ -8,6 +8,7 @@ from torch import nn
 from torchvision import transforms
 
 import pixel_quorum
+from tests.support.commands import WITHOUT_RAY
 
 SIDE, GRID = 32, 4
 MEAN, STD = [0.66, 0.45, 0.58], [0.17, 0.21, 0.15]
@@ -52,6 +53,9 @@ def build_vit() -> nn.Module:
 
 
 def compare(network, data, out, *settings, methods=("random_0",), **arguments):
+    """Compare in this process, unless the settings name a cluster."""
+    if not any(setting.startswith("cluster.address") for setting in settings):
+        settings += WITHOUT_RAY
     return pixel_quorum.compare_methods(
         network, data, methods=methods, out=out, settings=[*SETTINGS, *settings], **arguments
     )

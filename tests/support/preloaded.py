@@ -1,17 +1,19 @@
 """Imports and setup that the fork server does once, so that each job need not repeat them."""
 
-from tests.support import gc_thresholds  # noqa: F401
-
-# isort: split
-import atexit
-import gc
 from contextlib import suppress
 from importlib import import_module
 
-from tests.support.forked_workers import WORKER_MODULES
-
+WORKER_MODULES = """
+    pipeline.runtime.run.image_pipeline pipeline.models.timm pipeline.models.tokens
+    pipeline.curves.build pipeline.studies.undesirable.build
+    pipeline.audits.evidence.build pipeline.audits.fill_trial.build pipeline.audits.findings.build
+    pipeline.audits.repair.build pipeline.audits.similarity.build
+    sklearn.decomposition sklearn.linear_model torch.fx.experimental.symbolic_shapes
+    grpc pydantic.main wcwidth jsonschema requests google.protobuf.message
+""".split()
+"""The modules that workers and Ray import, either at startup or lazily."""
 JOB_MODULES = """
-    pytest tests.support.processes jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
+    jobs.evaluate jobs.undesirable jobs.aggregate jobs.reevaluate
     pipeline.runtime.run.session pipeline.runtime.run.driver pipeline.runtime.tracking.progress
     pipeline.runtime.sweep.running pipeline.runtime.sweep.comparison
     pipeline.reevaluation.run pipeline.audits.run pipeline.runtime.aggregation
@@ -30,5 +32,3 @@ for name in (*JOB_MODULES, *WORKER_MODULES):
 # This caches the defaults of components, which are read from their source files.
 import_module("jobs.evaluate").main.settings(["dataset=demo"], here=False)
 import_module("pipeline.data.classes.class_matching").load_imagenet_spellings()
-gc.freeze()  # Otherwise garbage collection in a fork would copy the shared memory.
-atexit.register(gc.unfreeze)  # Otherwise Triton prints a long leak report when the server ends.

@@ -4,30 +4,26 @@ Jobs are forked from a process that has already imported their modules, because 
 take longer than the work. `test_commands` also starts some jobs with `python -m`.
 """
 
-import atexit
-import fcntl
-import multiprocessing
 import os
+import pickle
+import re
 import signal
 import sys
-import tempfile
 import time
-from contextlib import chdir, contextmanager, suppress
 from pathlib import Path
-from subprocess import CompletedProcess, TimeoutExpired
+from subprocess import CompletedProcess
 from unittest.mock import patch
 
 import psutil
 
-ROOT = Path(__file__).resolve().parents[2]
-TIMEOUT_S = 1000.0
-fork_context = multiprocessing.get_context("forkserver")
+from tests.support.forks import ROOT, ForkedProcess
+
 RAY_ENVIRONMENT = {"RAY_AUTH_MODE": "token", "RAY_worker_niceness": "0"}
 """Ray reads these on import. They enable token authentication and give workers normal priority."""
 
 
-class JobProcess:
-    """A job in a forked process, with an interface similar to that of `Popen`."""
+class JobProcess(ForkedProcess):
+    """A job in a process of its own. `patched` maps dotted names to their values in the job."""
 
     def __init__(
         self,
@@ -37,49 +33,8 @@ class JobProcess:
         env: dict | None = None,
         patched: dict[str, object] | None = None,
     ):
-        """Start the job. `patched` maps dotted names to the values that replace them in it."""
-        self._folder = tempfile.TemporaryDirectory()
-        self._output_paths = [Path(self._folder.name) / stream for stream in ("stdout", "stderr")]
-        job_arguments = (
-            [name, *arguments],
-            str(cwd),
-            os.environ | RAY_ENVIRONMENT | (env or {}),
-            self._output_paths,
-        )
-        self._process = fork(_run_job_main, *job_arguments, patched or {})
-        self.pid: int = self._process.pid  # type: ignore[assignment]
-
-    @property
-    def stdout(self) -> str:
-        """The standard output so far."""
-        return self._output_paths[0].read_text()
-
-    @property
-    def stderr(self) -> str:
-        """The standard error output so far."""
-        return self._output_paths[1].read_text()
-
-    @property
-    def returncode(self) -> int | None:
-        """The exit status, or None while the job is running."""
-        return self._process.exitcode
-
-    def wait(self, timeout: float = TIMEOUT_S) -> str:
-        """Wait for the job to end, and return its stdout followed by its stderr."""
-        self._process.join(timeout)
-        if self.returncode is None:
-            self.kill()
-            raise TimeoutExpired("job", timeout, self.stdout + self.stderr)
-        return self.stdout + self.stderr
-
-    def signal(self, number: int) -> None:
-        """Send a signal to the job."""
-        os.kill(self.pid, number)
-
-    def kill(self) -> None:
-        """Kill the job with SIGKILL, and wait for it to end."""
-        self.signal(signal.SIGKILL)
-        self._process.join()
+        call = _encode_call("_run_job_main", [name, *arguments], patched or {})
+        super().__init__(__name__, call, cwd=cwd, env=os.environ | RAY_ENVIRONMENT | (env or {}))
 
 
 def run_job(
@@ -117,78 +72,46 @@ def _may_still_commit(process: psutil.Process) -> bool:
 
 def serve_ray_cluster(env: dict[str, str]):
     """Start a local Ray cluster, yield its address once, and then shut it down."""
+    env = os.environ | RAY_ENVIRONMENT | env
     for _ in range(3):  # Ray's startup can time out on a busy machine.
-        parent_end, child_end = fork_context.Pipe()
-        process = fork(_run_ray, child_end, env)
-        child_end.close()
-        with suppress(EOFError):
-            address = parent_end.recv()
-            break
-    else:
-        raise RuntimeError("cannot start Ray")
-    yield address
-    parent_end.close()
-    process.join(60)
+        process = ForkedProcess(__name__, _encode_call("_run_ray"), cwd=ROOT, env=env)
+        while process.returncode is None:
+            if found := re.search(r"address: (\S+)\n", process.stdout):
+                yield found[1]
+                process.signal(signal.SIGUSR1)
+                process.wait()
+                return
+            time.sleep(0.05)
+    raise RuntimeError(f"Ray did not start: {process.stderr}")
 
 
-def fork(function, *arguments) -> multiprocessing.process.BaseProcess:
-    """Call a function of this module in a forked process."""
-    process = fork_context.Process(target=function, args=arguments)
-    # The fork server inherits the environment and the working directory.
-    with patch.dict(os.environ, RAY_ENVIRONMENT, PYTHONPATH=str(ROOT)), chdir(ROOT):
-        fork_context.set_forkserver_preload(["tests.support.preloaded"])
-        process.start()
-    return process
+def _encode_call(function: str, *arguments: object) -> str:
+    """Return the argument with which this module, run as a program, calls one of its functions."""
+    return pickle.dumps((function, arguments)).hex()
 
 
-@contextmanager
-def serialise_ray_starts():
-    """Let only one test process start Ray at a time, because concurrent starts can time out."""
-    import ray
-
-    original_init = ray.init
-
-    def init(*arguments, **options):
-        with open(Path(tempfile.gettempdir()) / "pixel-quorum-tests.lock", "w") as file:
-            fcntl.flock(file, fcntl.LOCK_EX)
-            return original_init(*arguments, **options)
-
-    with patch.object(ray, "init", init):
-        yield
-
-
-def _run_job_main(
-    arguments: list[str],
-    cwd: str,
-    env: dict[str, str],
-    output_paths: list[Path],
-    patched: dict[str, object],
-) -> None:
+def _run_job_main(arguments: list[str], patched: dict[str, object]) -> None:
     from jobs.__main__ import main
 
-    for number, path in enumerate(output_paths, start=1):
-        os.dup2(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND), number)
-    atexit._clear()  # Inherited handlers, such as W&B's cleanup, belong to the parent.
-    os.environ.clear()
-    os.environ.update(env)
-    os.chdir(cwd)
-    sys.path[:0] = [cwd, *filter(None, env.get("PYTHONPATH", "").split(os.pathsep))]
     sys.argv = ["pixel-quorum", *arguments]
     for name, value in patched.items():
         patch(name, value).start()
-    try:
-        with serialise_ray_starts():
-            main()
-    finally:
-        atexit._run_exitfuncs()  # multiprocessing does not run exit handlers.
+    main()
 
 
-def _run_ray(connection, env: dict[str, str]) -> None:
+def _run_ray() -> None:
     import ray
 
     from pipeline.runtime.run.cluster import connect_to_ray
 
-    with patch.dict(os.environ, env), serialise_ray_starts(), connect_to_ray({"address": None}):
-        connection.send(ray.get_runtime_context().gcs_address)
-        with suppress(EOFError):
-            connection.recv()
+    requests = []
+    signal.signal(signal.SIGUSR1, lambda *request: requests.append(request))
+    with connect_to_ray({"address": None}):
+        print(f"address: {ray.get_runtime_context().gcs_address}", flush=True)
+        while not requests:
+            time.sleep(0.1)
+
+
+if __name__ == "__main__":
+    function, arguments = pickle.loads(bytes.fromhex(sys.argv[1]))
+    globals()[function](*arguments)

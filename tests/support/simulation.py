@@ -224,3 +224,10 @@ class SimulatedCluster:
             if not actor.has_pending_call:
                 self._call(now, actor)
         self.call_at(now + 1.0, self._check_actors)
+
+
+def draw_costs(n: int, crashing: list[int], hanging: list[int]) -> np.ndarray:
+    """Draw the seconds of each image, with a mean of 1 and a long tail."""
+    cost_n = np.random.default_rng(0).lognormal(-0.5, 1.0, n)
+    cost_n[crashing], cost_n[hanging] = -1, np.inf
+    return cost_n

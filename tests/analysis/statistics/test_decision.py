@@ -3,41 +3,14 @@
 import numpy as np
 import pytest
 
+from benchmarks.sequential_errors import ALPHA, measure_error_rate
 from pipeline.analysis.statistics import confidence_sequence
 from pipeline.analysis.statistics.decision import decide_from_gains, shuffle_images
 from pipeline.errors import UsageError
 
-ALPHA = 0.05
-
-
-def measure_error_rate(runs: int, total: int, rng) -> float:
-    """Return how often the true mean is refuted at any time, over four kinds of population."""
-    n_refuted = 0
-    for run in range(runs):
-        kind = run % 4
-        x_n = [
-            lambda: rng.integers(0, 2, total).astype(float),
-            lambda: rng.beta(5, 2, total),
-            lambda: 0.5 + 0.02 * rng.normal(size=total),
-            lambda: (rng.random(total) < 0.03) * rng.random(total),
-        ][kind]()
-        x_n, mean = x_n.clip(0, 1), float(x_n.clip(0, 1).mean())
-        low = confidence_sequence.find_refutation_time(x_n, total, mean, ALPHA)
-        high = confidence_sequence.find_refutation_time(1 - x_n, total, 1 - mean, ALPHA)
-        n_refuted += low is not None or high is not None
-    return n_refuted / runs
-
 
 def test_repeated_testing_does_not_inflate_the_error_rate():
     assert measure_error_rate(300, 150, np.random.default_rng(0)) <= ALPHA
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("total", [150, 1500])
-def test_repeated_testing_does_not_inflate_the_error_rate_in_2000_runs(total):
-    error_rate = measure_error_rate(2000, total, np.random.default_rng(1))
-    print(f"N = {total}: the truth was refuted in {100 * error_rate:.2f} % of 2000 runs")
-    assert error_rate <= ALPHA
 
 
 def compute_fixed_sample_size(effect: float, spread: float, total: int) -> float:

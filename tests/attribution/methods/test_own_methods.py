@@ -16,17 +16,14 @@ from captum import attr
 from PIL import Image
 from torch import nn
 
-from jobs import evaluate
 from pipeline.api import explain
 from pipeline.attribution.methods import HeatMap
 from pipeline.attribution.methods.captum import Captum
 from pipeline.errors import UsageError
-from pipeline.runtime.config import command, history
 from tests.support import pets
-from tests.support.forked_workers import add_import_path
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.one_image import build_curves_work
-from tests.support.processes import ROOT, run_job
+from tests.support.processes import run_job
 
 pytestmark = pytest.mark.filterwarnings("ignore:images. The normalisation")
 SETTINGS = ("pets", *pets.SETTINGS, "players.grid=4", "target=label", "label_check=skip")
@@ -176,7 +173,7 @@ def test_captum_by_name_gives_the_rows_of_its_stored_heatmaps(project, workers, 
         paths.append(f"methods.Stored{name}.path={location.removesuffix('/0.tar')}")
     cluster = ("cluster.threads=1", f"cluster.actors={workers}", "engine.images_in_flight=1")
     arguments = ("model.weights=pets.pth", f"methods=[{','.join(methods)}]", "tracking=disabled")
-    place = {"cwd": Path.cwd(), "env": add_import_path(forked_worker_env, ROOT)}
+    place = {"cwd": Path.cwd(), "env": forked_worker_env}
     run_job("evaluate", *SETTINGS, *cluster, *arguments, *paths, "out=run", **place)
     rows = read_rows()
     for name in CLASSES:
@@ -196,8 +193,7 @@ def score_heatmaps(path, *arguments):
 
 
 @pytest.mark.parametrize("location", ["maps", "maps.tar", "memory://maps", "memory://m/0.tar"])
-def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, monkeypatch, location):
-    use_inline_workers(monkeypatch)
+def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, location):
     ramp_HW = np.arange(32 * 32).reshape(32, 32)
     files = {"cat/000.npy": encode_array(ramp_HW), "cat/002.npy": encode_array(ramp_HW[:7, :20])}
     write_files(location, files)
@@ -215,8 +211,7 @@ def test_only_the_rows_of_a_changed_heatmap_are_computed_again(project, monkeypa
             assert row == before[method, key, objective]
 
 
-def test_a_heatmap_of_the_images_own_size_is_resized_like_the_image(project, monkeypatch):
-    use_inline_workers(monkeypatch)
+def test_a_heatmap_of_the_images_own_size_is_resized_like_the_image(project):
     ramp = Image.fromarray(np.arange(256, dtype=np.uint8).reshape(16, 16).repeat(2, 0).repeat(2, 1))
     for key in KEYS:
         Path(f"maps/{key}").parent.mkdir(parents=True, exist_ok=True)
@@ -226,24 +221,19 @@ def test_a_heatmap_of_the_images_own_size_is_resized_like_the_image(project, mon
     assert rows["heatmaps", "dog/001", "insertion"]["order"] == list(range(15, -1, -1))
 
 
-def test_a_missing_folder_of_heatmaps_stops_the_run_at_once(project, monkeypatch):
-    use_inline_workers(monkeypatch)
+def test_a_missing_folder_of_heatmaps_stops_the_run_at_once(project):
     with pytest.raises(UsageError, match=r"methods\.heatmaps.*absent"):
         score_heatmaps("absent")
 
 
 @pytest.mark.thorough
 def test_a_sweep_and_a_night_tell_reused_heatmaps_from_renewed_ones(project, monkeypatch, capsys):
-    use_inline_workers(monkeypatch)
     torch.save(pets.network(grass=3.01).state_dict(), "new.pth")
     ramp_hw = np.arange(16).reshape(4, 4)
     write_files("maps", {f"{key}.png.npy": encode_array(ramp_hw) for key in KEYS})
     methods = ("methods=[heatmaps]", "methods.heatmaps.path=maps")
     sweep = ("-m", "model.weights=pets.pth,new.pth", "tracking=disabled", "out=sweep")
-    monkeypatch.setattr(history, "CURRENT_COMMAND", [])
-    monkeypatch.setattr(command, "_configure_logging", lambda *_: None)
-    with pytest.raises(SystemExit, match="0"):
-        evaluate.main._dispatch([*SETTINGS, *methods, *sweep])
+    assert run_job_inline("evaluate", *SETTINGS, *methods, *sweep) == 0
     output = capsys.readouterr().out
     assert output.count("3 of 3 images: 3 by name") == output.count("the same files") == 1
 

@@ -15,8 +15,7 @@ from pipeline.inference.masking.donors import Donors
 from pipeline.inference.players import build_prefix_coalitions
 from pipeline.inference.players.regions import build_grid_regions
 from tests.support import pets
-from tests.support.forked_workers import add_import_path
-from tests.support.processes import ROOT, run_job
+from tests.support.processes import run_job
 
 
 def search(method, own, blurred, n_players, key="", **game_settings):
@@ -104,7 +103,7 @@ def test_two_workers_give_the_rows_of_one_with_interactions_under_the_runs_maski
         "tracking=disabled",
     )
     settings += ("methods=[moxi_robust]", "masking@curve_masking=donors", "cluster.threads=1")
-    results, env = [], add_import_path(forked_worker_env, ROOT)
+    results, env = [], forked_worker_env
     for n_workers in (1, 2):
         arguments = (f"cluster.actors={n_workers}", f"out=run{n_workers}")
         run_job("evaluate", *settings, *arguments, cwd=tmp_path, env=env)

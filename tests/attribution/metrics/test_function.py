@@ -14,7 +14,7 @@ from pipeline.attribution.metrics.function import wrap_metric_function
 from pipeline.core.components.user_code import functions
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 IMAGES = torch.randn(2, 3, 160, 160, generator=torch.Generator().manual_seed(0))
@@ -96,7 +96,6 @@ def test_quantus_object_gives_its_auc_and_direction_and_keeps_no_state(tiny_mode
 
 @pytest.mark.thorough
 def test_command_passes_masks_and_arguments_and_stores_the_direction(tmp_path, monkeypatch):
-    use_inline_workers(monkeypatch)
     monkeypatch.chdir(tmp_path)
     for name in ("photos", "masks"):
         (tmp_path / name).mkdir()

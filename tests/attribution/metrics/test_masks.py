@@ -9,7 +9,7 @@ from pipeline.attribution.metrics.localisation import compute_average_precision,
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 
 def test_precision_and_iou_match_a_worked_example():
@@ -24,7 +24,6 @@ def test_precision_and_iou_match_a_worked_example():
 
 @pytest.mark.thorough
 def test_missing_mask_fails_its_row_until_it_is_added(tmp_path, monkeypatch):
-    use_inline_workers(monkeypatch)
     monkeypatch.chdir(tmp_path)
     for name in ("photos", "masks"):
         (tmp_path / name).mkdir()

@@ -14,7 +14,7 @@ from pipeline.audits.evidence.rows import AUDIT
 from pipeline.core.storage import RunDir
 from tests.audits.evidence.test_work import build_work
 from tests.support.colour_network import GREEN, PATCH_SIDE, RED, SETTINGS, ColourNetwork
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import run_job
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
@@ -64,8 +64,7 @@ def list_arguments(photos, flat_weight):
 
 
 @pytest.fixture
-def audit(photos, tmp_path, monkeypatch, capsys):
-    use_inline_workers(monkeypatch)
+def audit(photos, tmp_path, capsys):
 
     def run_audit(flat_weight, *overrides):
         arguments = [*list_arguments(photos, flat_weight), f"out={tmp_path}", *overrides]

@@ -5,14 +5,13 @@ from PIL import JpegImagePlugin
 from pipeline.audits.findings.manifest import read_manifest
 from pipeline.core.storage import Storage
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 SIZE = (1200, 900)
 
 
 @pytest.mark.thorough
 def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monkeypatch):
-    use_inline_workers(monkeypatch)
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     rng, names = np.random.default_rng(0), ["cat", "dog"] * 14
     for number, name in enumerate(names):

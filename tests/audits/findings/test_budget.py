@@ -17,7 +17,7 @@ from pipeline.audits.verdict import steps
 from pipeline.core.storage import RunDir
 from pipeline.runtime.config import history
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 CAT, DOG = {"name": "cat"}, {"name": "dog"}
 AUDIT = ("pets/boxes.csv", *pets.SETTINGS, "model.kwargs.grass=20", "findings.concepts=1")
@@ -27,7 +27,6 @@ AUDIT = ("pets/boxes.csv", *pets.SETTINGS, "model.kwargs.grass=20", "findings.co
 def project(tmp_path, monkeypatch):
     """Save cats on grass, and dogs of which a few stand on grass too."""
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     animals = [CAT | {"grass": True}] * 24 + [DOG] * 20 + [DOG | {"grass": True}] * 4
     pets.save_pets(Path("pets"), animals)
 

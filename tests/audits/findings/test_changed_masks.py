@@ -4,12 +4,11 @@ from PIL import Image
 from pipeline.audits.findings.rows import EVIDENCE
 from pipeline.core.storage import RunDir
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 
 @pytest.mark.thorough
-def test_a_corrected_mask_replaces_the_row_of_its_image(tmp_path, monkeypatch):
-    use_inline_workers(monkeypatch)
+def test_a_corrected_mask_replaces_the_row_of_its_image(tmp_path):
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     (tmp_path / "masks").mkdir()
     settings = [f"out={tmp_path}/run", f"findings.masks.folder={tmp_path}/masks", "plugins=[tests]"]

@@ -39,8 +39,8 @@ from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.game import drive_coroutine
 from tests.support import pets
+from tests.support.commands import run_job_inline
 from tests.support.hub import skip_without_hub
-from tests.support.inline_workers import run_job_inline, use_inline_workers
 
 N_PER_CLASS = 12
 SIDE, OBJECT_SIDE = 224, 110
@@ -108,7 +108,6 @@ def test_a_corrected_table_is_never_overwritten(tmp_path, capsys):
 def scenes(tmp_path, monkeypatch, photographs) -> dict[str, list[int]]:
     """Paste a photograph of each class onto its own kind of ground, and return the true boxes."""
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     monkeypatch.setattr(ObjectSearch, "locate_foregrounds", lambda *_: None)  # See its own tests.
     rng = np.random.default_rng(0)
     boxes = {}

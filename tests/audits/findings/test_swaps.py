@@ -17,9 +17,9 @@ from pipeline.audits.findings.swaps.work import build_kinds
 from pipeline.errors import UsageError
 from tests.audits.findings.test_concepts import build_model
 from tests.support import pets
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings
-from tests.support.inline_workers import run_job_inline, use_inline_workers
 from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -99,7 +99,6 @@ def test_the_kind_of_the_manual_reaches_the_verdict_the_repair_and_the_night(tmp
     (tmp_path / "own_kind.py").write_text(next(code for code in blocks if "ShortcutKind" in code))
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
-    use_inline_workers(monkeypatch)
     animals = [{"name": "cat", "grass": True}, {"name": "dog"}] * 40
     pets.save_pets(Path("pets"), animals, with_boxes=False)
     torch.save(pets.network(grass=20).state_dict(), "biased.pth")

@@ -10,7 +10,7 @@ from torchvision.transforms.functional import to_tensor
 
 from pixel_quorum import load_repair
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 COUNTS = {("cat", True): 40, ("cat", False): 12, ("dog", True): 16, ("dog", False): 40}
@@ -29,15 +29,13 @@ def out(tmp_path_factory):
         for number, pet in enumerate(animals)
     ]
     (folder / "list.csv").write_text("\n".join(["path,label,Ground", *lines]))
-    with pytest.MonkeyPatch.context() as patch:
-        use_inline_workers(patch)
-        run_job_inline(
-            *("audit", str(folder / "list.csv"), f"dataset.boxes={folder / 'boxes.csv'}"),
-            *(*pets.SETTINGS, "model.kwargs.grass=20", f"out={folder / 'run'}"),
-            *("findings.concepts=0", "findings.groups=1", "findings.duplicates=false"),
-            "evidence.enabled=false",
-        )
-        yield folder / "run"
+    run_job_inline(
+        *("audit", str(folder / "list.csv"), f"dataset.boxes={folder / 'boxes.csv'}"),
+        *(*pets.SETTINGS, "model.kwargs.grass=20", f"out={folder / 'run'}"),
+        *("findings.concepts=0", "findings.groups=1", "findings.duplicates=false"),
+        "evidence.enabled=false",
+    )
+    return folder / "run"
 
 
 @pytest.mark.parametrize("choice", ["findings=[context-0]", "findings=[{id}]", "groups=[ground]"])

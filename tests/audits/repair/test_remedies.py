@@ -14,7 +14,7 @@ from torch import nn
 from pipeline.errors import UsageError
 from pixel_quorum import load_repair
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 QUICK = ("findings.concepts=0", "findings.groups=1", "findings.duplicates=false")
@@ -34,7 +34,6 @@ def brightness_network(bias: float = 0.0) -> nn.Module:
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def audit(dataset, *settings):

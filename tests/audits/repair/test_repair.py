@@ -18,7 +18,7 @@ from pipeline.audits.repair.plan import get_class, plan_images
 from pipeline.errors import UsageError
 from tests.audits.findings.test_concepts import write_dataset
 from tests.audits.repair.support import colour_network
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
@@ -29,7 +29,6 @@ CONTEXT = "findings=[context-0]"
 @pytest.fixture(autouse=True, scope="module")
 def inline_and_without_cues():
     with pytest.MonkeyPatch.context() as patch:
-        use_inline_workers(patch)
         patch.setattr(steps, "build_groups", lambda *_: [])
         yield
 

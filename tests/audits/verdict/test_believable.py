@@ -14,7 +14,7 @@ import pixel_quorum
 from pipeline.api.dataset_items import iterate_items
 from pipeline.errors import UsageError
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.thorough
 
@@ -26,7 +26,6 @@ FOLLOWS_GRASS = "model.kwargs.grass=20"
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def audit(dataset, *settings, out="run"):

@@ -20,7 +20,7 @@ from tests.audits.verdict.generated_rows import (
     predict,
 )
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 INDEX_N = np.arange(180)
 LABEL_N, CAMERA_N = INDEX_N % 3, INDEX_N // 90
@@ -120,7 +120,6 @@ def test_removing_rows_never_turns_a_failed_gate_into_a_passed_one(n_classes, is
 @pytest.mark.parametrize("cause", ["missing rows", "damaged files", "another name"])
 def test_an_audit_does_not_pass_a_class_that_it_could_not_judge(cause, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     pets.save_pets(Path("val"), [{"name": "cat"}, {"name": "dog"}] * 10, with_boxes=False)
     cats, dogs = (sorted(Path("val", name).iterdir()) for name in ("cat", "dog"))
     rows = [f"path,p_cat,p_{'hound' if cause == 'another name' else 'dog'}"]

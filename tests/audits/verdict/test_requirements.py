@@ -24,7 +24,7 @@ from tests.audits.verdict.generated_rows import (
     predict,
 )
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 ROOT = Path(__file__).parents[3]
@@ -105,7 +105,6 @@ def test_the_check_of_the_manual_reaches_every_output(tmp_path, monkeypatch, cap
     (tmp_path / "own_check.py").write_text(next(code for code in blocks if "(Check)" in code))
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
-    use_inline_workers(monkeypatch)
     pets.save_pets(Path("root/val"), [{"name": "cat"}, {"name": "dog"}] * 20, with_boxes=False)
     pets.save_pets(Path("root/train"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False, seed=1)
     shutil.copy(next(Path("root/val/cat").iterdir()), "root/train/cat/copy.png")

@@ -27,7 +27,7 @@ from pipeline.runtime.config.sweeps import parse_sweep
 from pipeline.runtime.run.session import RunSession
 from tests.audits.verdict.test_verdict import QUICK, audit, project, save_pets_on_grass  # noqa: F401
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 

@@ -11,7 +11,7 @@ from PIL import Image
 
 from pipeline.errors import UsageError
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 QUICK = ("findings.concepts=0", "findings.groups=1", "evidence.enabled=false")
@@ -22,7 +22,6 @@ SECRETS = ("Roe-scan", "Poe-subject", "Moe-clinic", "Zoe-kitten")
 def project(tmp_path, monkeypatch):
     """Save a list with all splits. The dogs of one clinic stand on grass, and four images leak."""
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     rng, rows = np.random.default_rng(0), []
     Path("images").mkdir()
     for number in range(72):

@@ -11,7 +11,7 @@ from PIL import Image, ImageEnhance
 from pipeline.errors import RunError
 from pipeline.runtime.run.session import RunSession
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 
 pytestmark = pytest.mark.thorough
 
@@ -21,7 +21,6 @@ QUICK = ("findings.concepts=0", "findings.groups=1")
 @pytest.fixture(autouse=True)
 def project(tmp_path, monkeypatch) -> None:
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def audit(*settings: str, dataset: str = "pets", with_evidence: bool = False) -> dict:
@@ -47,7 +46,6 @@ def audited_folder(tmp_path_factory) -> Path:
     """Audit a model that follows the grass, without evidence, for several tests."""
     with pytest.MonkeyPatch.context() as patch:
         patch.chdir(folder := tmp_path_factory.mktemp("audited"))
-        use_inline_workers(patch)
         save_pets_on_grass()
         audit("model.kwargs.grass=20", *QUICK)
     return folder

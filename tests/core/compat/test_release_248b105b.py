@@ -16,7 +16,7 @@ import pytest
 
 from pipeline.core.storage import Writer
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.thorough
@@ -36,7 +36,6 @@ def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_248b105b.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     STORE.put("gated/", "/gated/", recursive=True)
     yield
     STORE.rm("/gated", recursive=True)

@@ -4,23 +4,20 @@ The archive holds images of `tests.support.pets`, the weights `net.pth`, and the
 `COMMANDS` and `compare`. Only the reports, the locks and the progress were left out.
 """
 
-import shutil
-import tarfile
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 import torch
-from filelock import FileLock
 from torch import nn
 from torch.utils.data import TensorDataset
 from torchvision import datasets, transforms
 
 import pixel_quorum
 from tests.support import pets
-from tests.support.command_lines import dispatch_inline
-from tests.support.inline_workers import use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
+from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
 
 pytestmark = pytest.mark.thorough
 DIRECTORY = Path("/tmp/pixel-quorum-71c80537")
@@ -60,41 +57,15 @@ def compare(out: str):
         transform=transform,
         methods=["moxi_fast", "saliency", "random_0"],
         out=out,
-        settings=["players.grid=4", "tracking=disabled", "cluster.actors=1"],
+        settings=["players.grid=4", "tracking=disabled", "cluster.actors=0"],
     )
 
 
 @pytest.fixture(autouse=True)
 def stored_runs(monkeypatch):
-    with FileLock(f"{DIRECTORY}.lock"):
-        shutil.rmtree(DIRECTORY, ignore_errors=True)
-        DIRECTORY.mkdir(mode=0o700)
-        with tarfile.open(ROOT / "tests" / "fixtures" / "release_71c80537.tar.xz") as archive:
-            archive.extractall(DIRECTORY, filter="data")
-        monkeypatch.chdir(DIRECTORY)
-        monkeypatch.syspath_prepend(ROOT / "tests" / "fixtures")
+    monkeypatch.syspath_prepend(ROOT / "tests" / "fixtures")
+    with unpack_release("71c80537"):
         yield
-        monkeypatch.chdir(ROOT)
-        shutil.rmtree(DIRECTORY)
-
-
-def read_row_files(out):
-    return {path: path.read_bytes() for path in Path(out, "results").rglob("*.parquet")}
-
-
-def list_numbers(summary):
-    return {
-        (row["method"], row["objective"], row["masking"], column): value
-        for row in summary.to_pylist()
-        for column, value in row.items()
-        if isinstance(value, int | float)
-    }
-
-
-def assert_has_numbers(summary, stored):
-    before, after = list_numbers(stored), list_numbers(summary)
-    assert before and len(summary) == len(stored)
-    assert {key: after[key] for key in before} == pytest.approx(before, nan_ok=True)
 
 
 @pytest.mark.parametrize("out", [*COMMANDS, "folder", "tensors"])
@@ -104,17 +75,16 @@ def test_stored_rows_give_every_stored_number(out):
 
 
 @pytest.mark.parametrize("out", COMMANDS)
-def test_the_same_command_computes_nothing(out, monkeypatch):
-    use_inline_workers(monkeypatch)
+def test_the_same_command_computes_nothing(out):
     files, stored = read_row_files(out), pq.read_table(f"{out}/summary.parquet")
     Path(out, "summary.parquet").unlink()
-    assert dispatch_inline("run", *SETUP, *COMMANDS[out], f"out={out}") == 0
+    assert run_job_inline("run", *SETUP, *COMMANDS[out], f"out={out}") == 0
     assert files and read_row_files(out) == files
     assert_has_numbers(pq.read_table(f"{out}/summary.parquet"), stored)
 
 
 @pytest.mark.parametrize("out", ["folder", "tensors"])
-def test_the_same_call_with_a_module_computes_nothing(out, forked_processes):
+def test_the_same_call_with_a_module_computes_nothing(out):
     files, stored = read_row_files(out), pq.read_table(f"{out}/summary.parquet")
     result = compare(out)
     assert files and read_row_files(out) == files

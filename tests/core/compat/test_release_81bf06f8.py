@@ -14,7 +14,7 @@ import torch
 
 from pipeline.api import load_findings, load_repair
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 AUDIT = (*pets.SETTINGS, "model.weights=first.pth", "findings.concepts=2", "findings.groups=1")
@@ -26,7 +26,6 @@ def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "audit_81bf06f8.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def read_json(path):

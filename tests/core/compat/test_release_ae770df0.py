@@ -16,7 +16,7 @@ from pipeline.api import load_findings, load_repair
 from pipeline.audits.findings.rows import EVIDENCE, MANIFEST_PATH
 from pipeline.core.storage import RunDir
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 FIXTURES = ROOT / "tests" / "fixtures"
@@ -31,7 +31,6 @@ def stored_run(tmp_path, monkeypatch) -> None:
     with tarfile.open(FIXTURES / "audit_ae770df0.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def read_files(folder: str) -> dict[str, bytes]:

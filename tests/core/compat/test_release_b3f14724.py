@@ -18,7 +18,7 @@ from pipeline.api import load_findings, load_repair
 from pipeline.attribution.methods.fast import Fast
 from pipeline.runtime.run import session
 from tests.support import pets
-from tests.support.inline_workers import run_job_inline, use_inline_workers
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
@@ -32,7 +32,6 @@ def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_b3f14724.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 def read_json(path):

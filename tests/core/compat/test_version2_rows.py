@@ -6,7 +6,6 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from jobs import aggregate
 from pipeline.core.compat.version2_curves import build_migration
 from pipeline.core.storage import CommittedIndex, RunDir, Writer
 from pipeline.core.storage.compaction import PartSizeLimit, compact_parts
@@ -17,6 +16,7 @@ from pipeline.data.shards import Shards
 from pipeline.inference.engine import Engine
 from pipeline.studies.base import registry
 from pipeline.studies.undesirable.rows import MASKS
+from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
 
 
@@ -27,9 +27,7 @@ def old_run(tmp_path):
 
 @pytest.mark.thorough
 def test_an_old_run_directory_is_aggregated(old_run, capsys):
-    aggregate.main.job(
-        aggregate.main.settings([f"out={old_run}", "tracking=disabled", "resamples=50"])
-    )
+    run_job_inline("aggregate", f"out={old_run}", "tracking=disabled", "resamples=50")
     output = capsys.readouterr().out
     for method in ("moxi_insertion", "gradcam", "pairwise", "f_tc", "f_ntc"):
         assert method in output

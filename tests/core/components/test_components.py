@@ -16,6 +16,7 @@ from pipeline.errors import UsageError
 from pipeline.inference.masking.blur import Blur
 from pipeline.runtime.config import CONF_DIR
 from pipeline.studies.base import work
+from tests.support.commands import run_job_inline
 
 PRESET_FILES = [
     path for path in sorted(CONF_DIR.glob("*/*.yaml")) if path.parent.name != "experiment"
@@ -137,10 +138,10 @@ def test_only_the_current_command_can_allow_plugins(tmp_path, monkeypatch):
     write_run(tmp_path / "run", {"dataset": data, "players": GRID, "plugins": ["tinymod"]})
     overrides = [f"out={tmp_path / 'run'}", "tracking=disabled", "resamples=2"]
     with pytest.raises(UsageError, match=r"tinymod\.Data is not part of Pixel Quorum"):
-        aggregate.job(aggregate.settings(overrides))
+        run_job_inline("aggregate", *overrides)
     assert "tinymod" not in sys.modules
     with pytest.raises(ZeroDivisionError):
-        aggregate.job(aggregate.settings([*overrides, "plugins=[tinymod]"]))
+        run_job_inline("aggregate", *overrides, "plugins=[tinymod]")
 
 
 def test_missing_or_malformed_plugins_are_rejected(tmp_path, monkeypatch):

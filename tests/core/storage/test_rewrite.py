@@ -7,12 +7,12 @@ import numpy as np
 import pyarrow.compute as pc
 import pytest
 
-from jobs import compact as job
 from pipeline.core.storage import CommittedIndex, RunDir, Writer, directory, replacement, rewrite
 from pipeline.core.storage.compaction import PartSizeLimit, compact_parts, find_duplicate_rows
 from pipeline.core.storage.writer import recover_staging, register_writer
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
+from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 WANTED = [("f", "insertion"), ("f", "deletion"), ("g", "insertion")]
@@ -48,7 +48,7 @@ class Killed(BaseException):
 
 
 @pytest.fixture
-def kill_at(monkeypatch):
+def kill_at():
     """Let the process die at a write or removal, before or after this has happened."""
 
     def prepare(number: int, after: bool):
@@ -184,11 +184,11 @@ def test_an_ok_row_wins_over_a_failed_one(tmp_path):
 
 def test_compact_command_reports_parts_rows_and_duplicates(tmp_path, capsys):
     write_run(tmp_path)
-    job.main.job(job.main.settings([f"out={tmp_path}"]))
+    run_job_inline("compact", f"out={tmp_path}")
     expected = "results: 4 parts became 2. They hold 7 rows. Duplicate rows removed: 1."
     assert expected in capsys.readouterr().out
     with pytest.raises(UsageError, match="has no rows"):
-        job.main.job(job.main.settings([f"out={tmp_path}/none"]))
+        run_job_inline("compact", f"out={tmp_path}/none")
 
 
 def test_committed_rows_are_found_by_shard(tmp_path):

@@ -8,7 +8,6 @@ import pytest
 from PIL import Image
 from scipy.stats import spearmanr
 
-from jobs import compare as job
 from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.curves.comparison.agreement import (
     build_agreement_table,
@@ -19,6 +18,7 @@ from pipeline.curves.comparison.drift import DRIFT_SCHEMA, compute_drift, find_m
 from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.comparison.order_similarity import compare_orders, compute_iou, compute_ranks
 from pipeline.errors import UsageError
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -288,7 +288,7 @@ def test_compare_writes_its_files_and_exits_with_3_beyond_a_threshold(tmp_path, 
         write_parts(tmp_path / name, (rows, make_provenance(name, dataset=data)))
         runs.append(str(tmp_path / name))
     arguments = [f"out={runs[0]}", f"against={runs[1]}", "resamples=50", "seed=1"]
-    job.main.job(job.main.settings(arguments))
+    assert run_job_inline("compare", *arguments) == 0
     output = capsys.readouterr().out
     assert "moxi" in output and "report: " in output
     rows = pq.read_table(tmp_path / "one" / "drift.parquet")
@@ -299,7 +299,5 @@ def test_compare_writes_its_files_and_exits_with_3_beyond_a_threshold(tmp_path, 
     assert "1 of 2 images changed" in page and "a: moxi, insertion" in page
     assert page.count("data:image/webp") == 4 and "b: moxi" not in page
     assert page.index("against: moxi, insertion") < page.index("out: moxi, insertion")
-    with pytest.raises(SystemExit) as caught:
-        job.main.job(job.main.settings([*arguments, "fail_if.loss=0.1"]))
-    assert caught.value.code == 3
+    assert run_job_inline("compare", *arguments, "fail_if.loss=0.1") == 3
     assert "loss 0.2 > 0.1 (fail_if.loss)" in capsys.readouterr().out

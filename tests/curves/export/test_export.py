@@ -13,7 +13,6 @@ import torch
 import zarr
 from PIL import Image
 
-from jobs import export as job
 from pipeline.analysis.projection import compute_input_coordinates, project_to_original
 from pipeline.analysis.report.image_reader import RunImageReader
 from pipeline.core.storage import RunDir, Storage
@@ -27,6 +26,7 @@ from pipeline.errors import RunError, UsageError
 from pipeline.inference import players
 from pipeline.inference.players import png
 from pipeline.inference.players.label_transform import transform_label_map
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
@@ -389,7 +389,7 @@ def test_missing_image_is_reported_and_other_maps_are_written(tmp_path, dataset)
         "the run used."
     )
     with pytest.raises(RunError, match=r"2 maps could not be drawn, .* error was: s\.tar, gone"):
-        job.main.job(job.main.settings([f"out={run.out}", "what=overlay", "format=png"]))
+        run_job_inline("export", f"out={run.out}", "what=overlay", "format=png")
 
 
 @pytest.mark.parametrize("file_format", ["npy", "zarr"])
@@ -455,7 +455,7 @@ def test_file_names_are_valid_and_never_collide():
 )
 def test_invalid_settings_are_rejected_before_anything_is_written(run, overrides, message):
     with pytest.raises(UsageError, match=message):
-        job.main.job(job.main.settings([f"out={run.out}", *overrides]))
+        run_job_inline("export", f"out={run.out}", *overrides)
     assert not run.list_names("maps")
 
 
@@ -472,7 +472,7 @@ def test_missing_zarr_and_an_occupied_destination_are_rejected(run, tmp_path, mo
 
 
 def test_job_prints_the_map_counts_and_the_destination(run, capsys):
-    job.main.job(job.main.settings([f"out={run.out}", f"to={run.out}/x"]))
+    run_job_inline("export", f"out={run.out}", f"to={run.out}/x")
     failure_line, summary_line = capsys.readouterr().out.splitlines()
     assert failure_line == "1 maps were left out, because their rows have failed."
     assert summary_line == f"11 maps, 11 of them new, 0.0 MB: {run.out}/x"

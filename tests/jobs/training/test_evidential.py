@@ -9,7 +9,6 @@ from torch.distributions import Dirichlet, kl_divergence
 from torch.testing import assert_close
 
 from benchmarks.evidential_head import compare_heads
-from jobs.evidential import main
 from jobs.training.evidential import (
     EvidentialHead,
     HeadTraining,
@@ -21,6 +20,7 @@ from jobs.training.evidential import (
 )
 from pipeline.errors import UsageError
 from pipeline.models.timm import TimmModel
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 
 pytestmark = pytest.mark.usefixtures("one_thread")
@@ -144,7 +144,7 @@ def test_evidential_writes_a_loadable_head_with_metadata(digits, backbone, tmp_p
     arguments += [
         f"+model.preprocessing={{input_size: [3, 32, 32], mean: {[0.3] * 3}, std: {[0.4] * 3}}}"
     ]
-    main.job(main.settings([*arguments, "training.scale=5"]))
+    run_job_inline("evidential", *arguments, "training.scale=5")
     output = capsys.readouterr().out
     assert "40 images of 10 classes, 1 left out; loss " in output and "held out: 8 images" in output
     with safe_open(out, "pt") as file:
@@ -155,9 +155,9 @@ def test_evidential_writes_a_loadable_head_with_metadata(digits, backbone, tmp_p
     head = EvidentialHead(weight_KD, bias_K, float(metadata["scale"]))
     assert head.compute_alpha(torch.zeros(1, 256)).isfinite().all()
     with pytest.raises(UsageError, match=r"held_out=0\.01: With 40 images, the training set or"):
-        main.job(main.settings([*arguments, "held_out=0.01"]))
+        run_job_inline("evidential", *arguments, "held_out=0.01")
     with pytest.raises(UsageError, match=r"out=a\.pt: The output must be the path"):
-        main.job(main.settings([*arguments[:2], "out=a.pt"]))
+        run_job_inline("evidential", *arguments[:2], "out=a.pt")
 
 
 @pytest.mark.thorough

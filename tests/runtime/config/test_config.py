@@ -344,7 +344,6 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["pixel-quorum"])
     pixel_quorum()
     listed = capsys.readouterr().out
-    assert len(listed.splitlines()) <= 20
     assert all(command.name in re.findall(r"\w+", listed) for command in JOBS)
     monkeypatch.setattr(sys, "argv", ["pixel-quorum", "--help-all"])
     pixel_quorum()

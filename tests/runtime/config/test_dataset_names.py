@@ -12,9 +12,8 @@ import torch
 from pipeline.core.storage import open_rows
 from pipeline.curves.rows import CURVES
 from tests.support import pets
-from tests.support.command_lines import dispatch_inline
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
-from tests.support.inline_workers import use_inline_workers
 
 pytestmark = pytest.mark.thorough
 FORMS = ("val", "val.tar", "val.csv", "val.parquet")
@@ -23,7 +22,6 @@ FORMS = ("val", "val.tar", "val.csv", "val.parquet")
 @pytest.fixture(autouse=True)
 def save_corruptions(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
     torch.save(pets.network().state_dict(), "pets.pth")
     rng = np.random.default_rng(0)
     for folder, animal in (("fog", "cat"), ("snow", "dog")):
@@ -40,7 +38,7 @@ def save_corruptions(tmp_path, monkeypatch):
 def start(*arguments, job="evaluate", out=("out=runs/val",)):
     """Run a command, and return the predictions of each data set's current rows."""
     settings = ("model.weights=pets.pth", "methods=[random_0]", *out)
-    assert dispatch_inline(job, *arguments, *pets.SETTINGS, *settings) == 0
+    assert run_job_inline(job, *arguments, *pets.SETTINGS, *settings) == 0
     predictions = {}
     for row in open_rows("runs/val", CURVES, "current").read(objective="insertion").to_pylist():
         predictions.setdefault(row["dataset"], []).append(row["prediction"])

@@ -1,6 +1,5 @@
 """Hydra's launchers, sweepers and other settings for running a job are never ignored silently."""
 
-from contextlib import suppress
 from dataclasses import replace
 
 import pytest
@@ -35,8 +34,7 @@ def count_cells(tmp_path, monkeypatch):
         calls = []
         common = ["dataset=demo", f"out={tmp_path}/run", f"--config-dir={tmp_path}"]
         job = replace(evaluate.main, job=calls.append, sweep=None)
-        with suppress(SystemExit):
-            job._dispatch(common + arguments.split())
+        job.run(common + arguments.split())
         return len(calls)
 
     return count

@@ -23,6 +23,7 @@ from pipeline.runtime.run import actors
 from pipeline.runtime.run import driver as module
 from pipeline.runtime.run.driver import Driver
 from pipeline.runtime.run.placement import ActorGroup, ActorLayout
+from pipeline.runtime.run.pool import PoolActor, PoolJob
 from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.session import RunSession, _Run, _RunOptions
 from pipeline.runtime.run.stopping import StopSignal
@@ -67,7 +68,6 @@ def make_driver(monkeypatch, tmp_path):
         stop = SimpleNamespace(reason=None)
         pool = FakeActorPool(actors, shared_gpus)
         driver = Driver(settings, worklist, pool, Mock(), Mock(), stop)  # type: ignore[arg-type]
-        driver.health = SimpleNamespace(check=lambda: frozenset(), stop=Mock())  # type: ignore
         driver._tick()
         if ready:
             for name in list(driver.pool.members):
@@ -84,7 +84,7 @@ def deliver_result(driver: Driver, name: str, event: str, result) -> None:
         future.set_exception(result)
     else:
         future.set_result(result)
-    driver._handle_answer(driver.pool.members[name], event, future)
+    driver._handle_answer(driver.pool.members[name], event, actors.translate_ray_errors(future))
 
 
 def mark_ready(driver: Driver, name: str, window: int, node: str = "node") -> None:
@@ -411,7 +411,7 @@ def test_stop_ends_run_after_grace_period(make_driver, monkeypatch):
 
 def test_actor_on_draining_node_is_closed_and_replaced(make_driver):
     driver = make_driver(images=100, actors=2, window=4)
-    driver.health.check = lambda: frozenset({"node"})
+    driver._check_cluster = lambda: frozenset({"node"})
     driver.pool.members["b"].node = "another"
     driver._tick()
     assert driver.schedule.states["a"].leaving and not driver.schedule.states["b"].leaving
@@ -425,8 +425,9 @@ def test_actor_on_draining_node_is_closed_and_replaced(make_driver):
 
 def test_nothing_is_sealed_once_the_lock_is_lost(make_driver, monkeypatch):
     driver = make_driver(images=4)
-    pool, health = driver.pool, driver.health
-    monkeypatch.setattr(module, "HealthMonitor", lambda: health)
+    pool, health = driver.pool, Mock()
+    monkeypatch.setattr(actors, "HealthMonitor", lambda: health)
+    pool.watch_cluster = actors.ActorPool({}, pool.layout).watch_cluster
     driver.check_lock, driver._last_tick_at = Mock(side_effect=RunError("taken over")), 0.0
     with pytest.raises(RunError, match="taken over"):
         driver.evaluate()
@@ -467,17 +468,15 @@ def make_closing_pool(tmp_path, monkeypatch):
     """Return a factory for a pool with one actor, whose report is pending until it is closed."""
 
     def build(**last: int) -> tuple:
-        reports = {"asked before": make_report(0, 1), "close": replace(make_report(2), **last)}
-        monkeypatch.setattr(actors.ray, "wait", lambda calls, **_: (calls, []))
-        monkeypatch.setattr(actors.ray, "get", reports.pop)  # Each report can be fetched once.
+        pending, closing = Future(), Future()
+        pending.set_result(make_report(0, 1))
+        closing.set_result(replace(make_report(2), **last))
         monkeypatch.setattr(actors.ray, "kill", Mock())
         pool = actors.ActorPool({}, ActorLayout(groups=(), threads=1))
-        pool.job = actors.PoolJob(RunDir(str(tmp_path), CURVES), {})
-        member = actors.PoolActor(
-            "a", Mock(), ActorGroup(actors=1, resources={}), 0.0, is_ready=True
-        )
-        member.pending_call = "asked before"
-        member.handle.close.remote.return_value = "close"
+        pool.job = PoolJob(RunDir(str(tmp_path), CURVES), {})
+        member = PoolActor("a", Mock(), ActorGroup(actors=1, resources={}), 0.0, is_ready=True)
+        member.pending_call = pending
+        member.handle.close.remote().future.return_value = closing
         pool.members["a"] = member
         return pool, member
 

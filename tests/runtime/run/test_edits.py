@@ -14,9 +14,7 @@ import pytest
 import torch
 from PIL import Image
 
-from jobs.show import main as show
 from jobs.submit import compose_job
-from jobs.verify import main as verify
 from pipeline import compare_methods, load_comparison
 from pipeline.attribution.methods import HeatMap
 from pipeline.attribution.methods.saliency import Saliency
@@ -24,8 +22,7 @@ from pipeline.core.components.user_code import functions
 from pipeline.errors import RunError, UsageError
 from pipeline.runtime.run.session import RunSession
 from tests.support import pets
-from tests.support.inline_commands import use_inline_commands
-from tests.support.inline_workers import run_job_inline
+from tests.support.commands import WITHOUT_RAY, run_job_inline
 from tests.support.processes import RAY_ENVIRONMENT, run_job
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
@@ -64,7 +61,6 @@ def project(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
-    use_inline_commands(monkeypatch)
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}] * 6, with_boxes=False)
     torch.save(pets.network().state_dict(), "pets.pth")
     for name, text in {
@@ -137,7 +133,7 @@ def test_an_edit_replaces_only_its_rows_and_reports_the_difference(method, chang
         ]
         assert found["difference"] == pytest.approx(np.mean(differences))
         assert found["low"] < found["difference"] < found["high"] and found["outcome"] == "better"
-    verify.job(verify.settings(["out=run"]))
+    run_job_inline("verify", "out=run")
 
 
 @pytest.mark.parametrize("method", [FUNCTION, PLUGIN])
@@ -199,11 +195,11 @@ def test_functions_that_declare_the_same_version_keep_their_own_rows():
     assert len(evaluate("methods=[mine.py:ours]", "methods.ours.code_version=1")) == 24
 
 
-def test_an_exception_fails_only_its_image(monkeypatch):
-    monkeypatch.setattr("tests.support.inline_workers.IMAGES_IN_FLIGHT", 6)
+def test_an_exception_fails_only_its_image():
     Image.new("RGB", (32, 32)).save("pets/cat/002.png")
     edit("    return", "    assert images.max() > -1\n    return", "mine_helpers.py")
-    failed = [row for row in evaluate(*FUNCTION, "max_failed=1") if row["status"] == "failed"]
+    rows = evaluate(*FUNCTION, "max_failed=1", "engine.images_in_flight=6")
+    failed = [row for row in rows if row["status"] == "failed"]
     assert [row["key"] for row in failed] == ["cat/002"] * 2
     assert "mine_helpers.py, line 2" in failed[0]["error"]
 
@@ -234,7 +230,7 @@ def test_readers_never_run_the_code_and_a_night_needs_consent():
     for name in ("mine.py", "mine_helpers.py", "imported"):
         Path(name).unlink()
     assert run_job_inline("aggregate", "out=run") == 0
-    show.job(show.settings(["out=run", "key=cat/000", "file=shown.png"]))
+    run_job_inline("show", "out=run", "key=cat/000", "file=shown.png")
     assert len(load_comparison("run").rows) == 36
     night = ("reevaluate", "baseline=run", "+where.method=[Plug,ours]", "out=night")
     with pytest.raises(UsageError, match=r"allow it with plugins=\[tests,torch\]"):
@@ -260,7 +256,9 @@ def test_a_submitted_command_needs_none_of_the_files(tmp_path):
 
 def compare(methods, out="run"):
     settings = [*SETTINGS[1:], "tracking=disabled"]
-    return compare_methods("module", "pets", methods=methods, out=out, settings=settings)
+    return compare_methods(
+        "module", "pets", methods=methods, out=out, settings=[*settings, *WITHOUT_RAY]
+    )
 
 
 def test_an_edited_closure_leaves_an_earlier_result_its_rows():

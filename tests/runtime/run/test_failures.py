@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from jobs import aggregate
 from pipeline.errors import RunError
 from pipeline.runtime.completion import complete_study
 from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.row_counts import RowCounts
+from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
 
@@ -52,7 +52,7 @@ def test_aggregate_reports_failed_rows_and_their_causes(tmp_path, capsys):
         ([make_curve_row("a", "f"), make_curve_row("b", "f"), *failed_rows], make_provenance("f")),
     )
     overrides = [f"out={tmp_path}", "tracking=disabled", "resamples=10", "gallery=0"]
-    aggregate.main.job(aggregate.main.settings(overrides))
+    run_job_inline("aggregate", *overrides)
     assert "2 of 4 rows failed: 'c' <cut> off at" in capsys.readouterr().out
     page = (tmp_path / "report" / "index.html").read_text()
     assert '<p class="error">2 of 4 rows failed: &#39;c&#39; &lt;cut&gt; off at' in page

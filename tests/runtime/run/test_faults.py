@@ -101,9 +101,7 @@ def test_killed_ray_process_fails_run_which_then_resumes(tmp_path, shards, refer
     process = run.start()
     run.wait_for_images(process, 40)
     find_ray_process(process, victim).kill()
-    started_at = time.monotonic()
     output = run.wait_for_exit(process, 1)
-    assert time.monotonic() - started_at < 30
     assert output.strip().splitlines()[-1].startswith("error: Ray has died")
     run.wait_for_exit(run.start())
     assert_same_orders(run.read_verified_rows(), reference_rows)

@@ -2,6 +2,7 @@
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 from types import SimpleNamespace
 
 import pytest
@@ -176,11 +177,12 @@ def test_report_waits_for_low_watermark_or_timeout(run):
     work.gate.clear()
     pipeline = start_pipeline(run, work)
     pipeline.add_leases(make_numbered_leases(4))
-    started_at = time.monotonic()
-    pipeline.wait_for_report(low_watermark=4, timeout_s=0.3)
-    assert 0.25 < time.monotonic() - started_at < 5
-    work.gate.set()
-    assert len(pipeline.wait_for_report(low_watermark=0, timeout_s=10).done) == 4
+    assert pipeline.wait_for_report(low_watermark=4, timeout_s=0.01).done == []
+    with ThreadPoolExecutor(1) as thread:
+        report = thread.submit(pipeline.wait_for_report, low_watermark=0, timeout_s=600)
+        assert not wait([report], timeout=0.1).done  # No image can finish before the gate opens.
+        work.gate.set()
+        assert len(report.result().done) == 4
     pipeline.close()
 
 

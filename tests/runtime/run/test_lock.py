@@ -132,10 +132,10 @@ def test_renewed_lock_does_not_expire(storage):
 def test_lock_of_killed_local_holder_is_taken_before_expiry(tmp_path, holder):
     with pytest.raises(UsageError, match=f"pid {holder.pid}"):
         make_lock(Storage(str(tmp_path)), wait_s=0).__enter__()
-    holder.kill()  # The process remains as a zombie.
-    started_at = time.monotonic()
-    with make_lock(Storage(str(tmp_path)), expiry_s=60.0):
-        assert time.monotonic() - started_at < 10
+    holder.kill()
+    os.waitid(os.P_PID, holder.pid, os.WEXITED | os.WNOWAIT)  # The process remains as a zombie.
+    with make_lock(Storage(str(tmp_path)), wait_s=0, expiry_s=3600.0) as taken:
+        taken.check()
 
 
 def test_lock_of_silent_remote_holder_expires(tmp_path, holder, monkeypatch):

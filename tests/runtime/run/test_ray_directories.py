@@ -2,7 +2,7 @@
 
 import os
 import sys
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
 import pytest
 from ray._private.node import Node
@@ -47,7 +47,8 @@ def test_a_worker_finds_a_writable_home_before_it_loads_the_model(monkeypatch, t
     """A worker may run in a container without a home directory."""
     monkeypatch.setattr(os, "environ", {**os.environ, "HOME": "/dev/null"})
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(worker, "gc", Mock())
+    for name in ("gc", "capture_output", "skip_breakpoints"):
+        monkeypatch.setattr(worker, name, MagicMock())
     monkeypatch.setattr(worker.ray, "get_gpu_ids", list)  # The real one would start Ray.
     monkeypatch.setattr(
         "pipeline.studies.base.work.load_configured_model", Mock(side_effect=StopIteration)
@@ -61,7 +62,8 @@ def test_workers_use_working_directory_of_driver(monkeypatch, tmp_path):
     """Relative paths mean the same in a Ray that was started elsewhere."""
     monkeypatch.setattr(os, "environ", dict(os.environ))
     monkeypatch.chdir("/")
-    monkeypatch.setattr(worker, "gc", Mock())
+    for name in ("gc", "capture_output", "skip_breakpoints"):
+        monkeypatch.setattr(worker, name, MagicMock())
     monkeypatch.setattr(worker.ray, "get_gpu_ids", list)  # The real one would start Ray.
     monkeypatch.setattr(
         "pipeline.studies.base.work.load_configured_model", Mock(side_effect=StopIteration)

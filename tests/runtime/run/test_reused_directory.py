@@ -23,8 +23,8 @@ from pipeline.errors import RunError, UsageError
 from pipeline.runtime.tracking.metadata import compute_evaluation_id
 from pipeline.runtime.tracking.records import RunRecord, write_record
 from pipeline.runtime.verification import verify_run
+from tests.support.commands import add_test_defaults
 from tests.support.files import encode, write_tar
-from tests.support.inline_workers import use_inline_workers
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
 
@@ -47,7 +47,6 @@ COMPARED_COLUMNS = (
 def isolate_run(tmp_path, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     monkeypatch.chdir(tmp_path)
-    use_inline_workers(monkeypatch)
 
 
 @dataclass(frozen=True)
@@ -151,7 +150,7 @@ class Collection:
 
 @cache
 def compose(command, *overrides: str) -> str:
-    return json.dumps(command.main.settings(overrides))
+    return json.dumps(command.main.settings(add_test_defaults(command.main, overrides)))
 
 
 def run_job(command, *overrides: str, **changes):

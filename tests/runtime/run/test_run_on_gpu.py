@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -10,6 +11,8 @@ import torch
 
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
+from tests.support import plain_curves as plain
+from tests.support.computing_gpu import use_computing_gpus
 from tests.support.processes import JobProcess
 from tests.support.simulated_card import BUSY_PERCENT, start_on_simulated_card
 
@@ -84,3 +87,19 @@ def test_workers_divide_the_free_memory_of_a_card_that_admits_them(mode, demo_sh
         assert output.count("Continuing with") == output.count("exclusive-process mode") == 1
     else:
         assert (tmp_path / f"limit {0.75 * 0.5 * 0.5}").exists() and "Continuing" not in output
+
+
+def test_a_function_runs_on_a_simulated_card_without_ray(tmp_path, monkeypatch, without_report):
+    def ours(model, images, targets):
+        assert images.is_cuda and next(model.parameters()).is_cuda
+        return torch.autograd.grad(model(images.requires_grad_())[0, targets], images)[0].abs()
+
+    network = plain.build_cnn()
+    inputs = list(map(plain.TRANSFORM, plain.draw_images()))
+    card = SimpleNamespace(total_memory=2**34, major=8, minor=0, name="card")
+    monkeypatch.setattr("pipeline.runtime.run.local_pool.choose_device", lambda: "cuda")
+    monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: card)
+    monkeypatch.setattr("torch.cuda.mem_get_info", lambda _: (2**33, 2**34))
+    with use_computing_gpus():
+        result = plain.compare(network, inputs, tmp_path, methods=[ours])
+    plain.assert_plain_aucs(result, network, inputs)

@@ -1,13 +1,12 @@
 """The assignment of images to actors and the recovery from their deaths, without Ray or a clock."""
 
-import resource
 from math import log2
 
 import numpy as np
 import pytest
 
 from pipeline.runtime.run.schedule import CrashBisection, Schedule, Span
-from tests.support.simulation import SHARD_SIZE, SimulatedCluster
+from tests.support.simulation import SHARD_SIZE, SimulatedCluster, draw_costs
 
 
 def make_schedule(images: int, *windows: int, starting: int = 0, tries: int = 3) -> Schedule:
@@ -205,13 +204,6 @@ def test_bisection_finds_all_crashing_images():
     assert given_up == crashing and done == set(range(64)) - crashing
 
 
-def draw_costs(n: int, crashing: list[int], hanging: list[int]) -> np.ndarray:
-    """Draw the seconds of each image, with a mean of 1 and a long tail."""
-    cost_n = np.random.default_rng(0).lognormal(-0.5, 1.0, n)
-    cost_n[crashing], cost_n[hanging] = -1, np.inf
-    return cost_n
-
-
 def check_simulation(
     cluster: SimulatedCluster, bad: list[int], end: float, min_utilisation: float
 ) -> None:
@@ -235,24 +227,6 @@ def test_hundred_unreliable_actors_stay_busy_and_compute_each_image_once():
     )
     # The hanging image takes three deadlines, about as long as all other images together.
     check_simulation(cluster, bad, cluster.run(), min_utilisation=0.4)
-
-
-@pytest.mark.slow
-def test_schedule_scales_to_imagenet_on_thousand_actors():
-    bad = [77, 9000, 640_000, 5000]
-    cluster = SimulatedCluster(
-        draw_costs(1_280_000, bad[:3], bad[3:]),
-        actors=1000,
-        window=8,
-        deadline_s=200.0,
-        kill_every_s=60,
-        stragglers=0.02,
-    )
-    end = cluster.run()
-    print(f"The workers are busy for {cluster.compute_utilisation(end):.1%} of the time.")
-    check_simulation(cluster, bad, end, min_utilisation=0.90)
-    assert cluster.driver_s / 1_280_000 < 0.002
-    assert resource.getrusage(resource.RUSAGE_SELF).ru_maxrss < 2e6  # kilobytes
 
 
 def test_burst_of_finished_images_does_not_inflate_speed():

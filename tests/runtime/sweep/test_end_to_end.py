@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from jobs import aggregate
 from pipeline.core.storage import RunDir
 from pipeline.core.storage.writer import iter_staged_paths
 from pipeline.curves.rows import CURVES
 from pipeline.runtime.verification import verify_run
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.processes import JobProcess, kill_and_wait, run_job
 
@@ -111,7 +111,7 @@ def test_sweep_computes_each_row_once_when_resumed_or_extended(
 
     assert not any(tally.count for tally in verify_run(run).get_tallies().values())
     settings = [f"out={out}", "tracking=disabled", "resamples=10", "gallery=0"]
-    aggregate.main.job(aggregate.main.settings(settings))
+    run_job_inline("aggregate", *settings)
     assert len((out / "sweep.csv").read_text().splitlines()) == 1 + 18
     assert "<h2>Sweep</h2>" in (out / "report" / "index.html").read_text()
 

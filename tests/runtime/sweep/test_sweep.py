@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from jobs import aggregate, evaluate
+from jobs import evaluate
 from pipeline.core.storage import CommittedIndex, RunDir, Storage, Writer, parts
 from pipeline.core.storage.writer import recover_staging, register_writer
 from pipeline.core.system.failures import format_failure_summary
@@ -41,6 +41,7 @@ from pipeline.runtime.sweep.grid import iterate_combinations
 from pipeline.runtime.sweep.results import CellResult, SweepResult
 from pipeline.studies.base import CellScore, build_work, load_study
 from pipeline.studies.base.work import build_provenance, load_configured_model
+from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -384,7 +385,7 @@ def write_sweep_run(tmp_path):
 def test_aggregation_writes_the_sweep_table_and_chart(tmp_path, capsys):
     run = write_sweep_run(tmp_path)
     overrides = [f"out={run.out}", "tracking=disabled", "resamples=10", "gallery=0"]
-    aggregate.main.job(aggregate.main.settings(overrides))
+    run_job_inline("aggregate", *overrides)
     output = capsys.readouterr().out
     assert "blur     4             0.8000  " in output  # Each cell has its own game, so no star.
     lines = (tmp_path / "sweep.csv").read_text().splitlines()

@@ -59,7 +59,7 @@ def test_a_moved_run_is_uploaded_whole_after_its_pod_is_gone(tmp_path, monkeypat
         for artifact in artifacts
         for entry in artifact["manifest"].get("contents", [])
     }
-    assert any("curves" in path for path in sizes) and any(".png" in path for path in sizes)
+    assert any("curves" in path for path in sizes) and any(".jpg" in path for path in sizes)
     assert {path: len(server.files[path]) for path in sizes} == sizes
     assert any(path.startswith("files/media/table/") for path in server.files)
     assert files_before < set(moved.rglob("*"))

@@ -5,12 +5,12 @@ import json
 import pytest
 import yaml
 
-from jobs import verify as job
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES
 from pipeline.errors import RunError, UsageError
 from pipeline.runtime.verification import RowCheck, verify_run
+from tests.support.commands import run_job_inline
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
@@ -56,7 +56,7 @@ def test_complete_run_passes_verification(dataset, tmp_path, capsys):
     run = write_parts(tmp_path / "run", (build_rows(), build_provenance(dataset)))
     check = verify_run(run)
     assert check.expected == 10 and count_problems(check) == {}
-    job.main.job(job.main.settings([f"out={run.out}"]))
+    run_job_inline("verify", f"out={run.out}")
     assert "is whole" in capsys.readouterr().out
 
 
@@ -76,7 +76,7 @@ def test_every_kind_of_problem_is_counted_and_reported(dataset, tmp_path, capsys
     counts = {"missing": 6, "duplicate": 1, "failed": 1, "foreign": 7, "unreadable": 1, "staged": 1}
     assert count_problems(verify_run(run)) == counts
     with pytest.raises(RunError, match="6 missing in results, 1 duplicate in results, 1 failed"):
-        job.main.job(job.main.settings([f"out={run.out}"]))
+        run_job_inline("verify", f"out={run.out}")
     output = capsys.readouterr().out
     for line in (
         "results: 10 rows expected",
@@ -177,4 +177,4 @@ def test_rows_without_valid_provenance_are_foreign(tmp_path):
 def test_job_rejects_an_empty_run_directory(tmp_path):
     assert count_problems(verify_run(RunDir(str(tmp_path), CURVES))) == {}
     with pytest.raises(UsageError, match="has no rows"):
-        job.main.job(job.main.settings([f"out={tmp_path}"]))
+        run_job_inline("verify", f"out={tmp_path}")

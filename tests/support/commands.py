@@ -1,0 +1,30 @@
+"""Run a command in the test's own process."""
+
+from dataclasses import fields
+from importlib import import_module
+
+from pipeline.runtime.config.schema import ClusterConfig, EngineConfig
+
+WITHOUT_RAY = ("cluster.actors=0", "engine.images_in_flight=1")
+"""With one image at a time, the last digits of a row do not depend on the other images."""
+
+
+def run_job_inline(name: str, *arguments: str) -> int:
+    """Run a command line, and return its exit status. Errors propagate.
+
+    Unless the arguments say otherwise, it needs no Ray and tracks nothing.
+    """
+    command = import_module(f"jobs.{name}").main
+    return command.run(add_test_defaults(command, arguments))
+
+
+def add_test_defaults(command, arguments) -> list[str]:
+    types = {field.name: field.type for field in fields(command.schema)}
+    defaults = []
+    if not any(word.startswith(("cluster.address", "cluster.actors")) for word in arguments):
+        defaults += WITHOUT_RAY[:1] * (types.get("cluster") is ClusterConfig)
+        defaults += WITHOUT_RAY[1:] * bool(defaults and types.get("engine") is EngineConfig)
+    if "tracking" in types and not any(word.startswith("tracking") for word in arguments):
+        defaults.append("tracking=disabled")
+    keys = {word.lstrip("+").partition("=")[0] for word in arguments}
+    return [*arguments, *(x for x in defaults if x.partition("=")[0] not in keys)]
