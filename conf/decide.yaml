@@ -9,6 +9,7 @@ against: ???  # The method to compare it with.
 objective: insertion  # The curve to compare: insertion | deletion
 quantity: auc_probability  # The AUC to compare: auc_probability | auc_top1
 curve_masking: null  # Use only the rows that were scored under this masking.
+metrics: {}  # Use only the rows of the first of these metrics, given as for run.
 judge: null  # Use only the rows of this metric.
 margin: 0.0  # The largest difference at which the two methods count as equally good.
 alpha: 0.05  # The accepted probability of a wrong decision.

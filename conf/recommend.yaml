@@ -28,6 +28,7 @@ methods:
   kernel_shap: {forwards: 300}  # Cheaper settings than the method's defaults.
   rise_players: {forwards: 300}  # Cheaper settings than the method's defaults.
 target: prediction  # The class to explain: prediction, label, or a class index or name.
+metrics: {}  # A list of metrics in place of judge, of which this command uses the first.
 curve_points: null  # This command needs whole curves.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:

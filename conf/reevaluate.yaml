@@ -7,7 +7,7 @@ defaults:
 
 out: ???  # The run directory of the re-evaluations. Use the same directory every night.
 baseline: ???  # A promoted name, or the directory of a run or an audit.
-baselines: baselines  # The directory of promoted names, as a path or an fsspec URL.
+baselines: baselines  # The directory of promoted names and of the copies of their rows, as a path or an fsspec URL.
 promote: false  # With true, nothing is computed, and the name in baseline is pointed to the latest checkpoint in out.
 where: {}  # Selects rows if a directory has several configurations, such as +where.model=v1.
 model:  # Changes to the baseline's model. null keeps a setting. Add other settings with +model.<name>=.
@@ -18,7 +18,8 @@ shards: null  # The new location of the baseline's images. null means that they 
 tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
   accuracy: 0.02  # The fall of the accuracy on all labelled images, and of the balanced accuracy, precision, F1, AUROC and average precision. 0.02 is two percentage points.
   group_accuracy: 0.1  # The fall of the accuracy of each class and of each failure group of the baseline, the fall of the F1 and AUROC of each of several labels, and the rise of the calibration error.
-  auc: 0.02  # The fall of the insertion AUC or the rise of the deletion AUC, or the change of another metric.
+  auc: auto  # The fall of the insertion AUC or the rise of the deletion AUC, or the loss in another metric. auto is 0.02, or 2% of the baseline's mean absolute value for a metric without a fixed range, such as your own function.
+  metrics: {}  # Other tolerances for some of several metrics, in their own units, as in tolerance.metrics.sanity=0.1.
   orders: 0.2  # 1 minus Spearman's correlation of the orders.
   flips: auto  # The fraction of images whose prediction changed. auto is 0.05, and leaves labelled images to the test of the accuracy. With a number, their new mistakes count too.
   moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.

@@ -4,7 +4,6 @@ defaults:
   - _self_
   - override schema: run
 
-metrics: {}  # The metrics of the table, in place of the one judge, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. The names are those of judge.
 curve_maskings: []  # Further maskings under which the same orders are scored, as in curve_maskings=[blur,donors]. The methods are then also ranked under those that none of them used.
 display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
 engine:

@@ -10,10 +10,11 @@ result is written to <out>/decision.json. With until=decided, an evaluation stop
 
 import json
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from omegaconf import MISSING
+from pixel_quorum.core.components import build_from_settings, get_component_name
 from pixel_quorum.core.components.limits import (
     AUC_COLUMNS,
     OBJECTIVES,
@@ -24,6 +25,7 @@ from pixel_quorum.core.components.limits import (
     one_of,
     setting,
 )
+from pixel_quorum.core.components.metric_settings import keep_first_metric
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.schema import WRITABLE_DIRECTORY
@@ -39,6 +41,7 @@ class DecideConfig:
     objective: str = setting("insertion", one_of(*OBJECTIVES))
     quantity: str = setting("auc_probability", one_of(*AUC_COLUMNS))
     curve_masking: str | None = None
+    metrics: dict[str, Any] = field(default_factory=dict)
     judge: str | None = None
     margin: float = setting(0.0, between(0, 1))
     alpha: float = setting(0.05, inside(0, 1))
@@ -61,6 +64,9 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.curves.rows import CURVES
 
     config = read_options(DecideConfig, settings)
+    if config.metrics:
+        metric = build_from_settings(keep_first_metric(settings), "judge")
+        settings = settings | {"judge": get_component_name(metric)}
     question = read_options(DecisionQuestion, settings)
     run = open_rows(config.out, CURVES, config.rows)
     directions = read_metric_directions(run.read_all_metadata())

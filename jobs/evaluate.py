@@ -25,10 +25,10 @@ def run_curves_sweep(sweep: Sweep) -> int:
     A cell is one run of a sweep, with one value for each swept setting.
     """
     from pixel_quorum.curves.rows import CURVES
-    from pixel_quorum.curves.stored_orders import resolve_stored_orders
+    from pixel_quorum.curves.run import prepare_evaluation
     from pixel_quorum.runtime.completion import complete_sweep
 
-    return complete_sweep("evaluate", CURVES, sweep, resolve_stored_orders)
+    return complete_sweep("evaluate", CURVES, sweep, prepare_evaluation)
 
 
 @entry_point("evaluate", EvaluateConfig, sweep=run_curves_sweep, positional_setting="dataset")

@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pixel_quorum.core.components.limits import between, inside, one_of, setting
+from pixel_quorum.core.components.metric_settings import keep_first_metric
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point, record_command
@@ -56,6 +57,7 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.runtime.run.session import RunSession
     from pixel_quorum.runtime.run.stopping import listen_for_stop
 
+    settings = keep_first_metric(settings)
     config = read_options(RecommendConfig, settings)
     if config.dataset.get("slice"):
         raise UsageError(

@@ -106,8 +106,13 @@ def shared_ray(forked_worker_env):
 
 @pytest.fixture
 def without_report(monkeypatch):
-    """Let `run` end with its rows, because its report takes longer than a few tiny images."""
-    monkeypatch.setattr("pipeline.curves.run.write_report", lambda *_, **__: None)
+    """Skip the reports of runs, sweeps and nights, which take longer than a few tiny images."""
+    for name in (
+        "curves.sweep.write_report",
+        "curves.run.write_report",
+        "reevaluation.nightly._write_report",
+    ):
+        monkeypatch.setattr(f"pipeline.{name}", lambda *_, **__: None)
 
 
 @pytest.fixture(scope="session")

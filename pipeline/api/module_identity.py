@@ -6,6 +6,7 @@ from torch import nn
 
 from ..core.components.user_code import describe_code
 from ..models.class_patches import find_patched_methods
+from ..models.customisation import has_replaced_method
 from ..models.loading import list_hooks
 
 STANDARD_ATTRIBUTES = frozenset(vars(nn.Module()))
@@ -42,10 +43,7 @@ def describe_layers(module: nn.Module) -> set[tuple[str, ...]]:
 
 def is_modified(module: nn.Module) -> bool:
     """Return whether any layer has a hook or a replaced method."""
-    return has_patched_classes(module) or any(
-        list_hooks(layer) or any(callable(getattr(type(layer), name, None)) for name in vars(layer))
-        for layer in module.modules()
-    )
+    return any(list_hooks(layer) or has_replaced_method(layer) for layer in module.modules())
 
 
 def has_patched_classes(module: nn.Module) -> bool:

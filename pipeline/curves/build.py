@@ -13,6 +13,7 @@ from typing import Any
 from ..attribution.metrics import Judge
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
+from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
     build_component,
@@ -21,6 +22,7 @@ from ..core.components import (
     describe_component,
     get_component_name,
 )
+from ..core.components.metric_settings import UNNAMED, get_metric_setting, read_metrics
 from ..core.components.options import read_options
 from ..errors import UsageError
 from ..inference.answers import check_answer_fits_model
@@ -55,11 +57,11 @@ class _CurvesOptions:
 def build(
     settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
 ) -> CurvesWork | JointWork:
-    """Build the work of the setting `metrics`, or else that of `judge`. The registry calls this."""
-    if not settings.get("metrics"):
-        return build_curves_work(settings, device, model)
+    """Build the work of a run's metrics. The registry calls this."""
     judges = build_metrics(settings)
     build_for_metric = _prepare_builder(settings, device, model)
+    if UNNAMED in judges:  # A method that it cannot score is an error, instead of a gap.
+        return build_for_metric(judges[UNNAMED], ())
     explaining = build_for_metric(Regions(), ())
     inapplicable = {
         name: explaining.find_inapplicable_methods(judge) for name, judge in judges.items()
@@ -75,6 +77,8 @@ def build(
     if not by_metric:
         reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
         raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
+    if (settings.get("until") or {}).get("method"):
+        _check_first_metric_has_curves(*next(iter(judges.items())))
     return JointWork.join(explaining, by_metric)
 
 
@@ -85,10 +89,10 @@ def build_parts(evaluations: Sequence[Mapping[str, Any]], model: Model) -> list[
 
 
 def build_metrics(settings: Mapping[str, Any]) -> dict[str, Judge]:
-    """Build the components of the setting `metrics`, which must all differ."""
+    """Build the metrics of a run, which must all differ."""
     judges = {
-        name: build_component(node, f"metrics.{name}", allowed=settings.get("plugins", ()))
-        for name, node in settings["metrics"].items()
+        name: build_component(node, get_metric_setting(name), allowed=settings.get("plugins", ()))
+        for name, node in read_metrics(settings).items()
     }
     identities = {
         name: compute_fingerprint(describe_component(judge)) for name, judge in judges.items()
@@ -230,6 +234,14 @@ def compute_row_fingerprints(
         name: compute_fingerprint({**metric_identity, "order": order_fingerprint})
         for name, order_fingerprint in order_fingerprints.items()
     }
+
+
+def _check_first_metric_has_curves(name: str, judge: Judge) -> None:
+    if not MetricTraits(judge).has_curve:
+        raise UsageError(
+            f"until: Early stopping decides by the AUC of the first metric, but {name} has no "
+            "curve. Put a metric such as regions first."
+        )
 
 
 def _check_paper_settings(options: _CurvesOptions) -> None:

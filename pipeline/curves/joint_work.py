@@ -9,12 +9,13 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any, ClassVar
 
+from ..core.components.metric_settings import join_row_name, split_row_name
 from ..core.storage import RowKind
 from ..data import SampleRef
 from ..inference.engine import Task
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
-from .rows import CURVES, join_row_name, split_row_name
+from .rows import CURVES
 from .work import END_POINT_FORWARDS, CurvesWork, PreparedImage
 
 ImagesByMetric = dict[str, PreparedImage | list[Row]]

@@ -77,14 +77,3 @@ def hide_sampled_curves(rows: pa.Table) -> pa.Table:
             hidden = pc.if_else(is_sampled, pa.scalar(None, field.type), rows[field.name])
             rows = rows.set_column(index, field, hidden)
     return rows
-
-
-def join_row_name(metric: str, method: str) -> str:
-    """Return the name under which a run with several metrics lists the rows of a method."""
-    return f"{metric}/{method}"
-
-
-def split_row_name(name: str) -> tuple[str, str]:
-    """Return the metric and the method of such a name. A method alone gives an empty metric."""
-    metric, slash, method = name.partition("/")
-    return (metric, method) if slash else ("", name)

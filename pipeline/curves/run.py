@@ -15,6 +15,7 @@ from typing import Any
 
 from ..core.compat.old_settings import upgrade_settings
 from ..core.components import suggest_names
+from ..core.components.metric_settings import UNNAMED, read_metrics, replace_metrics
 from ..core.storage import RowScope, RunDir
 from ..data import build_dataset
 from ..errors import RunError, UnusableMethodError, UsageError
@@ -30,13 +31,12 @@ from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from ..studies.base import StudySummary
 from .announcer import RunAnnouncer
-from .estimates import drop_completed_estimates
 from .rows import CURVES
 
 PREVIEW_THRESHOLD_S = 120.0
 """A preview report is written only if the whole run is expected to take longer than this."""
 OWN_SETTINGS = ("metrics", "curve_maskings", "display_names")
-"""The settings that are not stored with the rows, because `evaluate` lacks them."""
+"""The settings that are not stored with the rows. Each file has its own metric as `judge`."""
 OPTIONAL_METHOD = "gradcam"
 """The default method that does not suit every model. It is left out unless the user asks for it."""
 
@@ -100,7 +100,6 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
         print_summary(outcome)
         if outcome.failure is None:
             print_failed_rows(outcome)
-            drop_completed_estimates(settings, outcome.scope)
 
         # 3. The rows become a table, and then a report and a W&B run.
         counts = outcome.row_counts
@@ -153,9 +152,12 @@ def write_report(
 
 def compute_curves(settings: Mapping[str, Any]) -> Outcome:
     """Do the work of `pixel-quorum evaluate`, which stores the rows and writes no report."""
-    outcome = complete_study("evaluate", resolve_orders(settings))
-    drop_completed_estimates(settings, outcome.scope)
-    return outcome
+    return complete_study("evaluate", prepare_evaluation(settings))
+
+
+def prepare_evaluation(settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Check the settings of a run or a cell, and return those of its first evaluation."""
+    return list_evaluations(settings)[0]
 
 
 def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -164,16 +166,11 @@ def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
     evaluation = resolve_orders(
         {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
     )
-    if not settings.get("metrics"):
-        return [evaluation, *(evaluation | {"curve_masking": masking} for masking in maskings)]
-    if settings["until"]["method"]:
-        raise UsageError(
-            "until: Early stopping decides by one metric. Name it with judge= instead of metrics=."
-        )
-    masked_metrics = _select_masked_metrics(settings) if maskings else {}
+    metrics = read_metrics(settings)
+    masked = _select_masked_metrics(settings) if maskings else {}
     return [
-        evaluation | {"metrics": settings["metrics"]},
-        *(evaluation | {"metrics": masked_metrics, "curve_masking": fill} for fill in maskings),
+        replace_metrics(evaluation, metrics),
+        *(replace_metrics(evaluation | {"curve_masking": fill}, masked) for fill in maskings),
     ]
 
 
@@ -183,9 +180,9 @@ def _select_masked_metrics(settings: Mapping[str, Any]) -> dict[str, Any]:
     from .build import build_metrics
 
     selected = {
-        name: settings["metrics"][name]
+        name: read_metrics(settings)[name]
         for name, judge in build_metrics(settings).items()
-        if MetricTraits(judge).uses_curve_masking
+        if name == UNNAMED or MetricTraits(judge).uses_curve_masking
     }
     if not selected:
         raise UsageError(

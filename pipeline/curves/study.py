@@ -14,7 +14,6 @@ from ..attribution.metrics.direction import (
     get_direction_sign,
     get_measure_name,
 )
-from ..core.components import build_from_settings
 from ..core.components.limits import AUC_COLUMNS
 from ..core.storage import RunDir
 from ..core.system.counts import format_count
@@ -33,6 +32,7 @@ from .analysis.comparison_groups import GROUP_LABELS
 from .analysis.curve_sums import AUC_NAMES
 from .analysis.edits import format_edits
 from .analysis.paper_tables import PUBLISHED_COLUMNS
+from .build import build_metrics
 from .report.cells import build_sweep_views
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
@@ -147,7 +147,7 @@ def is_more_better(
     """
     if column != "value" and not column.startswith("auc_"):
         return False
-    metric = build_from_settings(settings, "judge")
+    metric = next(iter(build_metrics(settings).values()))
     objectives = {
         method_objective
         for name, component in build_methods(settings).items()

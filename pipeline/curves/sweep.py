@@ -2,15 +2,13 @@
 
 import operator
 import sys
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Sequence
 from functools import partial, reduce
-from typing import Any
 
 from ..core.components import build_component
 from ..core.storage import RowScope, Storage
 from ..core.system.error_messages import format_one_line
-from ..errors import UnusableMethodError, UsageError
+from ..errors import UnusableMethodError
 from ..runtime.completion import compute_sweep, print_failed_rows
 from ..runtime.run.outcome import Outcome
 from ..runtime.run.session import RunSession
@@ -18,10 +16,15 @@ from ..runtime.sweep import Combination, Sweep, load_cell_records
 from ..runtime.sweep.definition import format_value
 from ..runtime.sweep.grid import run_in_turn
 from ..runtime.sweep.results import CellResult
-from ..runtime.sweep.running import complete_or_fail
 from ..runtime.verification.default_directory import check_run_directory
 from .rows import CURVES
-from .run import drop_optional_method, list_evaluations, run_main_job, write_report
+from .run import (
+    drop_optional_method,
+    list_evaluations,
+    prepare_evaluation,
+    run_main_job,
+    write_report,
+)
 
 
 def sweep_main_job(sweep: Sweep) -> int:
@@ -30,7 +33,7 @@ def sweep_main_job(sweep: Sweep) -> int:
         run_in_turn(sweep, run_main_job)
         return 0
     results = compute_sweep(
-        "evaluate", CURVES, sweep, partial(_prepare_cell, sweep), partial(_complete_cell, sweep)
+        "evaluate", CURVES, sweep, prepare_evaluation, partial(_complete_cell, sweep)
     )
     print_failed_rows(results.total)
     failures = [
@@ -51,31 +54,15 @@ def sweep_main_job(sweep: Sweep) -> int:
     return results.exit_status
 
 
-def _prepare_cell(sweep: Sweep, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Check a cell before any cell runs, and return the settings that its rows will store."""
-    if settings.get("metrics") and build_component(sweep.strategy, "sweep").adaptive:
-        raise UsageError(
-            "sweep: A search optimises one metric. Name it with judge= instead of metrics=."
-        )
-    return list_evaluations(settings)[0]
-
-
 def _complete_cell(sweep: Sweep, session: RunSession, cell: Combination) -> Outcome:
     """Compute the rows of one cell, and score its orders under any `curve_maskings`."""
     settings = sweep.compose(cell.options).settings  # These include the settings of `run` alone.
     check_run_directory(settings)
     try:
-        outcome = session.complete(cell.settings, cell.name)
+        return session.complete_in_turn(list_evaluations(settings), cell.name)
     except UnusableMethodError as error:
-        settings = drop_optional_method(settings, error)
-        outcome = session.complete(_prepare_cell(sweep, settings), cell.name)
-    for number, evaluation in enumerate(list_evaluations(settings)[1:], start=2):
-        if outcome.error is None:
-            further = complete_or_fail(
-                partial(session.complete, evaluation, f"{cell.name} (masking {number})")
-            )
-            outcome = replace(outcome, scope=outcome.scope | further.scope, error=further.failure)
-    return outcome
+        evaluations = list_evaluations(drop_optional_method(settings, error))
+        return session.complete_in_turn(evaluations, cell.name)
 
 
 def _report_cells(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:

@@ -28,9 +28,10 @@ from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits, compares_many_candidates, count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Judge
-from ..attribution.metrics.direction import get_declared_directions
+from ..attribution.metrics.direction import get_declared_directions, get_measure_name
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
+from ..core.components.metric_settings import UNNAMED, read_metrics, replace_metrics
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
 from ..core.storage import RowKind
@@ -414,7 +415,13 @@ class CurvesWork(Explainer, Work):
             "is_over_players": MetricTraits(self.judge).is_over_players,
         }
         metric_list = self.metric_list and self.metric_list._asdict()
+        # No fingerprint depends on the name of a function, so its stored rows may have another.
+        names = {}
+        if isinstance(self.judge, UserFunction):
+            names = {"judge": self.judge.name, "measure": get_measure_name(self.judge)}
         return {
+            "metric_names": names,
+            "more_is_better": self.metric_directions,
             "metric_traits": traits,
             "metric_list": metric_list,
             "whole_fingerprints": self.whole_fingerprints or {},
@@ -426,10 +433,9 @@ class CurvesWork(Explainer, Work):
             settings = {**settings, "curve_points": None}  # It does not apply to this metric.
         if self.metric_list is None:
             return settings
-        return {name: value for name, value in settings.items() if name != "metrics"} | {
-            "judge": settings["metrics"][self.metric_list.name],
-            "methods": {name: settings["methods"][name] for name in self.methods},
-        }
+        metric = read_metrics(settings)[self.metric_list.name]
+        methods = {name: settings["methods"][name] for name in self.methods}
+        return replace_metrics(settings, {UNNAMED: metric}) | {"methods": methods}
 
     @property
     def search_masking(self) -> Masking | None:

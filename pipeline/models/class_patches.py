@@ -12,6 +12,8 @@ from typing import Any
 from torch import nn
 
 LIBRARIES_THAT_PATCH_THEMSELVES = ("torch", *sys.stdlib_module_names)
+PATCH_MARK = "pixel_quorum_keeps_patches"
+"""The attribute by which such a subclass is recognised."""
 UNUSED_METHODS = ("__init__", "__setstate__")
 """They do not affect a finished layer, and compilers replace them in every class."""
 
@@ -33,7 +35,9 @@ def keep_class_patches(copy: nn.Module) -> None:
         if patches := find_patched_methods(layer_class):
             methods = {name: _copy_function(function) for name, function in patches.items()}
             subclass = type(
-                layer_class.__name__, (layer_class,), methods | {"__module__": "__main__"}
+                layer_class.__name__,
+                (layer_class,),
+                methods | {"__module__": "__main__", PATCH_MARK: True},
             )
             for layer in copy.modules():
                 if type(layer) is layer_class:

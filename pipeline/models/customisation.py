@@ -10,6 +10,8 @@ from typing import Any
 import torch
 from torch import nn
 
+from .class_patches import PATCH_MARK, find_patched_methods
+
 LIBRARIES = frozenset({"torch", "torchvision", "timm", "peft"})
 """The packages whose layers the faster paths know."""
 BYPASSED_METHODS = ("forward", "forward_features", "forward_head", "_conv_forward")
@@ -30,9 +32,17 @@ def is_patched(layer: nn.Module) -> bool:
     is_library_class = any(cls.__module__.partition(".")[0] in LIBRARIES for cls in namesakes)
     is_generated = isinstance(layer, torch.jit.ScriptModule | torch.fx.GraphModule)
     return not is_generated and (
-        not vars(layer).keys().isdisjoint(BYPASSED_METHODS)
-        or (is_library_class and not _has_library_methods(layer))
+        has_replaced_method(layer) or (is_library_class and not _has_library_methods(layer))
     )
+
+
+def has_replaced_method(layer: nn.Module) -> bool:
+    """Return whether a program has assigned another method to a layer or to its class."""
+    cls = type(layer)
+    names = [name for name in vars(layer) if callable(getattr(cls, name, None))]
+    # A method such as `train` or `state_dict` takes no part in a pass.
+    is_used = (name == "forward" or name[0] == "_" or name not in vars(nn.Module) for name in names)
+    return any(is_used) or PATCH_MARK in vars(cls) or bool(find_patched_methods(cls))
 
 
 def is_stock_layer(layer: nn.Module) -> bool:

@@ -7,6 +7,7 @@ from typing import Any
 
 import torch
 
+from ..core.components.metric_settings import read_metrics
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
 from ..core.system.failures import format_failure_reasons
@@ -89,7 +90,7 @@ def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> Lab
     is_untrained = settings["model"].get("weights") == "random" and len(sample) > 0
     if needs_people and not is_untrained and (warning := describe_unknown_people(sample, data)):
         return LabelCheck(report=CheckReport(warnings=[warning]), stops=may_stop)
-    has_curves = "judge" in settings and settings["judge"].get("read") != "log_odds"
+    has_curves = any(node.get("read") != "log_odds" for node in read_metrics(settings).values())
     return LabelCheck(
         report=_report_agreement(sample, alternative),
         model_warnings=_list_model_warnings(sample, has_curves=has_curves),

@@ -1,42 +1,37 @@
 """Store and load baselines: the runs that new checkpoints are compared with.
 
-Promoting a run writes a pointer file, which gives the baseline a name:
+Promoting a run copies its rows and functions, and writes a pointer file with the baseline's name:
 
-    <baselines>/<name>.json    {"run": <directory>, "fingerprints": {...}, "model": ..., ...}
+    <baselines>/<name>.json          {"run": <directory>, "rows": <copy>, "fingerprints": ...}
+    <baselines>/<name>.rows/<time>/  The copy, which no command changes.
 
-A pointer is replaced atomically. The rows that it refers to are never modified.
+A pointer is replaced atomically. That of an earlier release has no copy, and refers to the run.
 """
 
 import json
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from typing import Any
 
 import pyarrow as pa
 
 from ..audits.repair.retests import Reference
-from ..core.components import check_targets
+from ..core.components.metric_settings import UNNAMED, join_row_name, split_row_name
+from ..core.components.user_code.functions import copy_functions
 from ..core.storage import RowKind, RunDir, Storage
+from ..core.storage.extracts import copy_rows
+from ..core.storage.versions import VersionRecord
 from ..curves.comparison.matching import filter_rows, format_first_values
 from ..data.key_lists import format_key_list
 from ..errors import UsageError
-from ..studies.base.work import SCHEMA_VERSION
+from ..studies.base.titles import distinguish_metrics
 
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
-CONFIGURATION_COLUMNS = ("weights", "players", "masking", "curve_masking", "judge", "order_model")
+CONFIGURATION_COLUMNS = ("weights", "players", "masking", "order_model")
 """The columns that must have a single value in all rows of a baseline."""
-SHARED_SETTINGS = (
-    "players",
-    "masking",
-    "curve_masking",
-    "judge",
-    "curve_points",
-    "target",
-    "orders",
-)
-"""The settings that all methods of a baseline must share, besides the model and the dataset."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,12 +43,14 @@ class Baseline:
     Attributes:
         name: The promoted name, or the run directory if the baseline was not promoted.
         run: The path or URL of the run directory.
-        fingerprints: The fingerprint of the rows of each method. It is empty for a baseline that
-            has only findings, such as an audit.
+        fingerprints: The fingerprint of the rows of each method, or of each `<metric>/<method>`. It
+            is empty for a baseline that has only findings, such as an audit.
         model: The model's name in the rows.
         weights: The hash of the model's weights.
         images: The number of images.
         promoted: The time of the promotion in ISO format, or an empty string.
+        metrics: The names of the metrics, if there are several.
+        rows: The directory with the copy of the rows, or an empty string if `run` holds them.
     """
 
     name: str
@@ -63,6 +60,20 @@ class Baseline:
     weights: str
     images: int
     promoted: str = ""
+    metrics: Sequence[str] = ()
+    rows: str = ""
+
+    def open_rows(self, kind: RowKind) -> RunDir:
+        """Open the directory that holds the baseline's rows and functions."""
+        return RunDir(self.rows or self.run, kind)
+
+    def group_by_metric(self) -> dict[str, dict[str, str]]:
+        """Return the fingerprint of each method, for each metric. A single metric is `UNNAMED`."""
+        groups: dict[str, dict[str, str]] = {}
+        for name, fingerprint in self.fingerprints.items():
+            metric, method = split_row_name(name) if self.metrics else (UNNAMED, name)
+            groups.setdefault(metric, {})[method] = fingerprint
+        return groups
 
 
 def load_baseline(
@@ -71,17 +82,14 @@ def load_baseline(
     """Load a baseline by its promoted name or by its run directory.
 
     `directory` holds the pointer files. `where` selects rows, and is ignored for a promoted name.
-    The result describes what the run directory contains now.
     """
-    pointers = Storage(directory)
-    path = pointers.path(f"{name}.json")
-    if NAME_PATTERN.fullmatch(name) and pointers.fs.exists(path):
-        return _follow_pointer(pointers, path, name, kind)
+    if pointer := read_pointer(directory, name):
+        return _follow_pointer(pointer, kind) if pointer.fingerprints else pointer
     run = RunDir(name, kind)
     if not run.list_parts():
         if baseline := build_findings_baseline(name, name, plugins):
             return baseline
-        files = [file for file in pointers.list_names() if file.endswith(".json")]
+        files = [file for file in Storage(directory).list_names() if file.endswith(".json")]
         promoted_names = ", ".join(file.removesuffix(".json") for file in files) or "it has none"
         raise UsageError(
             f"baseline={name}: This is neither a name in {directory} ({promoted_names}) nor a run "
@@ -91,37 +99,59 @@ def load_baseline(
     return build_baseline(run, where, name)
 
 
-def _follow_pointer(pointers: Storage, path: str, name: str, kind: RowKind) -> Baseline:
-    """Read a pointer file and describe the rows that it refers to.
-
-    If the run no longer has all of the pointer's fingerprints, the rows are selected by method and
-    weights instead.
-    """
+def read_pointer(directory: str, name: str) -> Baseline | None:
+    """Return a baseline as it was promoted, or None if there is no such name."""
+    pointers = Storage(directory)
+    path = pointers.path(f"{name}.json")
+    if not (NAME_PATTERN.fullmatch(name) and pointers.fs.exists(path)):
+        return None
     content: Any = pointers.fs.cat_file(path)
     try:
         pointer = Baseline(**json.loads(content))
     except (ValueError, TypeError) as error:
         raise UsageError(
-            f"The file {path} is not a valid baseline ({error}). Promote the run again with "
-            f"`pixel-quorum reevaluate promote=true baseline={name} out=<run directory>`."
+            f"The file {path} is not a valid baseline ({error}). {_advise_promotion(name)}"
         ) from None
-    if not pointer.fingerprints:
-        return pointer
-    run = RunDir(pointer.run, kind)
-    fingerprints = set(pointer.fingerprints.values())
-    stored_fingerprints = set(run.read(["fingerprint"])["fingerprint"].unique().to_pylist())
-    if fingerprints <= stored_fingerprints:
-        return build_baseline(run, {"fingerprint": list(fingerprints)}, name, pointer.promoted)
-    # A later release has replaced some of the rows, or whole curves have replaced estimates.
-    where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
+    rows = pointer.rows and pointers.location(pointer.rows)
+    return replace(pointer, name=name, metrics=tuple(pointer.metrics), rows=rows)
+
+
+def _follow_pointer(pointer: Baseline, kind: RowKind) -> Baseline:
+    """Return the baseline of a pointer, or raise UsageError if it has lost rows."""
+    run = pointer.open_rows(kind)
+
+    def build_error(cause: str) -> UsageError:
+        return UsageError(
+            f"baseline={pointer.name}: The promoted rows in {run.out} were replaced or deleted. "
+            f"{cause} {_advise_promotion(pointer.name)}"
+        )
+
+    stored = (
+        run.read(["fingerprint"])["fingerprint"].unique().to_pylist() if run.list_parts() else []
+    )
+    lost = [name for name, value in pointer.fingerprints.items() if value not in stored]
+    where: dict[str, Any] = {"fingerprint": list(pointer.fingerprints.values())}
+    if lost:  # A later release may have replaced them, or whole curves their estimates.
+        where = {"method": list(pointer.fingerprints), "weights": pointer.weights}
     try:
-        return build_baseline(run, where, name, pointer.promoted)
+        found = build_baseline(run, where, pointer.name, pointer.promoted)
     except UsageError as error:
-        raise UsageError(
-            f"baseline={name}: The promoted rows were replaced or deleted, so promote a run again "
-            f"with `pixel-quorum reevaluate promote=true baseline={name} out=<run directory>`. "
-            f"{error}"
-        ) from None
+        cause = f"No rows of {', '.join(lost)} remain, as after an edit." if lost else str(error)
+        raise build_error(cause) from None
+    edited = VersionRecord(run).current
+    for name in lost:
+        if name not in found.fingerprints or found.fingerprints[name] in edited:
+            raise build_error(f"No rows of {name} remain as they were, as after an edit.")
+    if found.images < pointer.images:
+        raise build_error(f"Only {found.images} of the {pointer.images} images remain.")
+    return pointer if pointer.rows else found
+
+
+def _advise_promotion(name: str) -> str:
+    return (
+        f"Promote a run again with `pixel-quorum reevaluate promote=true baseline={name} "
+        "out=<run directory>`."
+    )
 
 
 def build_baseline(
@@ -129,9 +159,10 @@ def build_baseline(
 ) -> Baseline:
     """Describe the selected rows of a run directory as a baseline.
 
-    The rows that `where` selects must have exactly one configuration. Nothing is written.
+    The rows that `where` selects must have exactly one configuration, but may have many metrics.
     """
     columns = ["model", *CONFIGURATION_COLUMNS, "shard", "key", "method", "fingerprint"]
+    columns += ["judge", "curve_masking"]
     rows = filter_rows(run.read(columns), where, "where")
     configurations = _list_distinct(rows, CONFIGURATION_COLUMNS)
     models = sorted(set(map(str, rows["model"].to_pylist())))
@@ -141,10 +172,12 @@ def build_baseline(
             f"The run {run.out} has rows of several configurations: {column} is "
             f"{format_first_values(values)}. Choose one with +where.{column}=<value>."
         )
+    metrics, fingerprints = _name_rows(rows, run)
     return Baseline(
         name=name,
         run=run.out,
-        fingerprints=_get_method_fingerprints(rows, run.out),
+        fingerprints=fingerprints,
+        metrics=metrics,
         model=models[-1],
         weights=str(configurations[0]["weights"]),
         images=len(rows.group_by(["shard", "key"]).aggregate([])),
@@ -190,19 +223,61 @@ def _find_varying_column(
     return column, sorted({str(configuration[column]) for configuration in configurations})
 
 
-def _get_method_fingerprints(rows: pa.Table, out: str) -> dict[str, str]:
-    """Return the fingerprint of each method, or raise `UsageError` if a method has two."""
-    fingerprints: dict[str, str] = {}
-    for pair in _list_distinct(rows, ["method", "fingerprint"]):
-        method = pair["method"]
-        if method in fingerprints:
+def _name_rows(rows: pa.Table, run: RunDir) -> tuple[tuple[str, ...], dict[str, str]]:
+    """Return the `metrics` and `fingerprints` of a baseline, in which no name may occur twice."""
+    provenance = run.index_provenance()
+    keys = _list_distinct(rows, ["judge", "method", "fingerprint", "curve_masking"])
+    keys = distinguish_metrics(keys, provenance)
+    names: dict[str, str] = {}
+    for key in sorted(keys, key=lambda key: (str(key["judge"]), key["method"])):
+        if listed := provenance.get(key["fingerprint"], {}).get("metric_list"):
+            names[key["judge"]] = listed["name"]
+        names.setdefault(key["judge"], str(key["judge"]))
+    if len(names) == 1:
+        names = dict.fromkeys(names, UNNAMED)
+    counts = Counter(names.values())
+    names = {judge: name if counts[name] == 1 else judge for judge, name in names.items()}
+
+    key_by_name: dict[str, Mapping[str, Any]] = {}
+    for key in keys:
+        first = key_by_name.setdefault(join_row_name(names[key["judge"]], key["method"]), key)
+        if first["fingerprint"] != key["fingerprint"]:
+            column = "curve_masking"
+            if first[column] == key[column]:
+                column = "fingerprint"
             raise UsageError(
-                f"The run {out} has {method} with two settings ({fingerprints[method]}, "
-                f"{pair['fingerprint']}). Choose one with "
-                "+where.fingerprint=[<all fingerprints to keep>]."
+                f"The run {run.out} has {key['method']} with two settings ({first[column]}, "
+                f"{key[column]}). Choose one with +where.{column}=[<all values to keep>]."
             )
-        fingerprints[method] = pair["fingerprint"]
-    return fingerprints
+    fingerprints = {name: key_by_name[name]["fingerprint"] for name in sorted(key_by_name)}
+    return tuple(sorted(filter(None, names.values()))), fingerprints
+
+
+def freeze_baseline(
+    directory: str, baseline: Baseline, run: RunDir, evaluations: Sequence[Mapping[str, Any]]
+) -> Baseline:
+    """Copy the rows and functions of a baseline, and return it with the copy's relative path.
+
+    Of the name's earlier copies, only that in use is kept, because a night may be reading it.
+    """
+    _check_name(baseline.name)
+    pointers, folder = Storage(directory), f"{baseline.name}.rows"
+    rows = f"{folder}/{datetime.now(UTC):%Y%m%dT%H%M%S%f}"
+    copy = RunDir(pointers.location(rows), run.kind)
+    copy_rows(run, list(baseline.fingerprints.values()), copy)
+    copy_functions(list(evaluations), run, copy)
+    in_use = pointers.read_optional_json(f"{baseline.name}.json", dict).get("rows", "")
+    for name in pointers.list_names(folder):
+        if f"{folder}/{name}" < min(in_use, rows):
+            pointers.fs.rm(pointers.path(folder, name), recursive=True)
+    return replace(baseline, rows=rows)
+
+
+def _check_name(name: str) -> None:
+    if not NAME_PATTERN.fullmatch(name):
+        raise UsageError(
+            f"baseline={name}: The name may only contain letters, digits, '.', '_' and '-'."
+        )
 
 
 def write_pointer(directory: str, baseline: Baseline, run_location: str) -> str:
@@ -210,11 +285,7 @@ def write_pointer(directory: str, baseline: Baseline, run_location: str) -> str:
 
     `run_location` must be an absolute path or a URL. The result is the path of the pointer file.
     """
-    if not NAME_PATTERN.fullmatch(baseline.name):
-        raise UsageError(
-            f"baseline={baseline.name}: The name may only contain letters, digits, '.', '_' "
-            "and '-'."
-        )
+    _check_name(baseline.name)
     now = datetime.now(UTC).isoformat(timespec="seconds")
     pointers = Storage(directory)
     path = pointers.path(f"{baseline.name}.json")
@@ -223,60 +294,12 @@ def write_pointer(directory: str, baseline: Baseline, run_location: str) -> str:
     return path
 
 
-def load_baseline_settings(
-    baseline: Baseline, kind: RowKind, plugins: Sequence[str]
-) -> dict[str, Any]:
-    """Reconstruct the evaluation settings of a baseline from the metadata of its result files.
-
-    The result has the settings of the latest evaluation, with all methods of the baseline. The
-    files must have the current schema version, agree in `SHARED_SETTINGS`, and name only allowed
-    classes.
-    """
-    fingerprints = set(baseline.fingerprints.values())
-    stored = RunDir(baseline.run, kind).select_provenance(fingerprints)
-    provenances = [provenance for provenance in stored if provenance.get("config")]
-    _check_reproducible(baseline, provenances)
-    methods = {
-        name: provenance["config"]["methods"][name]
-        for provenance in provenances
-        for name, fingerprint in provenance["fingerprints"].items()
-        if fingerprint in fingerprints
-    }
-    config = dict(provenances[-1]["config"]) | {"methods": methods, "plugins": list(plugins)}
-    check_targets(config, plugins)
-    return config
-
-
-def _check_reproducible(baseline: Baseline, provenances: Sequence[Mapping[str, Any]]) -> None:
-    """Raise `UsageError` unless a single evaluation can reproduce all rows of the baseline."""
-    if not provenances:
-        raise UsageError(
-            f"The result files of {baseline.run} do not store their settings. Evaluate the "
-            "baseline again in a new directory."
-        )
-    if any(provenance["schema_version"] != SCHEMA_VERSION for provenance in provenances):
-        raise UsageError(
-            f"The run {baseline.run} was written by a release with incompatible rows (schema "
-            f"version {provenances[0]['schema_version']}, now {SCHEMA_VERSION}). Evaluate the "
-            "baseline again in a new directory, and promote the new run."
-        )
-    latest_config = provenances[-1]["config"]
-    for provenance in provenances:
-        for name in SHARED_SETTINGS:
-            if provenance["config"].get(name) != latest_config.get(name):
-                raise UsageError(
-                    f"The setting {name} differs between the methods of the baseline "
-                    f"{baseline.name} in {baseline.run}. Choose methods that share it with "
-                    "+where.method=[...]."
-                )
-
-
 def format_image_list(baseline: Baseline, kind: RowKind) -> str:
     """List the images of a baseline, so that a new evaluation can use exactly the same images.
 
     The result has sorted `<shard> <key>` lines, as `dataset.keys` reads them.
     """
-    rows = RunDir(baseline.run, kind).read(["shard", "key", "fingerprint"])
+    rows = baseline.open_rows(kind).read(["shard", "key", "fingerprint"])
     rows = filter_rows(rows, {"fingerprint": list(baseline.fingerprints.values())}, baseline.run)
     images = [(image["shard"], image["key"]) for image in _list_distinct(rows, ["shard", "key"])]
     return format_key_list(sorted(images, key=" ".join))

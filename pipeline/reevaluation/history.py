@@ -93,7 +93,7 @@ def plot_trend(records: Sequence[HistoryRecord]) -> Markup:
     kinds = list(dict.fromkeys(point["kind"] for point in points))
     subjects = list(dict.fromkeys(point["subject"] for point in points))
     styles = figures.assign_line_styles(list(map(_subject_to_group_name, subjects)))
-    figure, panels = figures.create_panels(kinds)
+    figure, panels = figures.create_panels(list(map(figures.escape_math, kinds)))
     for panel, kind in zip(panels, kinds, strict=True):
         kind_points = [point for point in points if point["kind"] == kind]
         for subject, style in zip(subjects, styles, strict=True):

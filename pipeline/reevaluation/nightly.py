@@ -3,7 +3,7 @@
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -48,7 +48,7 @@ from .image_groups import (
     save_image_groups,
 )
 from .predictions import COLUMNS, Predictions, pair_predictions
-from .quantities import collect_quantities
+from .quantities import MetricRules, collect_quantities
 from .result import NightlyResult, save_untested_verdict
 from .shortcuts import check_shortcuts
 from .verdicts import DecisionRule, Quantity, decide_quantities
@@ -67,6 +67,8 @@ class NightlyOptions:
         out: The run directory of the checkpoint, which also receives the results.
         history: The directory of history records.
         tolerance: The settings below `tolerance`. None skips a kind.
+        metric_tolerances: The setting `tolerance.metrics`.
+        scales_tolerance: Whether `tolerance.auc` is relative for a metric without a fixed range.
         counts_labelled_flips: Whether the user has given a tolerance for flips, which then also
             applies to labelled images.
         rule: The confidence level and the power of the tests.
@@ -91,6 +93,8 @@ class NightlyOptions:
     plugins: Sequence[str]
     counts_labelled_flips: bool = False
     threshold: float | None = None
+    metric_tolerances: Mapping[str, float | None] = field(default_factory=dict)
+    scales_tolerance: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -128,7 +132,7 @@ def compare_with_baseline(
     this re-evaluation is new to the history.
     """
     run = scope.open(options.out, kind) if scope else RunDir(options.out, kind)
-    runs = (run, RunDir(baseline.run, kind))
+    runs = (run, baseline.open_rows(kind))
     checkpoint_filter = {"fingerprint": list(fingerprints.values())}
     baseline_filter = {"fingerprint": list(baseline.fingerprints.values())}
     pairs = match_rows(
@@ -157,7 +161,13 @@ def compare_with_baseline(
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-    quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out())
+    by_metric = baseline.group_by_metric()
+    rules = MetricRules(
+        names={value: metric for metric in by_metric for value in by_metric[metric].values()},
+        tolerances=options.metric_tolerances,
+        is_scaled=options.scales_tolerance,
+    )
+    quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out(), rules)
     quantities += check.quantities
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
     result = NightlyResult(
@@ -176,6 +186,8 @@ def compare_with_baseline(
     contents = pairs.sides[0].rows["content"].take(pairs.indices_P).to_pylist()
     if heatmaps := [value for content in contents for value in list_heatmap_hashes(content)]:
         inputs["heatmaps"] = heatmaps  # Renewed files keep the fingerprints of their rows.
+    if options.metric_tolerances or any(quantity.scale != 1 for quantity in quantities):
+        inputs["tolerances"] = [quantity.tolerance for quantity in quantities]
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     save_comparison(run, drift, agreements)

@@ -10,28 +10,33 @@ from typing import Any
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
+from ..core.components.metric_settings import UNNAMED, join_row_name
 from ..core.components.options import read_options
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
-from ..core.storage import RunDir, Storage, open_rows
+from ..core.storage import RowScope, RunDir, Storage, open_rows
 from ..curves.report.image_figure import build_panels
 from ..curves.rows import CURVES
-from ..curves.run import compute_curves
+from ..curves.run import prepare_evaluation
+from ..data.listings import SELECTION_SETTINGS
 from ..data.moving import relocate_dataset
 from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
+from ..runtime.completion import complete_study
 from ..runtime.config.job_schemas import AUTO, EvaluateConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
 from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
+from .baseline_settings import list_baseline_evaluations
 from .baselines import (
     Baseline,
     build_baseline,
     build_findings_baseline,
     format_image_list,
+    freeze_baseline,
     load_baseline,
-    load_baseline_settings,
+    read_pointer,
     write_pointer,
 )
 from .checkpoint_model import match_baseline, override_model
@@ -45,13 +50,14 @@ from .nightly import (
     withdraw_previous_verdict,
 )
 from .predictions import Predictions
+from .quantities import check_metric_tolerances
 from .result import NightlyResult
 from .verdicts import DecisionRule
 
 EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
 """The settings of the evaluation that come from this command instead of from the baseline."""
 IMAGE_LIST_FILE = "pinned.txt"
-AUTO_FLIPS = 0.05
+AUTO_TOLERANCES = {"flips": 0.05, "auc": 0.02}
 
 
 def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
@@ -77,9 +83,10 @@ def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
 def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[NightlyResult, bool]:
     """Evaluate the checkpoint as the baseline was, repeat any findings, and compare the two."""
     config = read_options(ReevaluateConfig, settings)
-    evaluation = build_evaluation_settings(settings, baseline)
-    _admit_baseline_functions(evaluation, baseline)
-    before = Predictions.read(RunDir(baseline.run, CURVES), baseline.fingerprints.values())
+    evaluation, *others = evaluations = list_night_evaluations(settings, baseline)
+    _admit_baseline_functions(evaluations, baseline)
+    check_metric_tolerances(config.tolerance.metrics, baseline.metrics)
+    before = Predictions.read(baseline.open_rows(CURVES), baseline.fingerprints.values())
     evaluation["model"], notes = match_baseline(
         evaluation, before, config.model, config.label_check
     )
@@ -91,7 +98,8 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
             raise
         reference = None
         notes.append("The baseline's findings cannot be read, so failure groups may be missing.")
-    outcome = compute_curves(evaluation)
+    further = [prepare_evaluation(other | {"model": evaluation["model"]}) for other in others]
+    outcome = complete_study("evaluate", prepare_evaluation(evaluation), further)
     retest = None
     if tests_shortcuts and reference and reference.list_findings():
         retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
@@ -102,7 +110,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     return compare_with_baseline(
         _build_nightly_options(config),
         baseline,
-        dict(outcome.fingerprints),
+        _name_requested_rows(outcome.scope),
         CURVES,
         build_panels,
         outcome.scope,
@@ -110,16 +118,25 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     )
 
 
-def _admit_baseline_functions(evaluation: Mapping[str, Any], baseline: Baseline) -> None:
+def _name_requested_rows(scope: RowScope) -> dict[str, str]:
+    """Return the fingerprints of all of a night's evaluations, named as in its baseline."""
+    return {
+        join_row_name((entry.provenance["metric_list"] or {}).get("name", UNNAMED), method): value
+        for entry in scope.entries
+        for method, value in entry.provenance["fingerprints"].items()
+    }
+
+
+def _admit_baseline_functions(evaluations: list[dict[str, Any]], baseline: Baseline) -> None:
     """Let the evaluation run the baseline's copies of the user's functions, if they are trusted."""
-    names = [node["name"] for _, node in iter_function_settings(evaluation)]
-    if names and PROGRAM_PLUGIN not in evaluation["plugins"]:
-        plugins = ",".join([*evaluation["plugins"], PROGRAM_PLUGIN])
+    names = dict.fromkeys(node["name"] for _, node in iter_function_settings(evaluations))
+    if names and PROGRAM_PLUGIN not in evaluations[0]["plugins"]:
+        plugins = ",".join([*evaluations[0]["plugins"], PROGRAM_PLUGIN])
         raise UsageError(
             f"baseline={baseline.name}: The check has to run the code of {', '.join(names)} that "
             f"{baseline.run} stores. If you trust it, allow it with plugins=[{plugins}]."
         )
-    admit_stored_functions(evaluation, Storage(baseline.run))
+    admit_stored_functions(evaluations, baseline.open_rows(CURVES))
 
 
 def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[NightlyResult, bool]:
@@ -181,7 +198,7 @@ def _retest(
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
-    """Make the name `baseline` point to the rows in `out`, and print the new pointer.
+    """Make the name `baseline` point to a copy of the rows in `out`, and print the new pointer.
 
     `where` selects the rows, which must have a single configuration. Without it, the checkpoint
     that was re-evaluated last in `out` is promoted, or else the whole run.
@@ -197,7 +214,11 @@ def promote_baseline(settings: dict[str, Any]) -> None:
         where = config.where or select_latest_checkpoint(run)
         baseline = build_baseline(run, where, config.baseline)
         # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
-        load_baseline_settings(baseline, CURVES, config.plugins)
+        evaluations = list_baseline_evaluations(baseline, run, config.plugins)
+        if not config.where:
+            _check_night_of_same_baseline(config, baseline, run)
+        with translate_write_errors(config.baselines):
+            baseline = freeze_baseline(config.baselines, baseline, run, evaluations)
     is_plain_path = run.is_local and "://" not in run.out
     run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
     path = write_pointer(config.baselines, baseline, run_location)
@@ -207,26 +228,57 @@ def promote_baseline(settings: dict[str, Any]) -> None:
     )
 
 
-def build_evaluation_settings(settings: dict[str, Any], baseline: Baseline) -> dict[str, Any]:
+def _check_night_of_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir) -> None:
+    """Raise UsageError if the night of another baseline would change what a name tests."""
+
+    def list_tested(baseline: Baseline, rows: RunDir) -> set[tuple[str, str]]:
+        fingerprints = list(baseline.fingerprints.values())
+        table = rows.read(["judge", "method"], fingerprint=fingerprints)
+        return set(zip(table["judge"].to_pylist(), table["method"].to_pylist(), strict=True))
+
+    checked = run.read_optional_json("verdict.json", dict).get("baseline", {}).get("name")
+    old = None if checked in (None, new.name) else read_pointer(config.baselines, new.name)
+    if (
+        old
+        and old.fingerprints
+        and list_tested(old, old.open_rows(CURVES)) != list_tested(new, run)
+    ):
+        raise UsageError(
+            f"baseline={new.name}: The latest check in {run.out} was against {checked}, which has "
+            f"other metrics or methods. Check the checkpoint against {new.name} again, and then "
+            "promote it."
+        )
+
+
+def list_night_evaluations(settings: dict[str, Any], baseline: Baseline) -> list[dict[str, Any]]:
     """Derive the settings that evaluate the new checkpoint in the same way as the baseline.
 
     This also writes the list of the baseline's images to `<out>/pinned.txt`.
     """
     config = read_options(ReevaluateConfig, settings)
-    # The defaults fill in the settings that the baseline's release did not have yet.
-    evaluation = {entry.name: _get_default(entry) for entry in dataclasses.fields(EvaluateConfig)}
-    evaluation |= load_baseline_settings(baseline, CURVES, config.plugins)
-    evaluation |= {name: settings[name] for name in EXECUTION_SETTINGS}
-    evaluation["label_check"] = "skip"  # `match_baseline` runs the check.
-    evaluation["model"] = override_model(evaluation["model"], config.model)
-
+    stored = list_baseline_evaluations(baseline, baseline.open_rows(CURVES), config.plugins)
     run = Storage(config.out)
     run.write(run.path(IMAGE_LIST_FILE), format_image_list(baseline, CURVES).encode())
-    dataset = relocate_dataset(evaluation["dataset"], config.shards)
-    dataset |= {"keys": f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}", "limit": None, "seed": None}
-    evaluation["dataset"] = dataset
-    limits.check_limits(evaluation, schema=EvaluateConfig)
-    return evaluation
+    dataset = relocate_dataset(stored[0]["dataset"], config.shards)
+    dataset |= dict.fromkeys(dataset.keys() & set(SELECTION_SETTINGS))
+    dataset["keys"] = f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}"
+    # The defaults fill in the settings that the baseline's release did not have yet.
+    defaults = {entry.name: _get_default(entry) for entry in dataclasses.fields(EvaluateConfig)}
+    changes = {name: settings[name] for name in EXECUTION_SETTINGS} | {
+        "label_check": "skip",  # `match_baseline` runs the check.
+        "until": defaults["until"],
+        "model": override_model(stored[0]["model"], config.model),
+        "dataset": dataset,
+    }
+    evaluations = [defaults | evaluation | changes for evaluation in stored]
+    for evaluation in evaluations:
+        limits.check_limits(evaluation, schema=EvaluateConfig)
+    return evaluations
+
+
+def build_evaluation_settings(settings: dict[str, Any], baseline: Baseline) -> dict[str, Any]:
+    """Return the evaluation of a baseline with one metric. Programs of earlier releases call it."""
+    return list_night_evaluations(settings, baseline)[0]
 
 
 def _get_default(schema_field: Any) -> Any:
@@ -244,11 +296,17 @@ def _build_nightly_options(config: ReevaluateConfig) -> NightlyOptions:
         seed=config.seed,
         power=config.power,
     )
+    tolerance = asdict(config.tolerance)
+    metric_tolerances = tolerance.pop("metrics")
     has_auto_flips = config.tolerance.flips == AUTO
     return NightlyOptions(
         out=config.out,
         history=config.history,
-        tolerance=asdict(config.tolerance) | ({"flips": AUTO_FLIPS} if has_auto_flips else {}),
+        tolerance={
+            kind: AUTO_TOLERANCES[kind] if x == AUTO else x for kind, x in tolerance.items()
+        },
+        metric_tolerances=metric_tolerances,
+        scales_tolerance=config.tolerance.auc == AUTO,
         counts_labelled_flips=not has_auto_flips,
         rule=rule,
         strict=config.strict,

@@ -73,7 +73,7 @@ class Quantity:
     Attributes:
         kind: "auc", "orders", "flips", "moved", "shortcut", "accuracy", "class_accuracy",
             "group_accuracy", "metric" for another metric of a classifier, or the name of a measure
-            of explanations that is not an AUC.
+            of explanations that is not an AUC. Each of several metrics has its own name.
         subject: The method and objective, the finding, the class or the group. It is empty for a
             quantity of the whole run.
         tolerance: The largest acceptable mean difference.
@@ -89,7 +89,8 @@ class Quantity:
         metric_values: For such a metric, its values in the baseline and now.
         is_abandoned: Whether the checkpoint no longer predicts a class that the baseline has found.
         n_missing: The number of further images of the baseline that could not be compared. The
-            quantity does not pass if a difference of 1 for these images would exceed the tolerance.
+            quantity does not pass if a difference of `scale` for each would exceed the tolerance.
+        scale: The typical size of the compared values.
         worst_case: For another metric, the same quantity with a mistake on each of these images.
             It must pass too, which replaces that rule.
         unit_n: The unit of each image, or None if the images are independent.
@@ -109,6 +110,7 @@ class Quantity:
     metric_values: tuple[float, float] | None = None
     is_abandoned: bool = False
     n_missing: int = 0
+    scale: float = 1.0
     worst_case: "Quantity | None" = field(default=None, repr=False)
     unit_n: np.ndarray | None = field(default=None, repr=False)
 
@@ -326,7 +328,7 @@ def _depends_on_missing_images(quantity: Quantity, rule: DecisionRule) -> bool:
         return decide_quantity(quantity.worst_case, rule).word != PASS
     n_missing, values_n = quantity.n_missing, quantity.values_n
     allowed = quantity.tolerance * (len(values_n) + n_missing)
-    return n_missing > 0 and float(values_n.sum()) + n_missing > allowed
+    return n_missing > 0 and float(values_n.sum()) + n_missing * quantity.scale > allowed
 
 
 def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdict, str]:

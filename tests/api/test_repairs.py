@@ -84,7 +84,7 @@ def test_the_arguments_become_settings_of_the_command(audited, monkeypatch):
 
     def list_arguments(*arguments, **keywords) -> list[str]:
         with pytest.raises(InterruptedError):
-            pixel_quorum.repair(*arguments, **{"settings": IN_PROCESS} | keywords)
+            pixel_quorum.repair(*arguments, **keywords)
         return run.call_args.args[1][:-1]
 
     assert list_arguments(result, ["a", group]) == [

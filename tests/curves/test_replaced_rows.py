@@ -11,7 +11,7 @@ from pipeline.attribution.metrics.regions import Regions
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES
-from pipeline.runtime.run.resume import drop_outdated_rows
+from pipeline.runtime.run.current_rows import drop_outdated_rows
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import Work, build_provenance

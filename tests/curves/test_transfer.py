@@ -20,9 +20,9 @@ from pipeline.curves.stored_orders import resolve_stored_orders
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.players.patch_grid import PatchGrid
+from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.image_pipeline import ImagePipeline
 from pipeline.runtime.run.stamps import ShardStamps
-from pipeline.runtime.run.worklist import prepare_worklist
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import build_provenance

@@ -15,6 +15,7 @@ from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.reevaluation import baselines, history
+from pipeline.reevaluation.baseline_settings import list_baseline_evaluations
 from pipeline.reevaluation.box_overlap import add_box_overlap
 from pipeline.reevaluation.quantities import collect_quantities
 from pipeline.reevaluation.result import NightlyResult
@@ -65,6 +66,11 @@ def test_promoted_name_selects_the_rows_of_one_configuration(tmp_path):
         baselines.load_baseline(directory, "bad", CURVES, {})
 
 
+def load_settings(baseline):
+    (settings,) = list_baseline_evaluations(baseline, baseline.open_rows(CURVES), [])
+    return settings
+
+
 def test_baseline_settings_merge_methods_and_reject_conflicts(tmp_path):
     version = {"schema_version": SCHEMA_VERSION}
     rise = {"rise": {"_target_": "pipeline.methods.rise.Rise"}}
@@ -73,7 +79,7 @@ def test_baseline_settings_merge_methods_and_reject_conflicts(tmp_path):
         ([make_curve_row("a", "r", "rise")], make_provenance("r", "rise", methods=rise) | version)
     ]
     baseline = baselines.build_baseline(write_parts(tmp_path / "both", *parts), {}, "main")
-    assert set(baselines.load_baseline_settings(baseline, CURVES, [])["methods"]) == {
+    assert set(load_settings(baseline)["methods"]) == {
         "moxi",
         "rise",
     }
@@ -82,20 +88,16 @@ def test_baseline_settings_merge_methods_and_reject_conflicts(tmp_path):
         tmp_path / "other", parts[0], ([make_curve_row("a", "r", "rise")], other)
     )
     with pytest.raises(UsageError, match="target differs between the methods of the baseline main"):
-        baselines.load_baseline_settings(
-            baselines.build_baseline(conflicting_run, {}, "main"), CURVES, []
-        )
+        load_settings(baselines.build_baseline(conflicting_run, {}, "main"))
     old = write_parts(
         tmp_path / "old", ([make_curve_row("a", "f")], make_provenance("f") | {"schema_version": 1})
     )
     with pytest.raises(UsageError, match="written by a release with incompatible rows"):
-        baselines.load_baseline_settings(baselines.build_baseline(old, {}, "main"), CURVES, [])
+        load_settings(baselines.build_baseline(old, {}, "main"))
     foreign_provenance = make_provenance("f", judge={"_target_": "os.system"}) | version
     foreign_run = write_parts(tmp_path / "evil", ([make_curve_row("a", "f")], foreign_provenance))
     with pytest.raises(UsageError, match="not part of Pixel Quorum"):
-        baselines.load_baseline_settings(
-            baselines.build_baseline(foreign_run, {}, "main"), CURVES, []
-        )
+        load_settings(baselines.build_baseline(foreign_run, {}, "main"))
 
 
 def test_image_list_contains_every_baseline_image(tmp_path):
@@ -254,9 +256,8 @@ def test_inconclusive_night_fails_only_if_it_lacks_rows(monkeypatch, n_images, o
     quantity = Quantity(kind="auc", subject="ours", tolerance=0.02, values_n=values_n, **options)
     result = build_result(SimpleNamespace(name="main"), None, [decide_quantity(quantity, RULE)])
     monkeypatch.setattr("pipeline.reevaluation.run.check_checkpoint", lambda settings: result)
-    with pytest.raises(SystemExit) as caught:
-        run_job_inline("reevaluate", "baseline=main", "out=nightly")
-    assert (result.verdict, caught.value.code) == ("inconclusive", status)
+    assert run_job_inline("reevaluate", "baseline=main", "out=nightly") == status
+    assert result.verdict == "inconclusive"
     assert (b"<failure" in result.to_junit()) == bool(status)
 
 

@@ -194,6 +194,8 @@ class RunView(RunDir):
             for method, fingerprint in entry.provenance["fingerprints"].items():
                 names["method"][fingerprint] = method
                 names["model"][fingerprint] = entry.model
+                for column, name in entry.provenance.get("metric_names", {}).items():
+                    names.setdefault(column, {})[fingerprint] = name
         return names
 
 

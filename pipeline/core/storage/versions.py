@@ -11,17 +11,16 @@ import hashlib
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import asdict, dataclass
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..compat.old_rows import METADATA_KEY
 from ..components import compute_fingerprint
 from ..components.user_code.functions import CODE_FOLDER
 from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
+from .extracts import describe_rows, select_methods
 from .replacement import recover_rewrite, replace_parts
 
 
@@ -108,7 +107,7 @@ class VersionRecord:
             column = rows.column_names.index("fingerprint")
             rows = rows.set_column(column, "fingerprint", pa.repeat(version.shelf, len(rows)))
             fingerprints = dict.fromkeys(metadata["fingerprints"], version.shelf)
-            _write_part(self._run, _select_methods(rows, metadata, fingerprints))
+            _write_part(self._run, select_methods(rows, metadata, fingerprints))
 
     def withdraw_orders(self, version: RowVersion) -> None:
         """Remove the copies of `lend_orders`."""
@@ -127,32 +126,11 @@ class VersionRecord:
             if not own:
                 continue
             rows = run.read_part(run.get_part_path(name))
-            if len(taken := _select_methods(rows, metadata, own)):
+            if len(taken := select_methods(rows, metadata, own)):
                 yield taken
             others = {method: value for method, value in listed.items() if method not in own}
             rest = rows.filter(pc.field("fingerprint") != fingerprint)
-            replace_parts(run, [name], _describe_rows(rest, metadata, others) if rest else None)
-
-
-def _select_methods(
-    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
-) -> pa.Table:
-    selected = rows.filter(pc.field("fingerprint").isin(list(fingerprints.values())))
-    return _describe_rows(selected, metadata, fingerprints)
-
-
-def _describe_rows(
-    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
-) -> pa.Table:
-    """Give rows a provenance that names only some of the methods."""
-    updated = {**metadata, "fingerprints": fingerprints}
-    if "wanted" in metadata:
-        updated["wanted"] = [row for row in metadata["wanted"] if row[0] in fingerprints]
-    if methods := metadata.get("config", {}).get("methods"):
-        kept = {name: node for name, node in methods.items() if name in fingerprints}
-        updated["config"] = metadata["config"] | {"methods": kept}
-    encoded = {METADATA_KEY: parts.encode_metadata(updated)}
-    return rows.replace_schema_metadata((rows.schema.metadata or {}) | encoded)
+            replace_parts(run, [name], describe_rows(rest, metadata, others) if rest else None)
 
 
 def _write_part(run: RunDir, rows: pa.Table) -> None:

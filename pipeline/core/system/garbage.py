@@ -11,7 +11,8 @@ _IS_FROZEN = Event()
 @contextmanager
 def freeze_existing_objects() -> Iterator[None]:
     """Collect only new objects during a block, unless the process has frozen objects already."""
-    if _IS_FROZEN.is_set() or gc.get_freeze_count():  # That count visits every frozen object.
+    if _IS_FROZEN.is_set() or gc.get_freeze_count():
+        _IS_FROZEN.set()  # That count visits every frozen object, so it is not repeated.
         yield
         return
     gc.freeze()

@@ -7,6 +7,7 @@ bootstrap over images, or over clusters of images.
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Any
 
 import numpy as np
@@ -28,7 +29,7 @@ from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...core.storage import RunDir
 from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import GroupKey, build_group_names
+from ...studies.base.titles import GroupKey, build_group_names, distinguish_metrics
 from .best_method import BestMethod, find_best_methods
 from .cells import Cell, Ranking, collect_cells, rank_in_cells
 from .comparison_groups import ScoredRows, build_stored_method
@@ -152,6 +153,23 @@ class CurvesAggregate:
         """The fingerprints of the groups that are part of a pool of seeds."""
         return {fingerprint for fingerprints in self.pools for fingerprint in fingerprints}
 
+    @cached_property
+    def curveless_fingerprints(self) -> set[str]:
+        """The fingerprints of the metrics without a curve, which a table for people shows once."""
+        columns = (column for grid in self.metric_grids for column in grid.columns)
+        cells = (
+            cell for column in columns if not column.objective for cell in column.cells.values()
+        )
+        firsts = {cell.summary["fingerprint"] for cell in cells}
+        return firsts.union(*(seeds for seeds in self.pools if firsts.intersection(seeds)))
+
+    @cached_property
+    def repeated_groups(self) -> set[tuple[str, str]]:
+        """The fingerprint and objective of the groups that such a table therefore leaves out."""
+        summaries = (group.summary for group in self.groups)
+        inserted = {row["fingerprint"] for row in summaries if row["objective"] == "insertion"}
+        return {(fingerprint, "deletion") for fingerprint in inserted & self.curveless_fingerprints}
+
     def get_sign(self, summary: Mapping[str, Any], quantity: str = "value") -> int:
         """Return +1 if more is better in a column of a group's summary, and -1 if less is."""
         directions = self.directions.get(summary["fingerprint"])
@@ -170,14 +188,14 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     cluster_N, unit_N = _assign_clusters(stored_rows, options)
     keys, group_N = _group_and_sort(stored_rows)
     provenance = run.read_all_metadata()
-    keys = add_question_labels(keys, provenance)
+    metadata = run.index_provenance()
+    keys = add_question_labels(distinguish_metrics(keys, metadata), provenance)
     names = build_group_names(keys, provenance)
 
     objective_by_group = {index: key["objective"] for index, key in enumerate(keys)}
     sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, objective_by_group, options)
     summarizer = GroupSummarizer(stored_rows, keys, group_N, unit_N, sums, options)
     published_entries = collect_published_entries(provenance)
-    metadata = run.index_provenance()
     groups: dict[tuple[str, str], GroupSummary] = {}
     for index, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]

@@ -439,7 +439,8 @@ def _name_distinctly(columns: Sequence[GridColumn]) -> list[GridColumn]:
             for label in ("judge", "curve_masking")
             if len({labels.get(label) for labels in twins}) > 1
         ]
-        headings.append(", ".join([column.heading, *differences]))
+        is_repeated = bool(differences) and differences[0].partition("(")[0] == column.heading
+        headings.append(", ".join(differences if is_repeated else [column.heading, *differences]))
     return [replace(columns[i], heading=name) for i, name in enumerate(_number_twins(headings))]
 
 

@@ -7,7 +7,7 @@ distinguishes them. Rows without a partner are counted.
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -50,6 +50,14 @@ MatchKey = tuple[Any, ...]
 """A row's values in the columns that must be equal in both runs. The image comes first."""
 
 
+class RowType(NamedTuple):
+    """What the rows of all images under one method, metric and objective have in common."""
+
+    method: str
+    objective: str
+    fingerprint: str
+
+
 @dataclass(frozen=True, kw_only=True)
 class RunRows:
     """The rows that one run contributes to a comparison.
@@ -65,7 +73,7 @@ class RunRows:
     rows: pa.Table
     index_by_key: Mapping[MatchKey, int]
     n_failed: int
-    methods: Collection[tuple[str, str]] = ()
+    methods: Collection[RowType] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -112,10 +120,10 @@ class MatchedRows:
             )
         return notes
 
-    def count_left_out(self) -> dict[tuple[str, str], int]:
-        """Count the successful rows of `against` without a pair, for each method and objective."""
+    def count_left_out(self) -> dict[RowType, int]:
+        """Count the successful rows of `against` without a pair, for each type of its rows."""
         against = self.sides[1]
-        rows = against.rows.select(METHOD_COLUMNS)
+        rows = against.rows.select(RowType._fields)
         counts = _count_methods(rows) - _count_methods(rows.take(self.against_indices_P))
         return {method: counts[method] for method in sorted(against.methods)}
 
@@ -231,9 +239,8 @@ def format_first_values(values: Sequence[str]) -> str:
     return f"{listed}, ..." if len(values) > MAX_LISTED_VALUES else listed
 
 
-def _count_methods(rows: pa.Table) -> Counter[tuple[str, str]]:
-    """Count rows by their method and objective."""
-    return Counter(zip(rows["method"].to_pylist(), rows["objective"].to_pylist(), strict=True))
+def _count_methods(rows: pa.Table) -> Counter[RowType]:
+    return Counter(map(RowType, *(rows[column].to_pylist() for column in RowType._fields)))
 
 
 def _select_key_columns(across: Sequence[str]) -> list[str]:

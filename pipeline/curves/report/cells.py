@@ -68,6 +68,7 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
     """Build a row for each objective and method. Only the best method within a cell is bold."""
     cells = aggregate.cells
     rows, records, bold_cells = [], [], set()
+    shown = [ranking.objective for ranking in _select_rankings(aggregate)]
     for ranking in aggregate.cell_rankings:
         objective = ranking.objective
         signs = frozenset(cell.groups[objective].sign for cell in cells if objective in cell.groups)
@@ -82,12 +83,13 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
                     continue
                 mean, sign = float(values[method].mean()), cell.groups[objective].sign
                 rank = 1 + sum(bool(sign * (other.mean() - mean) > 0) for other in values.values())
-                if rank == 1 and len(values) > 1:
+                if rank == 1 and len(values) > 1 and objective in shown:
                     bold_cells.add((len(rows), len(row)))
                 row.append(f"{mean:{choose_number_format([mean], '.3f')}} ({rank})")
                 numbers = {"value": mean, "rank": rank, "n": len(values[method])}
                 record |= {f"{name}/{cell.name}": number for name, number in numbers.items()}
-            rows.append(row)
+            if objective in shown:
+                rows.append(row)
             records.append(record)
     rows.append(["images", "", *map(_format_image_counts, cells)])
     caption = (
@@ -95,6 +97,14 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
     )
     headings = ["method", "curve", *(cell.name for cell in cells)]
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
+
+
+def _select_rankings(aggregate: CurvesAggregate) -> list[Ranking]:
+    """Return the ranking of each objective, but only one for a metric without a curve."""
+    keys = (key for cell in aggregate.cells for key in cell.scored_rows.keys)
+    shown = {(key["fingerprint"], key["objective"]) for key in keys} - aggregate.repeated_groups
+    objectives = {objective for _, objective in shown}
+    return [ranking for ranking in aggregate.cell_rankings if ranking.objective in objectives]
 
 
 def _format_image_counts(cell: Cell) -> str:
@@ -123,7 +133,7 @@ def _describe_cells(aggregate: CurvesAggregate) -> list[str]:
     """Say for each objective whether the ranking holds, and which cells cannot be told apart."""
     paragraphs = [
         _describe_ranking(ranking, len(aggregate.cells), aggregate.styles.format_title)
-        for ranking in aggregate.cell_rankings
+        for ranking in _select_rankings(aggregate)
         if ranking.pairs
     ]
     if any(cell.is_shared for cell in aggregate.cells):

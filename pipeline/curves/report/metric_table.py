@@ -199,7 +199,9 @@ def _format_heading(column: GridColumn, *, is_narrow: bool) -> str:
     lines = [column.heading + ARROWS[column.sign], *([f"over {column.over}"] * bool(column.over))]
     if is_narrow:
         wrapper = textwrap.TextWrapper(NARROW_HEADING_WIDTH, break_long_words=False)
-        lines = [wrapper.fill(line.replace("_", " ")) for line in lines]
+        if column.metric.isidentifier() and column.metric.islower():  # It is no written heading.
+            lines = [line.replace("_", " ") for line in lines]
+        lines = list(map(wrapper.fill, lines))
     return "\n".join(lines)
 
 

@@ -156,14 +156,10 @@ def _render_html(
     picture_lines: Sequence[Sequence[PictureLine]],
 ) -> Any:
     """Fill the template section.html. `summaries` are in the order of the AUC table."""
-    without_curve = {
-        cell.summary["fingerprint"]
-        for grid in aggregate.metric_grids
-        for column in grid.columns
-        for cell in column.cells.values()
-        if not column.objective
-    }
+    without_curve = aggregate.curveless_fingerprints
     summaries = [row for row in summaries if row["fingerprint"] not in without_curve] or summaries
+    repeated = aggregate.repeated_groups
+    summaries = [row for row in summaries if (row["fingerprint"], row["objective"]) not in repeated]
     auc_table = build_auc_table(summaries)
     marks = {
         (verdict.objective, fingerprint): mark

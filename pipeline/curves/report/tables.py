@@ -35,9 +35,7 @@ Summary = Mapping[str, Any]
 def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
     """Build every table that is printed and written to `<out>/tables`, by its file stem."""
     tables = {
-        measure: replace(
-            build_measure_table(summaries), for_paper=build_result_table(aggregate, summaries)
-        )
+        measure: _build_measure_files(aggregate, summaries)
         for measure, summaries in group_by_measure(aggregate).items()
     }
     optional_tables = {
@@ -119,7 +117,25 @@ def build_auc_table(summaries: Sequence[Summary]) -> Table:
     return Table(headings, rows)
 
 
-def build_measure_table(summaries: Sequence[Summary]) -> Table:
+def _build_measure_files(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
+    """Build a measure's table, whose records have both objectives even if it has no curve."""
+    table, repeated = build_measure_table(summaries), aggregate.repeated_groups
+    shown = [row for row in summaries if (row["fingerprint"], row["objective"]) not in repeated]
+    if len(shown) == len(summaries) or any(row["objective"] == "deletion" for row in shown):
+        return replace(table, for_paper=build_result_table(aggregate, summaries))
+    once, for_paper = (
+        replace(part, heads=[heading.removeprefix("insertion ") for heading in part.heads])
+        for part in (
+            build_measure_table(shown, ["insertion"]),
+            build_result_table(aggregate, shown),
+        )
+    )
+    return replace(once, records=table.records, for_paper=for_paper)
+
+
+def build_measure_table(
+    summaries: Sequence[Summary], objectives: Sequence[str] = OBJECTIVES
+) -> Table:
     """Build a table with one row per method, and insertion and deletion side by side.
 
     All summaries must have the same measure. The text splits a cost by objective, and the CSV file
@@ -131,7 +147,7 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
         summary["objective"] for summary in summaries if _has_published_auc([summary])
     }
     headings = ["method"]
-    for objective in OBJECTIVES:
+    for objective in objectives:
         headings.append(f"{objective} {measure_name}")
         if objective in published_objectives:
             headings.append("published")
@@ -143,7 +159,7 @@ def build_measure_table(summaries: Sequence[Summary]) -> Table:
     for by_objective in _pair_objectives(summaries):
         first = next(iter(by_objective.values()))
         cells = [first["title"]]
-        for objective in OBJECTIVES:
+        for objective in objectives:
             summary = by_objective.get(objective)
             cells.append(format_interval(summary, "value") if summary else "-")
             if objective in published_objectives:
@@ -328,6 +344,12 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     rows = []
     for group_comparisons in comparisons_by_group.values():
         first = group_comparisons[0]
+        row_ids = {(row["fingerprint"], row["objective"]) for row in group_comparisons}
+        if (
+            row_ids | {(first["against_fingerprint"], first["objective"])}
+            <= aggregate.repeated_groups
+        ):
+            continue
         labels = [str(first.get(column) or "-") for column in label_columns]
         labels += [first["objective"], first["measure"]]
         rows.append([first["against"], *labels, "reference", "-", "-", "-", "-", "-"])

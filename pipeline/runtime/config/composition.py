@@ -43,7 +43,7 @@ from .function_choices import (
     locate_argument,
 )
 from .history import read_command_history
-from .metric_lists import expand_metric_list
+from .metric_lists import expand_metric_list, restore_metric_names, take_list_of_file
 from .override_values import (
     SettingKind,
     explain_multiple_values,
@@ -115,7 +115,7 @@ def split_overrides(overrides: Sequence[str], schema: type) -> tuple[list[str], 
             choices.append(override)
             continue
         group, _, package = name.partition("@")  # As in `masking@curve_masking`.
-        kind = get_setting_kind(annotations.get(group, Any))
+        kind = get_setting_kind(Any if package else annotations.get(group, Any))
         text = text.strip()
         # A job may have a plain setting with the name of a group, such as `cluster=label`.
         if (
@@ -248,17 +248,21 @@ def _compose_with_overrides(
     if search_paths:
         compose_cached.cache_clear()  # The user's own files may have changed since they were read.
 
-    def compose(*further: str) -> DictConfig:
+    def compose(*chosen: str) -> DictConfig:
         try:
-            return compose_cached(job, *choices, *further, use_old_defaults=use_old_defaults)
+            return compose_cached(job, *chosen, use_old_defaults=use_old_defaults)
         except COMPOSITION_ERRORS as error:
             defaults = _convert_to_dict(compose_cached(job, *search_paths))
             raise explain_hydra_error(error, job, defaults) from None
 
     def load_method(preset: str) -> dict[str, Any]:
-        return _convert_to_dict(compose(f"methods=[{_quote(preset)}]"))["methods"]
+        others = (choice for choice in choices if not choice.startswith("+judge@metrics."))
+        return _convert_to_dict(compose(*others, f"methods=[{_quote(preset)}]"))["methods"]
 
-    config = copy.deepcopy(compose())
+    config = copy.deepcopy(compose(*choices))
+    if listed := take_list_of_file(config, overrides):
+        overrides = [listed, *overrides]
+        return _compose_with_overrides(job, schema, overrides, use_old_defaults=use_old_defaults)
     defaults = _convert_to_dict(config)
     for assignment in assignments:
         key, _, text = assignment.partition("=")
@@ -271,6 +275,7 @@ def _compose_with_overrides(
         else:
             _assign_value(config, assignment, schema, defaults)
     _allow_model_package(config, assignments)
+    restore_metric_names(config, overrides)
     return config
 
 

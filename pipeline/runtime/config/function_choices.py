@@ -80,7 +80,7 @@ def list_file_references(overrides: Sequence[str], settings: Mapping[str, Any]) 
 def _split(text: str) -> list[tuple[str, str]]:
     """Return the new name, which may be empty, and the preset or function of each entry."""
     entries = [entry.strip("'\"") for entry in split_at_commas(re.sub(r"^\[|\]$", "", text))]
-    matches = (re.fullmatch(r"(?:([\w%.~+-]+)=)?['\"]?(.+)", entry) for entry in entries)
+    matches = (re.fullmatch(r"(?:([^=:/]+)=)?['\"]?(.+)", entry) for entry in entries)
     return [(unquote(match[1] or ""), match[2]) for match in matches if match]
 
 

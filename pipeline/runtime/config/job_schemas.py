@@ -32,6 +32,10 @@ FRACTION_OR_AUTO = Limit(
     f"{AUTO}, or a number between 0 and 1",
     lambda value: value == AUTO or (isinstance(value, float) and 0 < value < 1),
 )
+POSITIVE_OR_AUTO = Limit(
+    f"{AUTO}, or a number above 0",
+    lambda value: value == AUTO or (isinstance(value, int | float) and value > 0),
+)
 
 
 @dataclass
@@ -54,6 +58,7 @@ class EvaluateConfig:
     masking: Any = MISSING
     curve_masking: Any = MISSING
     judge: Any = MISSING
+    metrics: dict[str, Any] = field(default_factory=dict)
     methods: dict[str, Any] = field(default_factory=dict)
     curve_points: int | None = setting(None, at_least(1))
     masks: MetricMasksConfig = field(default_factory=MetricMasksConfig)
@@ -81,7 +86,6 @@ ConfigStore.instance().store("evaluate", EvaluateConfig, group="schema", package
 class RunConfig(EvaluateConfig):
     """The settings of `run`, which conf/run.yaml adds to those of `evaluate`."""
 
-    metrics: dict[str, Any] = field(default_factory=dict)
     curve_maskings: list[str] = field(default_factory=list)
     display_names: dict[str, Any] = field(default_factory=dict)
 
@@ -114,7 +118,8 @@ class AggregateConfig:
 class ToleranceConfig:
     """The tolerated mean deterioration of each quantity. `conf/reevaluate.yaml` explains them."""
 
-    auc: float | None = setting(0.02, above(0))
+    auc: float | str | None = setting(AUTO, POSITIVE_OR_AUTO)
+    metrics: dict[str, Any] = field(default_factory=dict)
     orders: float | None = setting(0.2, above(0))
     flips: float | str | None = setting(AUTO, FRACTION_OR_AUTO)
     moved: float | None = setting(0.05, above(0))

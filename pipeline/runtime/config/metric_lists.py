@@ -2,12 +2,24 @@
 
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 from urllib.parse import unquote
 
-from ...core.components import suggest_names
+from omegaconf import DictConfig, open_dict
+
+from ...core.components import compute_fingerprint, suggest_names
 from ...errors import UsageError
 from .override_values import split_at_commas
-from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
+from .yaml_files import CONF_DIR, METRIC_LIST_KEY, SEARCH_PATH_PREFIX
+
+_LIST = re.compile(r"\+*metrics=")
+
+
+class _Entry(NamedTuple):
+    """A metric's name with all its characters, and its preset or function."""
+
+    name: str
+    choice: str
 
 
 def expand_metric_list(overrides: Sequence[str]) -> list[str]:
@@ -15,35 +27,65 @@ def expand_metric_list(overrides: Sequence[str]) -> list[str]:
 
     An entry such as `strict=pointing` gives a metric another name.
     """
-    lists = [override for override in overrides if re.match(r"\+*metrics=", override)]
-    others = [override for override in overrides if override not in lists]
-    text = lists[-1].partition("=")[2].strip(" '\"") if lists else ""
-    entries = [entry.strip("'\"") for entry in split_at_commas(re.sub(r"^\[|\]$", "", text))]
+    entries = _read_entries(overrides)
+    others = [override for override in overrides if not _LIST.match(override)]
     has_own_presets = any(override.startswith(SEARCH_PATH_PREFIX) for override in overrides)
-    choices: dict[str, str] = {}
-    for entry in filter(None, entries):
-        name, choice = _split_entry(entry)
+    for key, (name, choice) in entries.items():
         if ":" not in choice and not has_own_presets:
             _check_preset(choice)
-        if choices.setdefault(name, choice) != choice:
-            raise UsageError(
-                f"metrics: Both {choices[name]} and {choice} are called {name}. Give one of them "
-                f"another name, as in metrics=[other={choice}]."
-            )
-    for override in others if choices else ():
+        own_setting = re.compile(rf"^(\+*)metrics\.{re.escape(name)}\.")
+        others = [own_setting.sub(rf"\1metrics.{key}.", override) for override in others]
+    for override in others if entries else ():
         if re.match(r"\+*judge[.=]", override):
             raise UsageError(
                 f"{override}: The list metrics replaces judge. Name every metric in that list, and "
                 "change its settings as in metrics.pointing.tolerance=0."
             )
-    return [*(f"+judge@metrics.{name}={choice}" for name, choice in choices.items()), *others]
+    return [*(f"+judge@metrics.{key}={entry.choice}" for key, entry in entries.items()), *others]
 
 
-def _split_entry(entry: str) -> tuple[str, str]:
-    """Return the name of an entry, as a key that Hydra accepts, and its preset or function."""
-    match = re.fullmatch(r"([\w%.~ -]+)=(.+)", entry)
-    name, choice = match.groups() if match else (entry.rpartition(":")[2], entry)
-    return re.sub(r"^(?=\d)|\W", "_", unquote(name), flags=re.ASCII), choice
+def take_list_of_file(config: DictConfig, overrides: Sequence[str]) -> str | None:
+    """Remove a YAML file's list from a configuration, and return it as an argument.
+
+    The result is None without such a list, or if the arguments choose the metrics themselves.
+    """
+    metrics = config.get("metrics")
+    if not isinstance(metrics, DictConfig) or METRIC_LIST_KEY not in metrics:
+        return None
+    with open_dict(metrics):
+        text = metrics.pop(METRIC_LIST_KEY)
+    is_replaced = any(re.match(r"\+*(metrics|judge)=", override) for override in overrides)
+    return None if is_replaced else f"metrics=[{text}]"
+
+
+def restore_metric_names(config: DictConfig, overrides: Sequence[str]) -> None:
+    """Replace the keys that Hydra has needed with the user's names."""
+    names = {key: entry.name for key, entry in _read_entries(overrides).items()}
+    if isinstance(metrics := config.get("metrics"), DictConfig) and [*names] != [*names.values()]:
+        with open_dict(metrics):
+            for key in list(metrics):
+                metrics[names.get(str(key), key)] = metrics.pop(key)
+
+
+def _read_entries(overrides: Sequence[str]) -> dict[str, _Entry]:
+    """Return the entries of the last list, by keys that Hydra accepts."""
+    lists = list(filter(_LIST.match, overrides))
+    text = lists[-1].partition("=")[2].strip(" '\"") if lists else ""
+    words = [word.strip("'\"") for word in split_at_commas(re.sub(r"^\[|\]$", "", text))]
+    entries: dict[str, _Entry] = {}
+    for word in filter(None, words):
+        match = re.fullmatch(r"([^=:/]+)=(.+)", word)
+        quoted_name, choice = match.groups() if match else (word.rpartition(":")[2], word)
+        entry = _Entry(unquote(quoted_name), choice)
+        key = re.sub(r"^(?=\d)|\W", "_", entry.name, flags=re.ASCII)
+        if entries.get(key, entry).name != entry.name:
+            key += f"_{compute_fingerprint(entry.name)[:6]}"
+        if entries.setdefault(key, entry) != entry:
+            raise UsageError(
+                f"metrics: Both {entries[key].choice} and {choice} are called {entry.name}. Give "
+                f"one of them another name, as in metrics=[other={choice}]."
+            )
+    return entries
 
 
 def _check_preset(name: str) -> None:

@@ -14,6 +14,7 @@ from importlib import resources
 from pathlib import Path
 from threading import RLock
 from typing import Any, ClassVar
+from urllib.parse import quote
 
 import hydra
 import yaml
@@ -37,6 +38,8 @@ from .shorthands import derive_dataset_name
 
 CONF_DIR = Path(__file__).resolve().parents[3] / "conf"
 """The directory of our presets. It lies beside `pipeline/`, in a checkout and when installed."""
+METRIC_LIST_KEY = "_list_"
+"""Holds the entries of `metrics: [a, b]`, because Hydra cannot merge a list into that setting."""
 SEARCH_PATH_PREFIX = "hydra.searchpath="
 """The start of the override that names further directories and packages with presets."""
 _NUMBER_LIKE_TEXT = re.compile(
@@ -106,6 +109,8 @@ class YamlSource(ConfigSource):
             raise UsageError(f"{file}: The file holds a list. Write each setting as `name: value`.")
         if header["package"] is None and file.parent.name == "experiment":
             header["package"] = "_global_"  # Experiments always set top-level keys.
+        if header["package"] == "_global_" or "/" not in config_path:
+            _wrap_metric_list(config)
         return ConfigResult(self.provider, self.full_path(), config, header)
 
     def available(self) -> bool:
@@ -260,6 +265,26 @@ def _parse_yaml(text: str, *, is_preset: bool) -> Any:
         return OmegaConf.load(io.StringIO(text))
     loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
     return OmegaConf.create(yaml.load(fill_in_defaults(text), loader))
+
+
+def _wrap_metric_list(config: DictConfig) -> None:
+    """Turn a list of metrics, or names with their metrics, into the text of the command line."""
+    listed: Any = dict(config.items_ex(resolve=False)).get("metrics")
+    words = []
+    for entry in listed if OmegaConf.is_list(listed) else filter(None, [listed]):
+        if not isinstance(entry, DictConfig):
+            words.append(str(entry))
+        elif all(isinstance(choice, str) for choice in entry.values()):
+            words += [f"{quote(str(name), safe='')}={choice}" for name, choice in entry.items()]
+        elif entry is listed:
+            return  # These are the settings of metrics that the file's defaults choose.
+        else:
+            raise UsageError(
+                "metrics: An entry of the list is a name, or `heading: name`. Change its settings "
+                "with an argument such as metrics.pointing.tolerance=0."
+            )
+    if words or OmegaConf.is_list(listed):
+        config.metrics = {METRIC_LIST_KEY: ",".join(words)}
 
 
 def _explain_yaml_error(error: yaml.MarkedYAMLError, text: str, path: str) -> str:

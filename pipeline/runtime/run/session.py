@@ -16,11 +16,11 @@ from ...core.storage import RowScope, RunDir
 from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
 from ...data.shards import Shards
-from ...errors import UsageError
+from ...errors import RunError, UsageError
 from ...studies.base import registry
+from .current_rows import CurrentRows, drop_completed_estimates
 from .driver_model import DriverModel
-from .edits import EditTracker
-from .errors import translate_write_errors
+from .errors import ClusterLostError, translate_write_errors
 from .fingerprint_cache import (
     CachedFingerprints,
     compute_cache_key,
@@ -31,16 +31,13 @@ from .fingerprint_cache import (
 from .locked_directory import LockedDirectory, Settings, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
 from .preview import Preview
-from .resume import drop_completed_rows, drop_outdated_rows
 from .row_counts import RowCounts, RowRequest, count_rows
 from .session_display import SessionDisplay, describe_missing_rows
 from .settings import ClusterSettings
-from .staleness import record_removed_shards
-from .stamps import ShardStamps
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
 from .worker_cache import WorkerCache
-from .worklist import ShardSelection, Worklist, prepare_worklist, select_samples
+from .worklist import ShardSelection, Worklist, select_samples
 
 if TYPE_CHECKING:
     from ...models import Model
@@ -69,7 +66,6 @@ class _RunOptions:
     out: str
     cluster: ClusterSettings
     lock: _LockOptions
-    retry: str = "none"
     max_failed: float = 1.0
     until: Mapping[str, Any] | None = None
 
@@ -85,11 +81,6 @@ class _RunOptions:
     def is_in_process(self) -> bool:
         """Whether this process computes the rows itself, without Ray."""
         return self.cluster.get("actors") == 0
-
-    @property
-    def retries_failed_rows(self) -> bool:
-        """Whether stored rows that have failed are computed again."""
-        return self.retry == "failed"
 
     @property
     def uses_embedded_ray(self) -> bool:
@@ -130,6 +121,7 @@ class _Run(NamedTuple):
     directory: RunDir
     cell_name: str
     study: StudyRuns
+    rows: CurrentRows
 
 
 def run_study(
@@ -241,7 +233,10 @@ class RunSession(ExitStack):
         self._display.begin_run()
         options = read_options(_RunOptions, settings)
         study = study or self.study
-        run = _Run(settings, options, study.open_directory(options.out), name, study)
+        directory = study.open_directory(options.out)
+        run = _Run(
+            settings, options, directory, name, study, CurrentRows(directory, settings, _log)
+        )
 
         cache_key = compute_cache_key(run.directory.kind.stored_name, settings)
         with translate_write_errors(run.directory.out):
@@ -250,8 +245,7 @@ class RunSession(ExitStack):
         if cached and (outcome := self._conclude_if_already_complete(run, cached)):
             return outcome
 
-        edits = EditTracker(run.directory, settings, _log)
-        is_sure_to_compute = bool(cached) or not has_parts or edits.has_new_code()
+        is_sure_to_compute = bool(cached) or not has_parts or run.rows.has_new_code()
         if options.uses_embedded_ray and is_sure_to_compute:
             # The first worker loads the model while the driver checks its own copy. Ray gets a head
             # start, because two threads that import modules at the same time block each other.
@@ -270,9 +264,7 @@ class RunSession(ExitStack):
             run, [part.select_settings(run.settings) for part in work.parts], work.data
         )
         run, work = self._settle_ranking(run, work)
-        edits.prepare(run.settings, work)
         outcome = self._complete_work(run, work, selections)
-        edits.finish(is_complete=outcome.error is None)
         if outcome.failure is None:
             save_cached_fingerprints(run.directory, cache_key, describe_work(work, run.settings))
         return outcome
@@ -308,16 +300,37 @@ class RunSession(ExitStack):
 
         The caller must check the `failure` of the combined outcome. An early end raises `RunError`.
         """
-        if preview is None and not further_runs:
-            return self._complete_or_raise(settings)
         if preview is not None:
-            self._complete_or_raise(preview.settings)
+            _raise_early_end(self.complete(preview.settings))
             preview.on_done()
-        outcome = self._complete_or_raise(settings)
-        scope = outcome.scope
-        for further_settings in further_runs:
-            scope |= self._complete_or_raise(further_settings).scope
-        return replace(self.compute_total_outcome(), max_failed=outcome.max_failed, scope=scope)
+        outcome = _raise_early_end(self.complete_in_turn([settings, *further_runs]))
+        if preview is None and not further_runs:
+            return outcome
+        total = self.compute_total_outcome()
+        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
+
+    def complete_in_turn(self, runs: Sequence[Settings], name: str = "") -> Outcome:
+        """Complete a run and those that follow it, such as further maskings, until one ends early.
+
+        The first run's outcome gets the rows of the others, and any error with which they end.
+        """
+        outcome = self.complete(runs[0], name)
+        for number, settings in enumerate(runs[1:], start=2):
+            if outcome.error is not None:
+                break
+            try:
+                further = self.complete(settings, name and f"{name} (masking {number})")
+            except ClusterLostError:
+                raise
+            except (UsageError, RunError) as error:
+                further = Outcome(error=error)
+            outcome = replace(
+                outcome,
+                scope=outcome.scope | further.scope,
+                row_counts=outcome.row_counts + further.row_counts,
+                error=further.error,
+            )
+        return outcome
 
     def load_model(self, settings: Settings) -> "Model":
         """Load the model before the first run, for a caller whose other settings depend on it.
@@ -344,6 +357,7 @@ class RunSession(ExitStack):
             LockedDirectory(directory, options.lock.wait_s, is_last_command=self.study.record_scope)
         )
         self._locked_out = options.out
+        self._directory_stack.push(partial(self._drop_estimates, directory))
         self._directory_stack.enter_context(self._display.count_afresh())
 
     def compute_total_outcome(self) -> Outcome:
@@ -361,38 +375,23 @@ class RunSession(ExitStack):
         self._locked.record_settings(part_settings, run.study.record, is_helper=is_helper)
         self._locked.announce_dataset(run.settings, data, is_helper=is_helper)
 
-    def _complete_or_raise(self, settings: Settings) -> Outcome:
-        """Complete one run, and raise its error if it ended early."""
-        outcome = self.complete(settings)
-        if outcome.error is not None:
-            raise outcome.error
-        return outcome
-
     def _conclude_if_already_complete(
         self, run: _Run, cached: CachedFingerprints
     ) -> Outcome | None:
         """Return the outcome of a run that has nothing to compute, or None if it may have work.
 
-        The check uses the cached fingerprints, so it needs no model. Before an outcome is returned,
-        the run directory is locked and the settings are recorded.
+        The check uses the cached fingerprints, so it needs no model. It locks the run directory.
         """
         data = build_dataset(run.settings)
         if data.list_open_class_levels():  # Only the model can choose among them.
             return None
         selections = list(data.select_samples())
-        stamps = ShardStamps(run.directory)
-        if not all(
-            stamps.are_rows_valid(index, part) for part in cached.parts for index, _ in selections
-        ):
-            return None
-        counts = count_rows(run.directory, (cached, selections))
-        needs_retry = run.options.retries_failed_rows and counts.failures
-        if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
+        self.lock_run_directory(run.settings)
+        if (counts := run.rows.count_if_complete(cached, selections)) is None:
             return None
         self._record_run(run, [part.select_settings(run.settings) for part in cached.parts], data)
         self._announce_nothing_to_compute(run, counts.present)
-        with translate_write_errors(run.directory.out):
-            record_removed_shards(run.directory, data, run.settings["dataset"])
+        run.rows.record_dataset(run.settings, data)
         return Outcome(
             scope=self._remember_request(run, cached, selections),
             images=sum(len(positions) for _, positions in selections),
@@ -432,20 +431,10 @@ class RunSession(ExitStack):
         Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
         during the computation is returned as the outcome's `error`, and other errors are raised.
         """
-        stamps = ShardStamps(run.directory)
         early_stopping = self._build_early_stopping(run, work)
-        with translate_write_errors(run.directory.out):
-            record_removed_shards(run.directory, work.data, run.settings["dataset"])
-            retry = run.options.retries_failed_rows
-            worklist = prepare_worklist(
-                run.directory,
-                work,
-                selections,
-                stamps,
-                retry=retry,
-                log=_log,
-                complete_rows=self._complete_rows,
-            )
+        worklist, stamps = run.rows.find_missing(
+            run.settings, work, selections, complete_rows=self._complete_rows
+        )
         scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
         scan.start()
 
@@ -472,7 +461,9 @@ class RunSession(ExitStack):
             return None
         from .early_stopping import EarlyStopping
 
-        return EarlyStopping(run.directory, work, until, self.stop)
+        if metrics := run.settings.get("metrics"):
+            _log(f"Early stopping decides by the first metric, {next(iter(metrics))}.")
+        return EarlyStopping(run.directory, work.parts[0], until, self.stop)
 
     def _compute_missing_rows(
         self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
@@ -572,12 +563,11 @@ class RunSession(ExitStack):
         work = worklist.work
         selections = [(shard.index, shard.positions) for shard in worklist.shards]
         is_decided = early_stopping is not None and early_stopping.is_decided
+        cache = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
+        is_finished = is_decided or computed.error is None
+        run.rows.drop_replaced(run.settings, worklist, cache, is_finished=is_finished)
         with translate_write_errors(run.directory.out):
-            if worklist.counts.incomplete_rows:
-                drop_completed_rows(run.directory, work)
             counts = count_rows(run.directory, (work, selections))
-            if worklist.committed.has_other_rows and (is_decided or computed.error is None):
-                self._drop_outdated_rows(run, work)
         # A row that was to be completed is present even if the run was stopped before its turn.
         is_stopped = computed.error is not None and worklist.counts.incomplete_rows > 0
         has_all_rows = is_fully_scanned and counts.present == counts.expected and not is_stopped
@@ -598,14 +588,12 @@ class RunSession(ExitStack):
             run.study.outcomes.append(outcome)
         return outcome
 
-    def _drop_outdated_rows(self, run: _Run, work: "Work") -> None:
-        """Remove the stored rows that this run's rows replace, and print their number if not 0."""
-        cache = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
-        n_dropped = sum(
-            drop_outdated_rows(run.directory, run.settings, part, cache) for part in work.parts
-        )
-        if n_dropped:
-            _log(f"{run.directory.out}: {n_dropped} outdated rows were replaced.")
+    def _drop_estimates(self, directory: RunDir, error_type: object, *_: object) -> None:
+        """Remove replaced estimates after a directory's last run, unless an error has ended it."""
+        if error_type is None:
+            with translate_write_errors(directory.out):
+                if n_rows := drop_completed_estimates(directory, self._locked.scope):
+                    _log(f"{directory.out}: Whole curves have replaced {n_rows:,} estimates.")
 
     def _remember_request(
         self, run: _Run, work: CachedFingerprints, selections: list[ShardSelection]
@@ -633,6 +621,13 @@ class RunSession(ExitStack):
                 f"The run was stopped by {self.stop.reason} before its work began. Run the "
                 "same command again."
             )
+
+
+def _raise_early_end(outcome: Outcome) -> Outcome:
+    """Return the outcome of a run that has stored all its rows, and otherwise raise its error."""
+    if outcome.error is not None:
+        raise outcome.error
+    return outcome
 
 
 def _check_settings(run: _Run, work: "Work") -> None:

@@ -8,21 +8,18 @@ In array names, n is the number of samples in a shard and W the number of rows e
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
 from itertools import chain, compress
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import numpy as np
 
-from ...core.storage import CommittedIndex, PartRef, RunDir
-from ...core.storage.writer import RowIdentity, recover_staging
+from ...core.storage import CommittedIndex, PartRef
+from ...core.storage.writer import RowIdentity
 from ...data.shard_index import ShardIndex
 from ...errors import UsageError
-from .resume import drop_completed_rows, drop_failed_rows, get_required_column
 from .schedule import Image, Lease, Span, merge_into_spans
-from .staleness import discard_stale_rows
 from .stamps import ShardStamps
 
 if TYPE_CHECKING:
@@ -259,51 +256,3 @@ def select_samples(work: "Work", dataset_settings: Mapping[str, Any]) -> Iterabl
         f"dataset.{name}: There are no samples in {location}. Check the path and the settings that "
         "select samples, such as dataset.split."
     )
-
-
-def prepare_worklist(
-    run: RunDir,
-    work: "Work",
-    selections: Iterable[ShardSelection],
-    stamps: ShardStamps,
-    *,
-    retry: bool,
-    log: Callable[[str], None],
-    complete_rows: bool = True,
-) -> Worklist:
-    """Recover the rows of an interrupted run, drop invalid rows, and create the worklist.
-
-    The rows of samples that have changed are dropped, so that they are computed again. To find
-    these samples, every shard with a changed stamp is read. With `retry`, the work's failed rows
-    are dropped too. With `complete_rows`, the rows that lack its `added_column` count as missing.
-    The caller must hold the run directory's lock, and must still scan the worklist.
-    """
-    recover_staging(run)
-    row_types = [(work.fingerprints[method], variant) for method, variant in work.expected_rows]
-    order_fingerprints = [
-        work.order_fingerprints.get(method, "") for method, _ in work.expected_rows
-    ]
-    has_orders_in_own_rows = work.source_kind in (None, run.kind)
-    committed = CommittedIndex(len(row_types), {})
-    if run.list_parts():
-        drop_completed_rows(run, work)  # An interrupted run may have left some.
-        if retry and (n_dropped := drop_failed_rows(run, work)):
-            log(f"{run.out}: {n_dropped} failed rows will be computed again.")
-        selections = list(selections)
-        indexes = [index for index, _ in selections]
-        log_once = cache(log)
-        for part in work.parts:
-            discard_stale_rows(run, part, indexes, stamps, log_once, work.parts)
-        reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
-        committed = CommittedIndex.read(
-            run,
-            row_types,
-            order_fingerprints if reuses_orders else (),
-            required=get_required_column(work) if complete_rows else None,
-        )
-    else:
-        stamps.forget_row_stamps()
-    source_run = RunDir(work.source_run, work.source_kind or run.kind)
-    if work.source_run and not (has_orders_in_own_rows and source_run.path() == run.path()):
-        committed = committed.with_orders_from(source_run, row_types, order_fingerprints)
-    return Worklist(work, committed, selections)

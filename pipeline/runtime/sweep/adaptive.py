@@ -197,6 +197,8 @@ class Adaptive:
             "settings": _remove_swept_settings(row_settings, {axis.option for axis in axes}),
             "worth": [self.measure, self.facet, self.method, direction, self.seed],
         }
+        if metrics := settings.get("metrics"):  # A fingerprint ignores their order.
+            identity["worth"].append(next(iter(metrics)))
         repair_journal(journal)
         # Optuna's default lock is a symbolic link, which some file systems do not support.
         lock = JournalFileOpenLock(str(journal))

@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from ...core.components import build_component
+from ...core.components.metric_settings import UNNAMED, join_row_name, read_metrics
 from ...core.storage import RowKind, RunDir, Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
@@ -95,6 +96,10 @@ class _SweepRunner:
         settings = self._compose_any_valid_cell().settings
         run = RunDir(settings["out"], self.kind)
         strategy.check(run, list(settings["methods"]))
+        if metrics := settings.get("metrics"):
+            if strategy.measure == Adaptive.measure:  # Not every metric has the default column.
+                strategy = replace(strategy, measure="value")
+            print(f"The search optimises the first metric, {next(iter(metrics))}.", flush=True)
         strategy = strategy.resolve_direction(load_study(self.study), settings)
         with (
             listen_for_stop(settings) as stop,
@@ -110,7 +115,7 @@ class _SweepRunner:
                     return None
                 _save_records([result])
                 trial_rows = result.outcome.scope.open(run.out, self.kind)
-                return strategy.compute_trial_value(trial_rows, result.outcome.fingerprints)
+                return strategy.compute_trial_value(trial_rows, _select_first_metric(result))
 
             for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):
                 print(line, flush=True)
@@ -176,6 +181,14 @@ class _SweepRunner:
             return replace(cell, settings=self.prepare(cell.settings))
         except Exception as error:
             return replace(cell, error=_convert_to_failure(error))
+
+
+def _select_first_metric(result: CellResult) -> dict[str, str]:
+    """Return the fingerprint of each method's rows under the first metric of a cell."""
+    metric = next(iter(read_metrics(result.cell.settings)), UNNAMED)
+    prefix = join_row_name(metric, "")
+    rows = result.record.fingerprints.items()
+    return {name.removeprefix(prefix): value for name, value in rows if name.startswith(prefix)}
 
 
 def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combination]:

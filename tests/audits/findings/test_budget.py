@@ -1,7 +1,6 @@
 """A budget bounds the tests of shortcuts, and a larger one continues from the stored rows."""
 
 import json
-import shlex
 from pathlib import Path
 
 import pyarrow as pa
@@ -15,7 +14,6 @@ from pipeline.audits.findings.cues.screening import rank_candidates
 from pipeline.audits.findings.row_views import TrialRow
 from pipeline.audits.verdict import steps
 from pipeline.core.storage import RunDir
-from pipeline.runtime.config import history
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
@@ -50,16 +48,14 @@ def test_every_class_gets_a_test_before_any_class_gets_its_second():
 
 
 @pytest.mark.thorough
-def test_a_small_budget_says_what_it_left_out_and_continues_to_the_unlimited_result(
-    project, monkeypatch
-):
-    monkeypatch.setattr(history, "CURRENT_COMMAND", ["pixel-quorum", "audit", "findings.budget=0"])
+def test_a_small_budget_says_what_it_left_out_and_continues_to_the_unlimited_result(project):
     nothing = audit("findings.budget=0", out="run")
     assert (nothing["budget"]["spent"], nothing["findings"]) == (0, [])
     for name in ("backgrounds", "marks", "edge", "other_shortcuts"):
         check = nothing["checks"][name]
         assert check["status"] == "not_tested" and "budget" in check["reason"]
-    assert shlex.join(["pixel-quorum", "audit", "findings.budget=unlimited"]) in nothing["text"]
+    (command,) = (line for line in nothing["text"].splitlines() if "budget=unlimited" in line)
+    assert "pixel-quorum audit" in command and "findings.budget=0" not in command
 
     small = audit("findings.budget=400", out="run")
     assert 0 < small["budget"]["spent"] <= 400 and small["budget"]["not_covered"]

@@ -27,7 +27,6 @@ def count_cells(tmp_path, monkeypatch):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     monkeypatch.setattr(command, "_configure_logging", lambda *_: None)
-    monkeypatch.setattr(command.history, "CURRENT_COMMAND", [])
     hydra_settings._warn_once.cache_clear()
 
     def count(arguments):

@@ -15,9 +15,10 @@ from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.runtime.run.crash_history import CrashHistory
+from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.schedule import CrashBisection, Span
 from pipeline.runtime.run.stamps import ShardStamps
-from pipeline.runtime.run.worklist import Worklist, prepare_worklist
+from pipeline.runtime.run.worklist import Worklist
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance
 

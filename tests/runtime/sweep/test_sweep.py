@@ -21,11 +21,12 @@ from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Engine
 from pipeline.runtime.config.sweeps import parse_sweep
+from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.image_pipeline import ImagePipeline
 from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.row_counts import RowCounts, count_rows
 from pipeline.runtime.run.stamps import ShardStamps
-from pipeline.runtime.run.worklist import Worklist, prepare_worklist
+from pipeline.runtime.run.worklist import Worklist
 from pipeline.runtime.sweep import (
     Axis,
     CellRecord,

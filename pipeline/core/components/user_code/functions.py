@@ -228,6 +228,12 @@ def save_functions(settings: Any, directory: Directory) -> None:
         _write_snapshot(get_snapshot(node), directory)
 
 
+def copy_functions(settings: Any, source: Directory, destination: Directory) -> None:
+    """Copy the snapshots that stored settings name to another directory, without running them."""
+    for _, node in iter_function_settings(settings):
+        _write_snapshot(_read_snapshot(node["snapshot"], source), destination)
+
+
 def get_snapshot(node: Mapping[str, Any]) -> Snapshot:
     """Return the snapshot that a function's settings name, which must have been admitted."""
     if node["snapshot"] not in _ADMITTED:
