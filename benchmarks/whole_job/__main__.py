@@ -16,7 +16,7 @@ from benchmarks.turns import describe_machine
 from benchmarks.whole_job.peer import METHODS, WHOLE_STEPS
 
 ROOT = Path(__file__).resolve().parents[2]
-SIDES = ("ours_few", "peer_few", "ours", "peer")
+SIDES = ("ours_few", "ours_without_ray_few", "peer_few", "ours", "peer")
 Aucs = dict[str, dict[str, float]]
 """The AUC of each image's key, by method and objective."""
 
@@ -32,6 +32,7 @@ def build_command(side: str, options: argparse.Namespace, result: Path) -> list[
         *("jobs.run", data, "model=resnet18", f"methods=[{','.join(METHODS)}]"),
         *(f"judge={options.metric}", f"dataset.limit={options.images}", f"out={result}"),
         f"curve_points={options.points if has_few_points else 'null'}",
+        *(["cluster.actors=0"] if "without_ray" in side else []),
         *options.set,
     ]
 
@@ -43,14 +44,14 @@ def read_aucs(side: str, result: Path) -> Aucs:
     aucs: Aucs = {}
     columns = ["key", "method", "objective", "value", "stride"]
     for row in RunDir(str(result), CURVES).read(columns, status="ok").to_pylist():
-        if side == "ours_few" and row["stride"] is None:
+        if side.endswith("_few") and row["stride"] is None:
             raise SystemExit("curve_points had no effect. Give fewer --points.")
         aucs.setdefault(f"{row['method']} {row['objective']}", {})[row["key"]] = row["value"]
     return aucs
 
 
 def print_differences(aucs: Aucs, reference: Aucs) -> None:
-    """Compare a run with the peer's whole curves, for each method and objective."""
+    """Compare a run with the peer's, for each method and objective."""
     for name, by_key in sorted(reference.items()):
         own_n, reference_n = np.array([(aucs[name][key], auc) for key, auc in by_key.items()]).T
         difference_n = own_n - reference_n
@@ -72,13 +73,16 @@ def main() -> None:
     parser.add_argument("--points", type=int, default=4, help="The inner points of a short curve.")
     parser.add_argument("--out", type=Path, default=Path("runs/whole-job"))
     parser.add_argument("--set", nargs="*", default=[], help="Further settings of our runs.")
+    parser.add_argument("--few-only", action="store_true", help="Skip the whole curves.")
     options = parser.parse_args()
     out = options.out.resolve() / f"{options.metric}-{options.images}"
     out.mkdir(parents=True, exist_ok=True)
     print(describe_machine(torch.device("cpu")))
     results = Results(out / "benchmark.json")
     times, aucs = {}, {}
-    for side in SIDES:
+    sides = [side for side in SIDES if side.endswith("_few") or not options.few_only]
+    reference = sides[-1]
+    for side in sides:
         name = side.replace("few", str(options.points))
         if name not in results:
             shutil.rmtree(out / name, ignore_errors=True)
@@ -87,9 +91,10 @@ def main() -> None:
         times[side] = result["wall_s"]["end"], result["cpu_s"]["end"]
         aucs[side] = read_aucs(side, out / name)
     for side, (wall_s, cpu_s) in times.items():
-        print(f"{side}: {wall_s:.0f} s, {cpu_s:.0f} CPU s, speed {times['peer'][0] / wall_s:.2f}")
-        if side != "peer":
-            print_differences(aucs[side], aucs["peer"])
+        speed = times[reference][0] / wall_s
+        print(f"{side}: {wall_s:.0f} s, {cpu_s:.0f} CPU s, speed {speed:.2f}")
+        if side != reference:
+            print_differences(aucs[side], aucs[reference])
 
 
 if __name__ == "__main__":
