@@ -3,12 +3,13 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 OUT ?= runs/quickstart
-TESTERS ?= 3
+TESTERS ?= 2
+PYTEST := OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder
 PLAIN := not gpu and not slow and not browser
 # Containers set this variable, and each test process would then compile the project anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help setup quickstart undesirable answers test test-all fuzz faults hosts cluster lint format docs notebooks reference benchmark clean
+.PHONY: help setup quickstart undesirable answers test test-all test-slow fuzz faults hosts cluster lint format docs notebooks reference benchmark clean
 
 help: ## this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/'
@@ -46,13 +47,19 @@ answers: setup ## explain a box, a region and a word of small networks that are 
 	$(BIN)/pixel-quorum answers
 	$(BIN)/pixel-quorum aggregate out=runs/answers
 
-test: setup ## the quick tests, in TESTERS=3 processes, with a run from photographs to its report
-	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m 'not thorough and $(PLAIN)'
+test: setup ## the quick tests: the main job from tars to W&B, and a little of every package
+	$(PYTEST) -m 'not thorough and $(PLAIN)' @tests/quick.txt
 
 # Together with `test`, this target leaves out the quick tests.
 QUICK := $(filter test,$(MAKECMDGOALS))
-test-all: setup $(QUICK) ## all tests but those that need a GPU, a browser or minutes
-	OMP_NUM_THREADS=1 $(BIN)/python -m pytest -n $(TESTERS) --no-loadscope-reorder -m '$(if $(QUICK),thorough and )$(PLAIN)'
+test-all: setup $(QUICK) ## all tests but those that are slow or need a GPU or a browser
+	$(PYTEST) -m '$(if $(QUICK),thorough and )$(PLAIN)'
+
+test-slow: setup ## everything that .ci/run leaves out and that needs no GPU; takes hours
+# Where hosts cannot be simulated, their tests are skipped with the reason.
+	-$(BIN)/python -m tests.support.hosts
+	WORKER_HOSTS=4 $(PYTEST) -rsfE -m 'slow and not gpu and not browser'
+	.ci/wheel test_every_job
 
 fuzz: setup ## read tens of thousands of generated tars, images, settings and result files
 	FUZZ=1 $(BIN)/python -m pytest tests/data/test_generated_inputs.py tests/core/storage/test_generated_files.py tests/runtime/config/test_generated_overrides.py
@@ -64,7 +71,6 @@ hosts: setup ## test faults of simulated hosts, their network and their object s
 	@$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/runtime/run/test_hosts.py
 	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_*_on_hosts.py
-	WORKER_HOSTS=4 $(BIN)/python -m pytest -m slow -s tests/runtime/run/test_gpu_utilisation.py
 
 cluster: setup ## submit jobs to a Ray head on this machine, and to Slurm where it is installed
 	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_ray_jobs.py tests/runtime/submission/test_slurm.py

@@ -19,6 +19,17 @@ from tests.support.processes import ROOT, serve_ray_cluster
 
 PRESET_TEST_MODULES = ("test_components.py", "test_fake_gpu.py", "test_fingerprints.py")
 """These modules share an xdist worker, because each process composes a preset only once."""
+SPLIT_TEST_MODULES = ("test_hosts.py", "test_sequences.py")
+"""The tests of these modules take long and share little, so they are distributed one by one."""
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Mark all tests as thorough that lie outside the paths that `make test` collects."""
+    quick_paths = {ROOT / name for name in (ROOT / "tests/quick.txt").read_text().split()}
+    for item in items:
+        if quick_paths.isdisjoint([item.path, *item.path.parents]):
+            item.add_marker(pytest.mark.thorough)
 
 
 def pytest_collection_finish():
@@ -44,7 +55,7 @@ def pytest_runtest_call():
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_make_scheduler(config, log):
-    """Distribute whole modules, so that fixtures are built once, but host tests one by one."""
+    """Distribute whole modules, so that fixtures are built once."""
     from xdist.scheduler import LoadScopeScheduling
 
     class ModuleScheduling(LoadScopeScheduling):
@@ -52,7 +63,7 @@ def pytest_xdist_make_scheduler(config, log):
             path = nodeid.split("::")[0]
             if Path(path).name in PRESET_TEST_MODULES:
                 return "presets"
-            return nodeid if "test_hosts.py" in nodeid else path
+            return nodeid if Path(path).name in SPLIT_TEST_MODULES else path
 
     return ModuleScheduling(config, log)
 

@@ -5,7 +5,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 3 * * 1"
+    - cron: "17 3 * * *"
   workflow_dispatch:
 
 permissions:
@@ -30,10 +30,10 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
-  faults:
+  slow-tests:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     container:
       image: python:3.11-bookworm
       options: --privileged --init --shm-size=4g
@@ -43,11 +43,11 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: apt-get update && apt-get install -y --no-install-recommends iproute2
-      - uses: mamba-org/setup-micromamba@v2 # `make hosts` installs its object store with it.
+      - uses: mamba-org/setup-micromamba@v2 # The tests install their object store with it.
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: make faults hosts
+      - run: make test-slow
 
 env:
   PIP_NO_CACHE_DIR: "1" # A second copy of PyTorch could fill the runner's disk.

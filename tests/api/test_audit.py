@@ -128,7 +128,7 @@ def test_copying_a_module_leaves_the_methods_of_its_class_alone():
     assert type(copy_module(Local())) is Local and Local.forward is forward
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_a_local_module_gets_the_rows_of_the_command_and_resumes(folder, tmp_path, capsys):
     class Wrapper(torch.nn.Module):
@@ -162,7 +162,7 @@ def test_a_local_module_gets_the_rows_of_the_command_and_resumes(folder, tmp_pat
     assert "; computing" not in capsys.readouterr().out
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_a_mistake_in_the_settings_is_raised_with_the_message_of_the_command(folder, tmp_path):
     with pytest.raises(UsageError, match=r"^evidence\.shore"):

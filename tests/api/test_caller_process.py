@@ -136,7 +136,7 @@ def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch)
     def compare_methods():
         arguments = {"methods": ["random_0"], "transform": TRANSFORM, "out": tmp_path / "curves"}
         settings = ["dataset.limit=2", "players.grid=2", "model.output=sigmoid"]
-        pixel_quorum.compare_methods(biased, shards, settings=settings, **arguments)
+        pixel_quorum.compare_methods(biased, shards, workers=0, settings=settings, **arguments)
 
     def explain_on_gpu():
         with use_computing_gpus(), torch.random.fork_rng(devices=[]):

@@ -24,7 +24,7 @@ from tests.audits.findings.test_concepts import write_dataset
 from tests.audits.repair.support import colour_network
 from tests.support import pets
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 SETTINGS = ["dataset.image=png", "players.grid=2", "findings.concepts=0", "model.output=sigmoid"]
 IN_PROCESS = ["cluster.actors=0", "tracking=disabled"]
 SETTINGS += IN_PROCESS

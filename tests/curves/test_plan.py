@@ -2,6 +2,7 @@
 
 import time
 from dataclasses import dataclass, replace
+from itertools import count
 from types import SimpleNamespace
 
 import pytest
@@ -244,7 +245,8 @@ class SlowSaliency(Saliency):
 
 @pytest.mark.thorough
 def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monkeypatch):
-    clock = SimpleNamespace(monotonic=lambda: len(SLOW_CALLS) / 4)
+    readings = count()
+    clock = SimpleNamespace(monotonic=lambda: len(SLOW_CALLS) / 4 + next(readings) / 1000)
     monkeypatch.setattr("pipeline.curves.plan.time", clock)
     methods, messages = {"slow": SlowSaliency(), "chance": Random()}, []
     work = CurvesWork(

@@ -24,7 +24,7 @@ def project(tmp_path, monkeypatch):
 
 
 def run_sweep(*overrides: str) -> int:
-    fixed = ["dataset=pets", *pets.SETTINGS, "tracking=disabled", "out=out"]
+    fixed = ["dataset=pets", *pets.SETTINGS, "cluster.actors=0", "tracking=disabled", "out=out"]
     return run.run_sweep(parse_sweep([*fixed, *overrides], run.main._compose_settings))
 
 

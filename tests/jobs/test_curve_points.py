@@ -1,5 +1,6 @@
 """`curve_points` gives estimates, says so, and the same command without it completes the curves."""
 
+import json
 import math
 import re
 import shutil
@@ -22,7 +23,6 @@ from tests.jobs.test_run_metrics import capture, read_rows, read_table, run_and_
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
-pytestmark = pytest.mark.thorough
 SETTINGS = ("metrics=[regions,rise,srg,energy]", "players.grid=4")
 POINTS = "curve_points=3"
 
@@ -121,6 +121,7 @@ def test_a_long_run_says_what_the_setting_would_save(outputs, monkeypatch, capsy
     assert (match and match[1]) == saving
 
 
+@pytest.mark.thorough
 def test_the_command_without_the_setting_completes_the_curves_without_a_search(outputs):
     shutil.copytree("few", "later", ignore=shutil.ignore_patterns("wandb"))
     run_and_count(*SETTINGS, "out=later", "dataset.limit=1")
@@ -135,18 +136,22 @@ def test_the_command_without_the_setting_completes_the_curves_without_a_search(o
     assert "later is whole" in capture(verify, "out=later")
 
 
-def test_a_promoted_baseline_follows_its_estimates_to_the_whole_curves(outputs):
+@pytest.mark.thorough
+def test_only_a_baseline_without_a_copy_follows_its_estimates_to_the_whole_curves(outputs):
     settings = ("methods=[saliency]", "players.grid=4", "out=promoted")
     run_and_count(*settings, POINTS)
     capture(reevaluate, "promote=true", "baseline=main", "out=promoted", "plugins=[tests]")
+    pointer = json.loads(Path("baselines/main.json").read_text())
+    Path("baselines/older.json").write_text(json.dumps(pointer | {"rows": ""}))
     estimated = load_baseline("baselines", "main", CURVES, {})
     run_and_count(*settings)
-    whole = load_baseline("baselines", "main", CURVES, {})
+    assert load_baseline("baselines", "main", CURVES, {}) == estimated
+    whole = load_baseline("baselines", "older", CURVES, {})
     assert whole.images == 4 and whole.fingerprints != estimated.fingerprints
 
     run_and_count(*settings, "judge=energy")  # Two sets of rows could now be the replacement.
-    with pytest.raises(UsageError, match="were replaced or deleted, so promote a run again"):
-        load_baseline("baselines", "main", CURVES, {})
+    with pytest.raises(UsageError, match="No rows of saliency remain"):
+        load_baseline("baselines", "older", CURVES, {})
 
 
 def test_decisions_refuse_estimates(outputs):

@@ -70,6 +70,16 @@ def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     assert "deletion" in own_table.with_suffix(".csv").read_text()
 
 
+def test_a_repeat_with_built_in_metrics_loads_no_model(without_report, monkeypatch, capsys):
+    arguments = ("evaluate", "photos", "model=timm", "model.name=test_resnet", "out=run")
+    arguments += ("model.weights=random", "dataset.limit=1", "players.grid=2", "cluster.actors=0")
+    arguments += ("methods=[saliency]", "metrics=[regions,sparseness]", "tracking=disabled")
+    assert run_job_inline(*arguments) == 0
+    monkeypatch.delattr("pipeline.studies.base.work.load_configured_model")
+    assert run_job_inline(*arguments) == 0
+    assert "nothing to compute" in capsys.readouterr().out
+
+
 def test_a_sweep_replaces_its_estimates(without_report):
     for points in (1, "null"):
         paper.run("-m", "methods=[saliency]", "masking=zero,black", f"curve_points={points}")
@@ -92,7 +102,7 @@ def test_early_stopping_and_decide_use_the_first_metric(without_report, capsys):
     expected = json.loads(Path("alone/decision.json").read_text())
     assert json.loads(Path("run/decision.json").read_text()) == expected
     run_job_inline("decide", "out=run", "method=ours", "against=saliency", "metrics=[smdl_iclr]")
-    assert json.loads(Path("run/decision.json").read_text()) | {"judge": None} == expected
+    assert json.loads(Path("run/decision.json").read_text()) == expected
     with pytest.raises(UsageError, match="sanity has no curve"):
         paper.run(*until, "metrics=[sanity,regions]")
 

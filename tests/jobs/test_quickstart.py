@@ -15,6 +15,7 @@ from pipeline.data.packers.demo import QUICKSTART_IMAGES, Demo
 from tests.support.processes import JobProcess
 
 
+@pytest.mark.slow
 def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     out = tmp_path / "run"
     process = JobProcess("quickstart", f"out={out}", "photographs=1")

@@ -210,7 +210,7 @@ def test_a_metric_can_be_renamed_and_changed():
     arguments = ["a/", "metrics=[pointing,no%20margin=pointing]", "metrics.no_margin.tolerance=0"]
     metrics = run.main.settings(arguments)["metrics"]
     tolerances = {name: node["tolerance"] for name, node in metrics.items()}
-    assert tolerances == {"pointing": 15, "no_margin": 0}
+    assert tolerances == {"pointing": 15, "no margin": 0}
 
 
 @pytest.mark.parametrize(

@@ -23,7 +23,7 @@ from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
 from pipeline.runtime.run.worklist import ScanCounts
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import WITHOUT_RAY
 from tests.support.one_image import build_curves_work
 from tests.support.searches import build_small_vit
 from tests.support.wandb_files import read_wandb_run
@@ -34,7 +34,7 @@ NAME = "<Ours> $1_$"
 
 def capture(job, *arguments):
     with redirect_stdout(StringIO()) as output:
-        run_job_inline(job.main.name, *arguments)
+        job.main.run(list(arguments))
     return output.getvalue()
 
 
@@ -46,7 +46,9 @@ def output(tmp_path_factory):
         torch.save(pets.network().state_dict(), "pets.pth")
         settings = (*pets.SETTINGS, "model.weights=pets.pth", "players.grid=8", "out=out")
         methods = "methods=[moxi_fast,saliency,random_0]"
-        yield capture(run, "pets", *settings, methods, f"display_names.moxi_fast={NAME}")
+        yield capture(
+            run, "pets", *settings, *WITHOUT_RAY, methods, f"display_names.moxi_fast={NAME}"
+        )
 
 
 def compute_total_cost():
@@ -57,7 +59,7 @@ def compute_total_cost():
 def test_the_terminal_gives_the_table_and_the_best_method_in_25_lines(output):
     (table_row,) = (line for line in output.splitlines() if line.startswith(NAME))
     assert table_row.split()[-2:] == [str(compute_total_cost()), "6"] and table_row.count("[") == 2
-    assert len(output.partition("6 images in ")[2].splitlines()) in range(10, 26)
+    assert len(output.rpartition("6 images in ")[2].splitlines()) in range(10, 26)
     assert f"Best method\n  insertion, 6 images: {NAME} is" in output
     assert "interactions carry" in output and "token_drop" not in output
 

@@ -145,3 +145,14 @@ def test_a_fast_copy_has_the_hooks(precision):
     customise(cnn[2], "hook", lambda x: x + 5)
     model = attach_fast_copy(wrap_as_model(cnn), precision, Zero())
     torch.testing.assert_close(model.fast_copy.load().logits(X_1CHW), cnn(X_1CHW), atol=0.2, rtol=0)
+
+
+@pytest.mark.parametrize("is_in_class", [False, True])
+def test_dropped_tokens_pass_through_a_replaced_method_of_any_name(is_in_class, monkeypatch):
+    vit = build_family("timm ViT").module
+    if is_in_class:
+        monkeypatch.setattr(type(vit), "pool", lambda _, x_BLD: x_BLD.amax(1))
+    else:
+        vit.pool = lambda x_BLD: x_BLD.amax(1)
+    expected_CK = drop_in_plain_loop(vit, vit.norm_pre)
+    torch.testing.assert_close(drop_tokens(wrap_as_model(vit)), expected_CK, atol=1e-4, rtol=0)

@@ -46,7 +46,7 @@ def promote() -> None:
     run_job_inline("reevaluate", "promote=true", "baseline=main", "out=nightly", PLUGINS)
 
 
-@pytest.mark.parametrize("job", ["audit", "evaluate"])
+@pytest.mark.parametrize("job", [pytest.param("audit", marks=pytest.mark.slow), "evaluate"])
 def test_broken_checkpoint_spares_later_verdicts_and_promotion_keeps_failure_groups(job):
     pets.save_pets(Path("pets"), [CAT] * 24 + [DOG] * 40 + [DOG | {"grass": True}] * 12)
     if job == "audit":

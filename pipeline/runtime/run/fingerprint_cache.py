@@ -176,7 +176,8 @@ def _decode_entry(entry: Sequence[Any]) -> CachedFingerprints:
     stored = CachedFingerprints(*entry)
     return stored._replace(
         expected_rows=[(method, variant) for method, variant in stored.expected_rows],
-        parts=list(map(_decode_entry, stored.parts)),
+        omitted_settings=tuple(stored.omitted_settings),
+        parts=tuple(map(_decode_entry, stored.parts)),
     )
 
 

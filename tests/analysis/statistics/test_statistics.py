@@ -7,6 +7,7 @@ import pytest
 from scipy import stats
 
 from pipeline.analysis.statistics import bootstrap, intervals
+from pipeline.analysis.statistics.bootstrap import _compute_quantiles
 from pipeline.analysis.statistics.intervals import estimate_mean
 from pipeline.analysis.statistics.paired import apply_holm_correction, compare_paired
 from pipeline.analysis.statistics.standings import (
@@ -269,3 +270,12 @@ def test_uninformative_cheap_method_does_not_widen_the_interval():
     assert estimate.high - estimate.low < 1.03 * (estimate.alone_high - estimate.alone_low)
     exact_only = estimate_two_phase_mean(exact, exact, np.array([]))
     assert (exact_only.mean, exact_only.low) == (exact_only.alone, exact_only.alone_low)
+
+
+@pytest.mark.parametrize("shape", [(101,), (100, 3), (7, 2, 3)])
+def test_the_quantiles_of_draws_equal_numpys(shape):
+    draws_RK, level_Q = np.random.default_rng(0).normal(size=shape), np.array([0.025, 0.975])
+    for first_value in (0, np.nan):
+        draws_RK.flat[0] = first_value
+        expected_QK = np.quantile(draws_RK, level_Q, axis=0)
+        np.testing.assert_allclose(_compute_quantiles(draws_RK, level_Q), expected_QK)

@@ -14,6 +14,7 @@ from pipeline.api.presets import build_preset
 from pipeline.attribution.methods import HeatMap, rank_players_by_heatmap
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.attribution.metrics.full_heatmaps import describe_heatmap_reading
+from pipeline.attribution.metrics.pixel_steps import _sort_pixels
 from pipeline.attribution.metrics.protocol import MetricTraits
 from pipeline.attribution.metrics.traits import is_measure_over_players
 from pipeline.inference.players import build_grid_regions, decode_heatmap
@@ -99,3 +100,9 @@ def test_empty_heatmap_gets_its_stated_value(tiny_model, metric, value):
 def test_constant_heatmap_ranks_players_of_any_size_by_index():
     heat_HW = torch.full((50, 50), 0.1, dtype=torch.float64)
     assert rank_players_by_heatmap(heat_HW, build_grid_regions(7, 50, 50), 0).order == [*range(49)]
+
+
+def test_pixels_are_ordered_as_by_a_stable_sort():
+    heat_P = torch.cat([torch.randn(60).round(decimals=1), torch.tensor([0, -0.0, 1e-40, -1e38])])
+    expected_P = heat_P.argsort(descending=True, stable=True)
+    assert _sort_pixels(heat_P.view(8, 8)).tolist() == expected_P.tolist()

@@ -8,14 +8,12 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from pipeline.audits.evidence.rows import AUDIT
-from pipeline.core.storage import RunDir
 from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
-from tests.support.processes import JobProcess, run_job
+from tests.support.processes import run_job
 from tests.support.report_data import read_inline_images
 from tests.support.wandb_files import read_image_table, read_wandb_run
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 N_IMAGES = 30
 N_GREY = 3
@@ -84,18 +82,6 @@ def test_the_tracker_gets_the_numbers_and_the_pictures(finished_audit):
     assert all("Verdict on" in run["state"]["summary"]["verdict/text"] for run in runs)
     samples, _ = read_image_table(run, "audit")
     assert {"evidence", "removal"} <= set(samples[0])
-
-
-def test_two_workers_that_are_killed_and_resumed_give_the_same_rows(
-    finished_audit, audit_arguments, tmp_path
-):
-    arguments = [*audit_arguments, f"out={tmp_path}", "cluster.actors=2", "findings.enabled=false"]
-    output = JobProcess(
-        "audit", *arguments, patched={"pipeline.audits.reporting.write_report": kill_process}
-    ).wait()
-    assert 0 < len(RunDir(str(tmp_path), AUDIT).read()) < N_IMAGES, output
-    assert "images are already done" in run_job("audit", *arguments).stdout
-    assert read_rows(tmp_path) == read_rows(finished_audit[0])
 
 
 def test_other_commands_read_the_directory_of_an_audit(finished_audit):

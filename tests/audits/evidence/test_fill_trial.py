@@ -17,7 +17,7 @@ from tests.support.colour_network import GREEN, PATCH_SIDE, RED, SETTINGS, Colou
 from tests.support.commands import run_job_inline
 from tests.support.processes import run_job
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 
 N_IMAGES = 26
 PATCHES = {RED: [0, 1, 4], GREEN: [10, 11, 15]}

@@ -10,7 +10,7 @@ from tests.support.commands import run_job_inline
 SIZE = (1200, 900)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_whole_audit_decodes_each_large_photograph_in_full_once(tmp_path, monkeypatch):
     monkeypatch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path / "cache"))
     rng, names = np.random.default_rng(0), ["cat", "dog"] * 14

@@ -47,7 +47,7 @@ def test_every_class_gets_a_test_before_any_class_gets_its_second():
     assert [group["name"] for group in rank_by_class(groups)] == [0, 2, 4, 1, 5, 3]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_small_budget_says_what_it_left_out_and_continues_to_the_unlimited_result(project):
     nothing = audit("findings.budget=0", out="run")
     assert (nothing["budget"]["spent"], nothing["findings"]) == (0, [])
@@ -68,7 +68,7 @@ def test_a_small_budget_says_what_it_left_out_and_continues_to_the_unlimited_res
     assert audit("findings.budget=400", out="run")["findings"] == small["findings"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_large_search_for_copies_follows_a_provisional_verdict(project, monkeypatch, capsys):
     monkeypatch.setattr(steps, "MAX_IMAGES_BEFORE_VERDICT", 20)
     monkeypatch.setattr("pipeline.audits.similarity.leaks.MIN_PORTION_IMAGES", 10)
@@ -83,7 +83,7 @@ def test_a_large_search_for_copies_follows_a_provisional_verdict(project, monkey
     assert sorted(Path("run/evidence").iterdir()) == rows
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_evidence_of_a_few_images_begins_with_the_mistakes(project):
     settings = ("findings.budget=0", "evidence.images=6", "evidence.controls=0", "out=run")
     assert run_job_inline("audit", *AUDIT, *settings) == 0

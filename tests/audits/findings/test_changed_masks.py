@@ -7,7 +7,7 @@ from tests.support import pets
 from tests.support.commands import run_job_inline
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_corrected_mask_replaces_the_row_of_its_image(tmp_path):
     pets.save_pets(tmp_path / "pets", [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
     (tmp_path / "masks").mkdir()

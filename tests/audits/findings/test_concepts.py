@@ -144,7 +144,7 @@ def test_the_context_has_the_effect_that_the_rule_gives(stored, out):
     assert other.summary["alone_change_low"] > 0 and "A blank image" in stored.describe(other)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_model_that_ignores_the_ground_has_no_finding_and_says_what_was_tested(dataset, tmp_path):
     """A control that kept its own object would make the blank image's class a finding."""
     stored = search_for_findings(
@@ -155,7 +155,7 @@ def test_a_model_that_ignores_the_ground_has_no_finding_and_says_what_was_tested
     assert "about 5% of searches or fewer should report a false finding." in str(stored)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_faint_hint_that_decides_between_two_classes_is_no_finding(dataset, tmp_path):
     """The grass adds about 0.1 to the log-odds and the object 2. A blank image is almost a tie."""
     model = build_model(grass=0.2, bias=-0.02)
@@ -189,7 +189,7 @@ def test_concepts_are_told_apart_by_boxes_and_tested_on_other_images(stored):
     assert square.is_relied_on and square not in stored.findings
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_edit_that_changes_predictions_in_the_pilot_gets_all_held_out_images(dataset, tmp_path):
     """Class 0 needs its square and nothing else."""
     session = InProcessSession(build_model(grass=0))
@@ -201,7 +201,7 @@ def test_an_edit_that_changes_predictions_in_the_pilot_gets_all_held_out_images(
     assert min(pair["image"] for pair in square.row["pairs"]) >= PER_CLASS // 2
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_without_boxes_the_user_marks_the_suspect(dataset, tmp_path):
     session = InProcessSession(build_model(grass=3))
 
@@ -223,7 +223,7 @@ def test_without_boxes_the_user_marks_the_suspect(dataset, tmp_path):
     assert run().find(square.id).summary["role"] == "object" and not run(context=[]).findings
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_masks_and_other_boxes_and_another_order_give_the_same_result(stored, dataset, tmp_path):
     expected = [concept.summary for concept in stored.concepts]
     session = InProcessSession(build_model(grass=2), in_flight=1, reverse=True)
@@ -242,7 +242,7 @@ def test_masks_and_other_boxes_and_another_order_give_the_same_result(stored, da
     assert "images cannot be used" in str(mistaken) and "concepts=0" in str(mistaken)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_name_of_a_folder_dataset_changes_no_result(dataset, tmp_path):
     with tarfile.open(dataset["shards"]) as tar:
         for index in range(2 * PER_CLASS):
@@ -265,7 +265,7 @@ def test_too_few_images_are_only_classified_and_the_minimum_is_stated(tmp_path):
     assert "needs 12 images" in str(stored) and "needs 8 images of the class" in str(stored)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_work_for_a_class_is_bounded(tmp_path):
     passes = []
     for per_class in (70, 140):
@@ -286,7 +286,7 @@ class Encoder(nn.Module):
         return [nn.functional.avg_pool2d(images_BCHW, 8)]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_model_without_features_gets_concepts_from_an_encoder(dataset, tmp_path, monkeypatch):
     network = build_model(grass=2).module
     hidden = nn.Module()
@@ -310,7 +310,7 @@ def test_a_model_without_features_gets_concepts_from_an_encoder(dataset, tmp_pat
     assert "the encoder vit_small_patch14_dinov2" in str(stored)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_finding_is_repeated_on_another_model_with_the_same_images(stored, out):
     run = RunDir(str(out), EVIDENCE)
     ground, _ = get_concepts(stored, 0)
@@ -334,7 +334,7 @@ def test_a_finding_is_repeated_on_another_model_with_the_same_images(stored, out
         stored.find("context-7")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_report_the_export_and_python_show_findings_and_sheets(stored, out):
     run = RunDir(str(out), EVIDENCE)
     ground, square = get_concepts(stored, 0)
@@ -358,7 +358,7 @@ def test_the_report_the_export_and_python_show_findings_and_sheets(stored, out):
         pixel_quorum.load_findings(out / "to")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_damaged_step_file_is_written_again(stored, dataset, out):
     files = [path for path in out.glob("findings/*") if path != out / MANIFEST_PATH]
     contents = [path.read_bytes() for path in files]
@@ -394,7 +394,7 @@ def kill_process(*args, **kwargs):
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
     dataset, tmp_path, tmp_path_factory, shared_ray, monkeypatch
 ):
@@ -432,7 +432,7 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
     ]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_intervals_cover_the_true_effects():
     """The grass of an image has a strength from 0.2 to 1, and that of a donor from 0 to 0.6."""
     model, rng, repetitions = build_model(grass=2), np.random.default_rng(0), 400

@@ -468,7 +468,7 @@ def test_images_of_other_classes_are_a_simple_random_sample():
         assert low <= sum(image.prediction == 9 for image in others) <= high
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_cue_is_added_removed_and_tested_again(tmp_path):
     write_tar(tmp_path / "toy.tar", {f"{i}.png": draw_sample(i, i < 10).encoded for i in range(40)})
     dataset = {"_target_": "pipeline.data.shards.Shards", "shards": f"{tmp_path}/toy.tar"}
@@ -488,7 +488,7 @@ def test_a_cue_is_added_removed_and_tested_again(tmp_path):
     assert MODEL.logits(torch.cat([pixels_BCHW, *edited])).argmax(1).tolist() == [1, 0, 0, 1]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_command_reports_a_mark_once_and_resumes_after_changes(tmp_path, shared_ray):
     """Ten of 40 pictures have the corner, and a label that says otherwise."""
     members = {}

@@ -34,7 +34,7 @@ def test_a_mask_has_a_margin_and_no_holes_and_needs_a_sure_probe():
     assert build_mask(np.where(ring_hw, 0.9, 0.4)) is None and build_mask(ring_hw * 0.0) is None
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_central_objects_are_hidden_and_a_texture_is_not_tested(tmp_path, photographs):
     with skip_without_hub():
         load_encoder(DEFAULT_ENCODER)

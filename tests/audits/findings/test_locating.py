@@ -133,7 +133,7 @@ def released_networks() -> None:
         load_network("image_text_model", DEFAULT_IMAGE_TEXT_MODEL)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_detections_equal_those_of_the_library(photographs, released_networks, linear):
     image = Image.open(io.BytesIO(photographs["chelsea.png"])).convert("RGB").resize((384, 384))
     (found_N5,) = Engine(linear).run([detect_objects(DEFAULT_DETECTOR, image, "cat")], in_flight=1)
@@ -200,7 +200,7 @@ def audit(*settings: str, out: str = "run") -> dict:
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes, released_networks):
     Path("scenes/motorcycle").rename("scenes/quorble")
     untested = audit()["contexts_not_tested"]
@@ -225,7 +225,7 @@ def test_a_phrase_locates_the_objects_and_their_table_can_be_passed_back(scenes,
     assert given["alone"].rate == located["alone"].rate
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_network_that_cannot_be_loaded_leaves_the_rest_of_the_verdict(scenes):
     Path("empty").mkdir()
     verdict = audit("findings.image_text_model=empty")
@@ -234,7 +234,7 @@ def test_a_network_that_cannot_be_loaded_leaves_the_rest_of_the_verdict(scenes):
     assert len(reasons) == 1 and "image_text_model=empty cannot be loaded" in reasons.pop()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_no_image_is_searched_twice_by_the_two_rounds_or_a_repeated_command(scenes, monkeypatch):
     searched = []
 
@@ -255,7 +255,7 @@ def test_no_image_is_searched_twice_by_the_two_rounds_or_a_repeated_command(scen
         assert len(searched) == len(set(searched)) == len(boxes) == len(scenes)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, capsys):
     search = ObjectSearch(None, FindingsOptions())
     for label, n_adjectives in enumerate((9, 10)):
@@ -265,7 +265,7 @@ def test_a_phrase_that_the_detector_would_cut_is_rejected(released_networks, cap
     assert list(search._phrases) == [0] and "Remove 1 of its words" in capsys.readouterr().out
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_worker_that_cannot_load_the_detector_leaves_the_rest_of_the_verdict(scenes, monkeypatch):
     def refuse(name, image, phrase):
         raise UsageError("The hub does not answer.")

@@ -18,7 +18,7 @@ from tests.audits.findings.test_concepts import SIDE, build_model
 from tests.support.files import encode, write_tar
 from tests.support.findings import InProcessSession, search_for_findings
 
-pytestmark = [pytest.mark.usefixtures("one_thread"), pytest.mark.thorough]
+pytestmark = [pytest.mark.usefixtures("one_thread"), pytest.mark.slow]
 
 
 @pytest.fixture

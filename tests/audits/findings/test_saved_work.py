@@ -37,7 +37,7 @@ def list_summaries(concepts):
     return [concept.summary for concept in concepts]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_findings_are_final_before_the_object_concepts_are_tested(dataset, tmp_path):
     out, early = tmp_path / "run", []
 
@@ -52,7 +52,7 @@ def test_findings_are_final_before_the_object_concepts_are_tested(dataset, tmp_p
     assert set(get_concepts(final, 0)[1].effects) == {"alone", "removed", "added"}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_concepts_reuse_the_feature_maps_of_the_first_pass(dataset, tmp_path, monkeypatch):
     reusing, computing = InProcessSession(build_model(2)), InProcessSession(build_model(2))
     reused = search_for_findings(tmp_path / "reused", dataset, reusing, concepts=2)
@@ -62,7 +62,7 @@ def test_concepts_reuse_the_feature_maps_of_the_first_pass(dataset, tmp_path, mo
     assert list_summaries(reused.concepts) == list_summaries(computed.concepts)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_edits_that_are_built_on_a_gpu_give_the_results_of_the_cpu(dataset, tmp_path):
     expected = search_for_findings(
         tmp_path / "cpu", dataset, InProcessSession(build_model(2)), concepts=2
@@ -76,7 +76,7 @@ def test_edits_that_are_built_on_a_gpu_give_the_results_of_the_cpu(dataset, tmp_
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_context_that_changes_no_prediction_stops_early_and_is_not_significant(dataset, tmp_path):
     """The grass raises the log-odds of every image, but never enough to change its prediction."""
     stored = search_for_findings(

@@ -23,7 +23,7 @@ def test_a_stray_class_is_rare_beside_all_images_and_beside_a_labelled_class(n_l
     assert find_stray_classes(images) == expected
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_only_the_search_of_an_earlier_release_keeps_its_stray_classes(tmp_path, monkeypatch):
     monkeypatch.setattr(steps, "find_stray_classes", lambda _: {1})
     dataset, out = write_dataset(tmp_path, per_class=12), tmp_path / "run"

@@ -54,7 +54,7 @@ def test_the_edge_and_the_centre_have_the_same_area_and_do_not_overlap():
     assert edge_1HW[0, 0, 150] == centre_1HW[0, 100, 150] == 1 and not (edge_1HW * centre_1HW).any()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_frame_that_decides_the_class_costs_all_accuracy_in_the_stress_test(tmp_path):
     summary = search(tmp_path, frame=1).find("edge-0").summary
     for test in ("removed", "added"):
@@ -62,14 +62,14 @@ def test_a_frame_that_decides_the_class_costs_all_accuracy_in_the_stress_test(tm
     assert (summary["stress_loss"], summary["impact"]) == (1, "risk")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_colour_that_fills_the_image_is_no_edge_finding(tmp_path):
     stored = search(tmp_path, frame=16)
     assert stored.swaps[0].effects["added"].change.value == 1 and not stored.findings
 
 
 @pytest.mark.parametrize(("n_each", "impact"), [(1, "unknown"), (5, "cause")])
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_cause_needs_enough_mistakes_from_presence_and_absence(tmp_path, n_each, impact):
     summary = search(tmp_path, 1, n_each, n_each).find("edge-0").summary
     assert 0 < summary["right_without"] <= n_each and 0 < summary["right_restored"] <= n_each
@@ -93,7 +93,7 @@ def test_an_unusable_kind_is_refused(path, message):
         build_kinds([path], [])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_kind_of_the_manual_reaches_the_verdict_the_repair_and_the_night(tmp_path, monkeypatch):
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/extending.md").read_text(), re.DOTALL)
     (tmp_path / "own_kind.py").write_text(next(code for code in blocks if "ShortcutKind" in code))

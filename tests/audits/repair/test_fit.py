@@ -81,7 +81,7 @@ def test_a_cue_in_its_own_direction_is_removed_for_all_classes_at_no_cost(has_bi
 
 
 @pytest.mark.parametrize("with_cue", [False, True])
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_context_is_removed_and_the_object_takes_over_its_share(with_cue):
     # Axes 0 to 2 are the objects of the classes, 3 is the context of class 0, and 7 is a cue.
     original = Layer(4 * AXES[:3], torch.tensor([-2.0, 0, 0]).double())

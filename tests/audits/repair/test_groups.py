@@ -12,7 +12,7 @@ from pixel_quorum import load_repair
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 COUNTS = {("cat", True): 40, ("cat", False): 12, ("dog", True): 16, ("dog", False): 40}
 
 

@@ -100,7 +100,7 @@ def test_about_the_stated_number_of_images_settles_an_undecided_repair():
     assert judge(np.array(FEW_BIASED) * round(1.5 * factor), GONE).word == "accepted"
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rare", "gain"), [((0.08, 0.35, 0.02, 0.55), 0.33), ((0.1, 0.05, 0.05, 0.8), 0)]
 )

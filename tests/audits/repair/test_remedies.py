@@ -16,7 +16,7 @@ from pixel_quorum import load_repair
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 QUICK = ("findings.concepts=0", "findings.groups=1", "findings.duplicates=false")
 CAT, DOG, DOG_ON_GRASS = {"name": "cat"}, {"name": "dog"}, {"name": "dog", "grass": True}
 

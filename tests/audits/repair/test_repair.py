@@ -21,7 +21,7 @@ from tests.audits.repair.support import colour_network
 from tests.support.commands import run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("one_thread")]
 PLUGINS = "plugins=[tests]"
 CONTEXT = "findings=[context-0]"
 

@@ -50,7 +50,7 @@ def save_changed(
     return saved.weights, x_BCHW, expected_BK
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_timm_loads_the_weights_and_they_keep_their_classes(tmp_path):
     loader = TimmModel(name="test_resnet", weights="random", preprocessing=SMALL)
     file, x_BCHW, expected_BK = save_changed(loader, tmp_path)
@@ -59,7 +59,7 @@ def test_timm_loads_the_weights_and_they_keep_their_classes(tmp_path):
     assert TimmModel(name="test_resnet", weights=file).load().has_imagenet_classes
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_torchvision_loads_the_weights(tmp_path):
     name = "shufflenet_v2_x0_5"
     loader = TorchvisionModel(
@@ -71,7 +71,7 @@ def test_torchvision_loads_the_weights(tmp_path):
     torch.testing.assert_close(network(x_BCHW), expected_BK, atol=1e-3, rtol=1e-3)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_transformers_loads_the_directory(tmp_path):
     sizes = {"hidden_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "patch_size": 8}
     config = transformers.ViTConfig(**sizes, intermediate_size=16, image_size=32)
@@ -88,7 +88,7 @@ def test_transformers_loads_the_directory(tmp_path):
     assert transformers.AutoImageProcessor.from_pretrained(tmp_path / "new").size["height"] == 32
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["shards", "pickled", "checkpoint"])
 def test_the_files_of_a_transformers_model_keep_their_form(form, tmp_path):
     sizes = {"hidden_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2, "patch_size": 8}
@@ -110,7 +110,7 @@ def test_the_files_of_a_transformers_model_keep_their_form(form, tmp_path):
     assert new_sizes == old_sizes
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_saved_folder_of_timm_stays_a_folder(tmp_path):
     kwargs = {"img_size": 32, "depth": 1}
     network = timm.create_model("test_vit", num_classes=3, **kwargs)
@@ -121,7 +121,7 @@ def test_a_saved_folder_of_timm_stays_a_folder(tmp_path):
     torch.testing.assert_close(network(x_BCHW), expected_BK, atol=1e-3, rtol=1e-3)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_fine_tuned_file_keeps_the_release_that_its_name_gives(tmp_path):
     original = tmp_path / "my-test_resnet.r160_in1k.pth"
     torch.save(timm.create_model("test_resnet", num_classes=3).state_dict(), original)

@@ -16,7 +16,7 @@ from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 QUICK = ("findings.concepts=0", "findings.groups=1", "evidence.enabled=false")
 CAT, DOG, DOG_ON_GRASS = {"name": "cat"}, {"name": "dog"}, {"name": "dog", "grass": True}
@@ -207,7 +207,7 @@ def test_folders_beyond_the_outputs_of_the_model_are_refused():
     )
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_folders_with_none_of_the_listed_names_are_classes_only_on_request():
     save("site", [CAT, DOG] * 3)
     Path("classes.txt").write_text("animal\nempty\n")

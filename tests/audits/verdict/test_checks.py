@@ -119,7 +119,7 @@ def test_a_lower_threshold_for_a_rare_class_is_a_trade_off_in_both_directions():
 
 
 @pytest.mark.parametrize(("n_wrong", "decision"), [(300, "blocked"), (90, "risks"), (0, "clear")])
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_scanner_that_mostly_fails_blocks(n_wrong, decision):
     index_n = np.arange(3000)
     columns = describe_images(3000, attributes=list_attributes("scanner", index_n // 300))

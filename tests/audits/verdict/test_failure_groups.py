@@ -114,7 +114,7 @@ def test_copies_of_one_mistake_are_no_group_and_widen_the_interval():
     assert (rate.value, rate.low, rate.high) == pytest.approx(estimate_proportion(1, 1))
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("null", ["random columns", "labels shuffled"])
 def test_at_most_five_of_a_hundred_runs_without_a_real_group_report_one(null):
     n_reports = 0

@@ -75,7 +75,7 @@ def test_a_check_that_did_not_run_is_never_passed(tmp_path):
     ) in " ".join(format_screen(verdict).split())
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_verdict_on_a_thousand_classes_fits_on_a_screen(tmp_path):
     verdict, _ = judge(tmp_path, n_classes=1000, n_images=2000)
     lines = format_screen(verdict).splitlines()

@@ -86,7 +86,7 @@ def test_the_mean_of_two_classes_does_not_stand_in_for_the_sensitivity(minimum, 
     assert ("require.classes.<class>.recall" in recall.text) == (status == "undecided")
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(("n_classes", "is_multi_label"), [(2, False), (4, False), (3, True)])
 def test_removing_rows_never_turns_a_failed_gate_into_a_passed_one(n_classes, is_multi_label):
     rng, changes = np.random.default_rng(n_classes), Counter()
@@ -116,7 +116,7 @@ def test_removing_rows_never_turns_a_failed_gate_into_a_passed_one(n_classes, is
     assert changes["failed", "undecided"] and changes["met", "met"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["missing rows", "damaged files", "another name"])
 def test_an_audit_does_not_pass_a_class_that_it_could_not_judge(cause, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

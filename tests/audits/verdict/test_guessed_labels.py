@@ -9,7 +9,7 @@ from sklearn.model_selection import PredefinedSplit, cross_val_predict
 from pipeline.audits.verdict import giveaways
 
 
-@pytest.mark.parametrize("kind", ["size", pytest.param("corners", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("kind", ["size", pytest.param("corners", marks=pytest.mark.slow)])
 def test_only_equal_features_labels_and_folds_share_a_fit(kind):
     rng = np.random.default_rng(0)
     features, labels, folds = rng.normal(size=(60, 4)), *rng.integers(3, size=(2, 60))

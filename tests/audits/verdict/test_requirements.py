@@ -24,7 +24,7 @@ from tests.audits.verdict.generated_rows import (
     predict,
 )
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import WITHOUT_RAY, run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 ROOT = Path(__file__).parents[3]
@@ -99,7 +99,7 @@ def test_a_check_whose_plugin_is_not_allowed_is_not_tested():
     assert "plugins" in verdict.checks["plugins"].reason and verdict.assessment.exit_status == 4
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_check_of_the_manual_reaches_every_output(tmp_path, monkeypatch, capsys):
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/extending.md").read_text(), re.DOTALL)
     (tmp_path / "own_check.py").write_text(next(code for code in blocks if "(Check)" in code))
@@ -138,7 +138,9 @@ def test_the_check_of_the_manual_reaches_every_output(tmp_path, monkeypatch, cap
     night = json.loads(Path("night/verdict.json").read_text())
     assert title in " ".join(night["notes"]) and night["metrics"]["now"][0]["n"] == 39
 
-    _, sweep = split_arguments(["-m", *settings, "model.weights=a.pth,b.pth"], "audit", "dataset")
+    _, sweep = split_arguments(
+        ["-m", *settings, *WITHOUT_RAY, "model.weights=a.pth,b.pth"], "audit", "dataset"
+    )
     assert audit_job.run_sweep(parse_sweep(sweep, audit_job.main.settings)) == 3
     with Path("run/checkpoints.csv").open() as file:
         rows = list(csv.DictReader(file))

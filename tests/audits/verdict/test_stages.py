@@ -27,11 +27,11 @@ from pipeline.runtime.config.sweeps import parse_sweep
 from pipeline.runtime.run.session import RunSession
 from tests.audits.verdict.test_verdict import QUICK, audit, project, save_pets_on_grass  # noqa: F401
 from tests.support import pets
-from tests.support.commands import run_job_inline
+from tests.support.commands import WITHOUT_RAY, run_job_inline
 from tests.support.wandb_files import read_wandb_run
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_first_answer_precedes_all_tests_and_is_not_repeated(capsys):
     save_pets_on_grass()
     settings = ("model.kwargs.grass=20", "evidence.enabled=false", *QUICK)
@@ -60,7 +60,7 @@ def test_the_sample_has_a_random_half_and_the_whole_of_a_rare_class(monkeypatch)
     assert is_sampled_n[label_n == 2].all()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sampled_audit_has_the_counts_the_copies_and_the_findings_of_a_whole_one(monkeypatch):
     save_pets_on_grass()
     settings = ("model.kwargs.grass=20", "evidence.enabled=false", "train=pets", *QUICK)
@@ -97,7 +97,7 @@ def test_the_normal_tail_of_a_large_split_is_close_to_the_exact_tail():
         assert failure_groups._compute_tail(*counts) == pytest.approx(exact, rel=0.01)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_sweep_of_remote_checkpoints_shares_its_work_and_rejects_the_worse_one(
     monkeypatch, capsys
 ):
@@ -117,7 +117,7 @@ def test_a_sweep_of_remote_checkpoints_shares_its_work_and_rejects_the_worse_one
     weights = ",".join(f"memory://sweep/{name}.pth" for name in ("wrong", "risky", "sound"))
     settings = ("out=run", "evidence.enabled=false", "tracking=offline", "train=training", *QUICK)
     settings += ("pets", *pets.SETTINGS, "plugins=[tests]", f"model.weights={weights}")
-    _, overrides = split_arguments(["-m", *settings], "audit", "dataset")
+    _, overrides = split_arguments(["-m", *settings, *WITHOUT_RAY], "audit", "dataset")
     assert audit_job.run_sweep(parse_sweep(overrides, audit_job.main.settings)) == 0
     assert [count for step, count in computed if step == "keypoints"] == [100, 0, 0]
     wrong, risky, sound = pq.read_table("run/checkpoints.parquet").to_pylist()

@@ -52,7 +52,7 @@ def audit(*settings, out):
     return json.loads(Path(out, "report/verdict.json").read_text())
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_table_gives_the_verdict_of_its_model_and_can_be_compared_with_another(capsys):
     save_predictions("grass.csv", grass=20)
     table = audit("grass.csv", "model=grass.csv", out="table")
@@ -100,7 +100,7 @@ def find_secrets(out):
     return {secret for secret in SECRETS if secret.encode() in content}
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_private_tracking_logs_no_file_name_subject_or_column_value(monkeypatch):
     monkeypatch.setattr("sys.argv", ["pixel-quorum", f"dataset.split={SECRETS[2]}"])
     settings = ("all.csv", *pets.SETTINGS, *QUICK[:2], "evidence.controls=0", "tracking=offline")

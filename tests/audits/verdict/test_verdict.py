@@ -13,7 +13,7 @@ from pipeline.runtime.run.session import RunSession
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
-pytestmark = pytest.mark.thorough
+pytestmark = pytest.mark.slow
 
 QUICK = ("findings.concepts=0", "findings.groups=1")
 

@@ -14,7 +14,7 @@ def kill_process(*args, **kwargs):
     os.kill(os.getpid(), signal.SIGKILL)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_one_worker_two_workers_and_a_resumed_audit_give_the_same_verdict(tmp_path, shared_ray):
     cats = [{"name": "cat", "grass": number < 36} for number in range(40)]
     dogs = [{"name": "dog", "grass": number < 10} for number in range(40)]

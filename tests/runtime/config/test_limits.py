@@ -19,7 +19,7 @@ DATASET_OVERRIDES = ["dataset.name=x", "dataset.shards=x.tar"]
 REFUSED = {
     evaluate.main: [
         *("engine.images_in_flight=-1", "engine.images_in_flight=0", "engine.tokens_per_batch=0"),
-        *("engine.tokens_per_batch=-5", "engine.precision=fp8", "cluster.actors=0"),
+        *("engine.tokens_per_batch=-5", "engine.precision=fp8", "cluster.actors=-1"),
         *("cluster.actors=-1", "cluster.threads=0", "cluster.threads=-1", "cluster.cpu_actors=-1"),
         *("cluster.gpus_per_actor=1.5", "cluster.gpus_per_actor=-1"),
         *("cluster.placement_timeout_s=0", "cluster.image_deadline_s=0", "cluster.tries=0"),

@@ -25,7 +25,7 @@ from tests.support import pets
 from tests.support.commands import WITHOUT_RAY, run_job_inline
 from tests.support.processes import RAY_ENVIRONMENT, run_job
 
-pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+pytestmark = pytest.mark.usefixtures("one_thread")
 SETTINGS = (*pets.SETTINGS, "model.weights=pets.pth", "label_check=skip")
 FUNCTION = ("methods=[mine.py:ours,saliency]",)
 PLUGIN = ("methods=[plug,saliency]", "plugins=[mine]", "hydra.searchpath=[presets]")
@@ -117,6 +117,7 @@ def check_replaced(before, after, fresh):
         (PLUGIN, ("images.std", "-images.std", "mine_helpers.py"), "saturation"),
     ],
 )
+@pytest.mark.thorough
 def test_an_edit_replaces_only_its_rows_and_reports_the_difference(method, change, cause, capsys):
     before = evaluate(*method)
     edit(*change)
@@ -162,6 +163,7 @@ def test_an_edited_metric_scores_the_stored_orders():
     assert evaluate(*PLUGIN, "judge=first") == expected
 
 
+@pytest.mark.thorough
 def test_a_declared_version_prevents_or_forces_the_recomputation(capsys):
     before = evaluate(*FUNCTION)
     edit()
@@ -172,6 +174,7 @@ def test_a_declared_version_prevents_or_forces_the_recomputation(capsys):
     assert forced[0]["scores"] == after[0]["scores"] and forced[0]["seconds"] != after[0]["seconds"]
 
 
+@pytest.mark.thorough
 def test_rows_without_a_record_are_kept_only_if_they_agree():
     before = evaluate(*PLUGIN)
     shutil.rmtree("run/code")
@@ -181,6 +184,7 @@ def test_rows_without_a_record_are_kept_only_if_they_agree():
     check_replaced(before, evaluate(*PLUGIN), evaluate(*PLUGIN, out="fresh"))
 
 
+@pytest.mark.thorough
 def test_a_plugin_that_is_edited_during_its_run_leaves_no_rows(monkeypatch):
     compute = RunSession._compute_missing_rows
     monkeypatch.setattr(RunSession, "_compute_missing_rows", lambda *x: edit() or compute(*x))
@@ -189,6 +193,7 @@ def test_a_plugin_that_is_edited_during_its_run_leaves_no_rows(monkeypatch):
     assert {row["method"] for row in read()} == {"saliency"}
 
 
+@pytest.mark.thorough
 def test_functions_that_declare_the_same_version_keep_their_own_rows():
     edit("SIGN = -1", "SIGN = -1\nother = lambda _, x, targets: x\nother.code_version = 1")
     evaluate("methods=[mine.py:other]")
@@ -204,6 +209,7 @@ def test_an_exception_fails_only_its_image():
     assert "mine_helpers.py, line 2" in failed[0]["error"]
 
 
+@pytest.mark.thorough
 def test_the_trial_on_the_driver_does_not_refuse_a_function_for_gpus():
     edit("saturation(images)", "saturation(images.cuda())")
     assert "mine.py, line 10" in evaluate(*FUNCTION, "max_failed=1")[0]["error"]
@@ -214,6 +220,7 @@ def test_a_misspelt_argument_is_refused():
         evaluate(*FUNCTION, "methods.ours.nois=1")
 
 
+@pytest.mark.thorough
 def test_workers_sweep_an_argument_with_the_random_numbers_of_each_key(tmp_path, forked_processes):
     sweep = ("-m", "pets", *SETTINGS, "methods=[mine.py:ours]", "methods.ours.noise=0,9")
     run_job("evaluate", *sweep, "out=swept", "tracking=disabled", cwd=tmp_path)
@@ -224,6 +231,7 @@ def test_workers_sweep_an_argument_with_the_random_numbers_of_each_key(tmp_path,
         assert row["scores"] == pytest.approx(swept[row["fingerprint"], row["key"]])
 
 
+@pytest.mark.thorough
 def test_readers_never_run_the_code_and_a_night_needs_consent():
     edit("SIGN = -1", "SIGN = 1; open('imported', 'w').close()")
     before = evaluate("methods=[mine.py:ours,mine.py:Plug,plug]", *PLUGIN[1:])
@@ -240,6 +248,7 @@ def test_readers_never_run_the_code_and_a_night_needs_consent():
     assert untimed(read("night")) == untimed(before[:24])
 
 
+@pytest.mark.thorough
 def test_a_submitted_command_needs_none_of_the_files(tmp_path):
     expected = evaluate(*FUNCTION)
     backend = SimpleNamespace(remote=True, get_extra_overrides=lambda settings: [])
@@ -261,6 +270,7 @@ def compare(methods, out="run"):
     )
 
 
+@pytest.mark.thorough
 def test_an_edited_closure_leaves_an_earlier_result_its_rows():
     def build(sign):
         return {"Ours (s=0.5)": lambda _, x, targets: sign * x.std(1), "saliency": "saliency"}
@@ -271,6 +281,7 @@ def test_an_edited_closure_leaves_an_earlier_result_its_rows():
     assert first.rows.sort_by("method").to_pylist() == before and "<svg" in first._repr_html_()
 
 
+@pytest.mark.thorough
 def test_partials_objects_and_instances_of_plugins_are_methods():
     def scale(model, images, targets, factor):
         return factor * images.std(1)
@@ -293,6 +304,7 @@ def test_partials_objects_and_instances_of_plugins_are_methods():
     assert len(evaluate("methods=[saliency]")) == 48
 
 
+@pytest.mark.thorough
 def test_an_edited_cell_of_a_notebook_reaches_real_workers(forked_processes, tmp_path):
     start_kernel = pytest.importorskip("jupyter_client.manager").start_new_kernel
     manager, client = start_kernel(cwd=str(tmp_path), env=os.environ | RAY_ENVIRONMENT)

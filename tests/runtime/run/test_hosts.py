@@ -151,7 +151,7 @@ def test_submitted_run_continues_while_client_is_disconnected(
     assert_run_recovered("the laptop that submits is closed", run, reference_rows, waited_s, output)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_run_recovers_from_host_power_failure(tmp_path, shards, reference_rows, cluster):
     run = ClusterRun(tmp_path, shards, cluster)
     process = run.start()

@@ -360,7 +360,7 @@ def test_the_tracker_gets_only_the_last_command(monkeypatch):
         record = RunRecord(id=label, base=compute_evaluation_id(settings), mode="offline")
         write_record(Storage("kept"), record)
     Path("kept/drift.csv").touch()
-    run_job(aggregate, "out=kept", "rows=last", "gallery=0", "resamples=9")
+    run_job(aggregate, "out=kept", "rows=last", "gallery=0", "resamples=9", "tracking=offline")
     *_, config = open_tracker.call_args.args
     assert (config["model"]["label"], config["evaluation_runs"]) == ("second", ["second"])
     assert {row["model"] for row in tracker.log_study.call_args.args[0].rows} == {"second"}
