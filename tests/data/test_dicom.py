@@ -156,7 +156,7 @@ def test_the_patient_is_the_identity_even_after_a_long_header(tmp_path):
     assert first == same != other
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_audit_finds_the_failing_scanner_and_stores_no_personal_data(
     tmp_path, monkeypatch, capsys
 ):

@@ -10,7 +10,7 @@ from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from tests.docs.test_docs import DOCS, compose_settings, read_commands
 from tests.support import layouts
-from tests.support.commands import run_job_inline
+from tests.support.commands import WITHOUT_RAY
 from tests.support.wandb_files import read_wandb_run
 
 TINY_MODEL = ("model.name=test_resnet", "model.weights=random")
@@ -61,7 +61,8 @@ def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_pa
     write_layout(tmp_path / "raw")
     for job, *arguments in read_experiment_commands(name):
         main = import_module(f"jobs.{job}").main
-        run_job_inline(main.name, *arguments, *SMALL_SETTINGS[job])
+        in_process = WITHOUT_RAY if job == "evaluate" else ()
+        assert main.run([*arguments, *SMALL_SETTINGS[job], *in_process]) == 0
     rows = RunDir(f"runs/{name}", CURVES).read().to_pylist()
     assert {row["status"] for row in rows} == {"ok"}
     assert sorted({row["key"]: row["target"] for row in rows}.values()) == labels

@@ -90,7 +90,7 @@ def measure_stored_accuracy(kind=CURVES) -> float:
     return np.mean(rows["label"].to_numpy() == rows["prediction"].to_numpy())
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_faults_of_trained_models_are_named_and_no_correct_setup_is_stopped(tmp_path):
     counts = count_outcomes(range(1000, 1100), tmp_path)
     assert counts["correct", "stopped"] == 0 and counts["correct", "below 60%"] >= 15
@@ -208,7 +208,9 @@ def test_accurate_model_is_checked_with_only_32_passes():
 
 
 def test_a_saturated_softmax_matters_only_for_curves():
-    (warning,) = check(build_model(COLOURS[:4]), save_photos(), judge={}).model_warnings
+    (warning,) = check(
+        build_model(COLOURS[:4]), save_photos(), judge={"read": "probability"}
+    ).model_warnings
     assert "saturated" in warning
 
 

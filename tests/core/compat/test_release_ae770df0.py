@@ -82,7 +82,7 @@ def test_the_same_audit_keeps_every_stored_row_and_finding(stored_run):
     assert read_summary("findings").keys() == FINDING_IDS
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_an_added_image_gets_a_row_with_the_stored_definition_of_evidence(stored_run):
     pets.save_pets(Path("pets"), [{"name": "dog"}], with_boxes=False, seed=1)
     assert run_job_inline("audit", *AUDIT) == 0

@@ -16,7 +16,7 @@ import torch
 
 from pipeline.api import load_findings, load_repair
 from pipeline.attribution.methods.fast import Fast
-from pipeline.runtime.run import session
+from pipeline.runtime.run import current_rows
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.processes import ROOT
@@ -101,7 +101,7 @@ def test_a_recommendation_from_stored_rows_computes_nothing():
 def test_an_interruption_before_the_old_rows_are_removed_leaves_no_duplicate(monkeypatch):
     before = read_curves()
     with monkeypatch.context() as patch:
-        patch.setattr(session, "drop_completed_rows", interrupt)
+        patch.setattr(current_rows, "drop_completed_rows", interrupt)
         with pytest.raises(KeyboardInterrupt):
             run_job_inline("evaluate", *CURVES, "out=curves")
     assert len(read_curves()) == len(before) + 6
