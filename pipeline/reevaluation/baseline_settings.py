@@ -31,7 +31,7 @@ def list_baseline_evaluations(
         for provenance in provenances
         for name, fingerprint in provenance["fingerprints"].items()
     }
-    latest = dict(provenances[-1]["config"]) | {"plugins": list(plugins)}
+    latest: dict[str, Any] = {**provenances[-1]["config"], "plugins": list(plugins)}
     # The latest command may have had no metric that reads the boxes.
     for dataset in (provenance["config"].get("dataset", {}) for provenance in provenances[::-1]):
         if dataset.get("boxes") and not latest["dataset"].get("boxes"):

@@ -102,7 +102,9 @@ def test_early_stopping_and_decide_use_the_first_metric(without_report, capsys):
     expected = json.loads(Path("alone/decision.json").read_text())
     assert json.loads(Path("run/decision.json").read_text()) == expected
     run_job_inline("decide", "out=run", "method=ours", "against=saliency", "metrics=[smdl_iclr]")
-    assert json.loads(Path("run/decision.json").read_text()) == expected
+    decision = json.loads(Path("run/decision.json").read_text())
+    assert decision.pop("judge").startswith("pixel_steps")
+    assert decision == expected
     with pytest.raises(UsageError, match="sanity has no curve"):
         paper.run(*until, "metrics=[sanity,regions]")
 

@@ -63,8 +63,8 @@ def restore_metric_names(config: DictConfig, overrides: Sequence[str]) -> None:
     names = {key: entry.name for key, entry in _read_entries(overrides).items()}
     if isinstance(metrics := config.get("metrics"), DictConfig) and [*names] != [*names.values()]:
         with open_dict(metrics):
-            for key in list(metrics):
-                metrics[names.get(str(key), key)] = metrics.pop(key)
+            for key in list(map(str, metrics)):
+                metrics[names.get(key, key)] = metrics.pop(key)
 
 
 def _read_entries(overrides: Sequence[str]) -> dict[str, _Entry]:
