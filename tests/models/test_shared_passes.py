@@ -95,6 +95,12 @@ def test_curves_and_search_steps_cost_less_than_half(networks, kind):
     assert flops < plain_flops / 2
 
 
+def test_a_few_points_of_a_curve_are_computed_plainly(networks):
+    _, packed = networks
+    x_BCHW = mask(torch.ones(N_PLAYERS, N_PLAYERS).tril().bool()[::7])
+    assert run_and_count(SharingNetwork(packed), x_BCHW)[1] == run_and_count(packed, x_BCHW)[1]
+
+
 def test_a_change_of_one_channel_of_one_pixel_is_seen(networks):
     module, packed = networks
     x_BCHW = mask(COALITIONS["equal"])

@@ -1,5 +1,6 @@
 """Compare each edited method with its previous version, image by image."""
 
+from functools import cache, partial
 from typing import Any
 
 import numpy as np
@@ -27,6 +28,7 @@ def compare_with_previous_versions(
     """
     stored_rows = scored_rows.stored_rows
     record = VersionRecord(stored_rows.run)
+    read_new_values = cache(partial(_read_values, stored_rows.run, name="new"))
     results = []
     for index, key in enumerate(scored_rows.keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
@@ -36,7 +38,7 @@ def compare_with_previous_versions(
             continue
         if not (shelf := record.open_shelf(previous)).list_parts():
             continue
-        pairs = _read_values(stored_rows.run, fingerprint, "new").join(
+        pairs = read_new_values(fingerprint).join(
             _read_values(shelf, previous.fingerprint, "old"),
             [*_ROW_COLUMNS, "content"],
             join_type="inner",

@@ -73,6 +73,11 @@ class Sharing:
         """The fraction of all vectors that must be computed."""
         return np.count_nonzero(self._is_stored_BHW) / self.twins_BHW.size
 
+    @property
+    def stored_fraction_B(self) -> np.ndarray:
+        """The fraction of each row's vectors that must be computed."""
+        return np.array([np.count_nonzero(row_HW) / row_HW.size for row_HW in self._is_stored_BHW])
+
     @cached_property
     def positions(self) -> tuple[np.ndarray, ...]:
         """The row, y and x of each stored vector. The first vectors recur to fill whole lines."""

@@ -10,6 +10,7 @@ import operator
 from dataclasses import replace
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, fx, nn
 from torch.nn.functional import max_pool2d, relu
@@ -24,6 +25,8 @@ logger = logging.getLogger(__name__)
 
 MAX_STORED_PIXELS = 0.4
 """A batch with a larger fraction of distinct pixels, such as one or two images, is not shared."""
+MAX_CHANGED_PIXELS = 0.12
+"""Rows that typically differ in more pixels, such as a few points of a curve, are faster alone."""
 MAX_STORED_FRACTION = 0.75
 """With more distinct vectors, gathering their windows costs more than sharing saves."""
 MAX_TRIAL_COST = 0.8
@@ -52,7 +55,8 @@ class SharingNetwork(nn.Module):
         if len(x_BCHW) > MAX_ROWS:
             return torch.cat([self(part_BCHW) for part_BCHW in x_BCHW.split(MAX_ROWS)])
         pixels = find_shared_pixels(x_BCHW.detach())
-        if pixels.sharing.stored_fraction > MAX_STORED_PIXELS:
+        stored_B = pixels.sharing.stored_fraction_B
+        if stored_B.mean() > MAX_STORED_PIXELS or np.median(stored_B) > MAX_CHANGED_PIXELS:
             return self.packed(x_BCHW)
         interpreter = _SharingInterpreter(self.packed)
         interpreter.extra_traceback = False  # The engine recognises errors by their messages.

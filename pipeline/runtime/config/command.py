@@ -29,6 +29,7 @@ from ...core.system.files import DISK_ERRNOS, ensure_writable_cache_dirs
 from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...errors import MultilineUsageError, RunError, UsageError
+from ..run.settings import WORKER_ENVIRONMENT
 from ..sweep import Sweep
 from ..sweep.grid import run_in_turn
 from . import history
@@ -235,6 +236,8 @@ def _prepare_process() -> None:
     if (n_cores := count_usable_cores()) < (os.cpu_count() or 1):
         # PyTorch would otherwise ignore a CPU quota, and start a thread for each of the cores.
         os.environ.setdefault("OMP_NUM_THREADS", str(n_cores))
+    # The driver checks the model while its workers start, so its threads must not spin either.
+    os.environ.setdefault("GOMP_SPINCOUNT", WORKER_ENVIRONMENT["GOMP_SPINCOUNT"])
     sys.path.append(os.getcwd())  # Plugins may be here. They must not shadow installed packages.
     gc.set_threshold(OBJECTS_PER_COLLECTION)
     atexit.register(_skip_final_garbage_collection)
