@@ -393,3 +393,27 @@ def test_trackers_get_the_metric_value_and_its_direction(tmp_path):
         assert study.numbers[f"{objective}/moxi/monotonicity"] == 0.75
         assert study.directions[f"{objective}/moxi/monotonicity"] == "max"
         assert study.directions[f"{objective}/moxi/auc_probability"] == "min"
+
+
+@pytest.mark.parametrize(("objective", "sign"), [("insertion", 1), ("deletion", -1)])
+def test_the_columns_of_a_comparison_follow_from_the_differences(tmp_path, objective, sign):
+    run = write_run(tmp_path, ["zero"], ["moxi", "gradcam"])
+    study = summarize(run, against="gradcam", margin=0.05)
+    (row,) = select_rows(study.extra_files["comparisons"], objective=objective, chosen=False)
+    ours_n, theirs_n = (
+        np.array([stored["auc_probability"] for stored in build_rows(method, objective)])
+        for method in ("moxi", "gradcam")
+    )
+    gain_n = sign * (ours_n - theirs_n)
+    expected = {
+        "difference": sign * gain_n.mean(),
+        "better": (gain_n > 0).sum(),
+        "worse": (gain_n < 0).sum(),
+        "equal": 0,
+        "improvement": (gain_n > 0).mean(),
+        "cohens_dz": sign * gain_n.mean() / gain_n.std(ddof=1),
+        "probability_better": 1,
+        "probability_better_by_margin": 1,
+        "probability_worse_by_margin": 0,
+    }
+    assert {name: row[name] for name in expected} == pytest.approx(expected, abs=1e-3)

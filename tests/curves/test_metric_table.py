@@ -64,3 +64,14 @@ def test_many_metrics_continue_below_within_100_columns(tmp_path):
     text = build_table(tmp_path, *parts).format_text()
     assert max(map(len, text.splitlines())) <= 100 and text.count("\nours ") == 2
     assert all(f"{i / 20:.3f}" in text for i in range(1, 13))
+
+
+def test_a_narrow_cell_shows_the_longer_side_of_its_interval(tmp_path):
+    def skew(image):
+        return {"auc_probability": 0.1 if image else 0.9}
+
+    parts = [make_part("ours", 0, skew, judge=f"metric{number}") for number in range(6)]
+    table = build_table(tmp_path, *parts)
+    cell = table.grid.methods[0].cells[0]
+    assert cell.high - cell.mean > cell.mean - cell.low + 0.01
+    assert f"±{cell.high - cell.mean:.3f}" in table.format_text()

@@ -210,7 +210,6 @@ def test_missing_source_order_fails_its_row_until_retried(shard, tmp_path):
     )
 
 
-@pytest.mark.thorough
 def test_order_of_a_changed_sample_is_not_scored(shard, tmp_path):
     tar = shutil.copy(shard, tmp_path / "s.tar")
     source_run = run_inline(

@@ -10,6 +10,8 @@ import pytest
 
 from jobs import evaluate
 from pipeline import load_comparison
+from pipeline.core.storage import open_rows
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from tests.support import paper
 from tests.support.commands import run_job_inline
@@ -84,6 +86,14 @@ def test_a_sweep_replaces_its_estimates(without_report):
     for points in (1, "null"):
         paper.run("-m", "methods=[saliency]", "masking=zero,black", f"curve_points={points}")
     assert pq.read_table("run/results")["measure"].to_pylist() == ["auc_probability"] * 32
+
+
+def test_a_limit_restricts_the_table_and_keeps_the_other_images_estimates(without_report):
+    paper.run("methods=[saliency]", "curve_points=1")
+    paper.run("methods=[saliency]", "dataset.limit=2")
+    assert pq.read_table("run/results").num_rows == 2 * (8 + 2)
+    paper.run("methods=[saliency]", "curve_points=1", "dataset.limit=3")
+    assert len(open_rows("run", CURVES, "last").read()) == 2 * 3
 
 
 def test_a_search_optimises_the_first_metric(without_report, capsys):

@@ -2,8 +2,9 @@
 
 import json
 import subprocess
-import sys
 from pathlib import Path
+
+from wandb.util import get_core_path
 
 
 def read_wandb_run(directory: Path) -> dict:
@@ -16,14 +17,15 @@ def read_wandb_run(directory: Path) -> dict:
         A list of records for each record type, such as "history" or "artifact". The key "state"
         holds the final config and summary, and "folder" holds `directory`.
     """
-    command = [sys.executable, "-m", "wandb", "leet", "inspect", "--json"]
     (path,) = directory.glob("*.wandb")
-    records = subprocess.run([*command, str(path)], capture_output=True, text=True, check=True)
-    state = subprocess.run(
-        [*command, "--summary", str(path)], capture_output=True, text=True, check=True
+    # The program behind that command starts much sooner than Python would import W&B.
+    command = [get_core_path(), "leet", "inspect", "--no-observability", "--json"]
+    records, state = (
+        subprocess.check_output([*command, *flags, "--run-file", path, directory.parent], text=True)
+        for flags in ([], ["--summary"])
     )
-    run: dict = {"state": json.loads(state.stdout), "folder": directory}
-    for record in map(json.loads, records.stdout.splitlines()):
+    run: dict = {"state": json.loads(state), "folder": directory}
+    for record in map(json.loads, records.splitlines()):
         run.setdefault(record["type"], []).append(record[record["type"]])
     return run
 

@@ -101,7 +101,7 @@ def test_a_recommendation_from_stored_rows_computes_nothing():
 def test_an_interruption_before_the_old_rows_are_removed_leaves_no_duplicate(monkeypatch):
     before = read_curves()
     with monkeypatch.context() as patch:
-        patch.setattr(current_rows, "drop_completed_rows", interrupt)
+        patch.setattr(current_rows.CurrentRows, "drop_replaced", interrupt)
         with pytest.raises(KeyboardInterrupt):
             run_job_inline("evaluate", *CURVES, "out=curves")
     assert len(read_curves()) == len(before) + 6
@@ -110,7 +110,7 @@ def test_an_interruption_before_the_old_rows_are_removed_leaves_no_duplicate(mon
     assert all(row["own_value"] for row in read_curves() if row["method"] == "moxi_fast")
 
 
-def interrupt(*_):
+def interrupt(*_, **__):
     raise KeyboardInterrupt
 
 

@@ -149,6 +149,19 @@ def test_an_undone_edit_and_a_comment_cost_only_the_changed_images(method):
     assert after[0]["scores"] == after[2]["scores"] != before[0]["scores"]
 
 
+def test_a_second_edit_is_compared_with_the_first():
+    means = []
+    for old, new in [("-1", "-1"), ("-1", "1"), ("1", "-2")]:
+        edit(f"SIGN = {old}", f"SIGN = {new}")
+        rows = evaluate("methods=[mine.py:ours]")
+        means.append(np.mean([row["value"] for row in rows if row["objective"] == "deletion"]))
+    differences = {
+        x["objective"]: x["difference"] for x in load_comparison("run").edits.to_pylist()
+    }
+    assert means[2] - means[1] > 0.01
+    assert differences["deletion"] == pytest.approx(means[2] - means[1])
+
+
 def test_no_metric_keeps_the_rows_or_orders_of_an_old_version():
     evaluate(*PLUGIN, "judge=first")
     edit()

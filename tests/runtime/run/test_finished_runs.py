@@ -77,7 +77,6 @@ def rerun(monkeypatch):
     return complete
 
 
-@pytest.mark.thorough
 def test_finished_run_skips_model_unless_result_settings_change(
     make_settings, rerun, tmp_path, capsys
 ):

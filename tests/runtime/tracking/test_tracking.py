@@ -134,7 +134,6 @@ def read_logged_table(wandb_run: dict, key: str) -> dict:
     )
 
 
-@pytest.mark.thorough
 def test_evaluation_logs_its_config_progress_and_totals(run, evaluation):
     run_info = evaluation["run"][0]
     assert run_info["run_id"].startswith(metadata.compute_evaluation_id(run.config))
@@ -154,7 +153,6 @@ def test_evaluation_logs_its_config_progress_and_totals(run, evaluation):
     assert (summary["images"], summary["failed_rows"], summary["engine_forwards"]) == (2, 1, 7)
 
 
-@pytest.mark.thorough
 def test_every_curve_is_logged_with_its_interval(run, aggregation):
     (study,) = run.summaries
     assert {(c.name, c.quantity) for c in study.charts} == {
@@ -183,7 +181,6 @@ def test_every_curve_is_logged_with_its_interval(run, aggregation):
         assert table["data"] == expected
 
 
-@pytest.mark.thorough
 def test_logged_tables_contain_numbers_images_and_orders(run, aggregation):
     (study,) = run.summaries
     summary = read_logged_table(aggregation, "summary")
@@ -218,7 +215,6 @@ def test_run_without_findings_logs_no_findings_table(tmp_path):
     assert not {"findings", "findings/images"} & read_wandb_run(folder)["state"]["summary"].keys()
 
 
-@pytest.mark.thorough
 def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggregation):
     (study,) = run.summaries
     summary = aggregation["state"]["summary"]
@@ -243,7 +239,6 @@ def test_metrics_declare_their_direction_and_create_no_extra_panels(run, aggrega
     }
 
 
-@pytest.mark.thorough
 def test_artifacts_reference_their_files_and_record_their_lineage(run, evaluation, aggregation):
     (rows,) = evaluation["artifact"]
     assert rows["type"] == "rows"
