@@ -4,10 +4,10 @@ A good order in which to read the modules:
 
 1. `session`: one run from start to end. Its runs share a `locked_directory`, a `driver_model` and a
    `session_display`.
-2. `worklist`: which rows are missing.
+2. `current_rows` and `worklist`: which stored rows count, and which are missing.
 3. `schedule`: which actor gets which images.
-4. `driver` and `actors`: the event loop that carries out the schedule on Ray.
-5. `worker` and `image_pipeline`: the work inside one actor.
+4. `driver`: the event loop that carries out the schedule, on Ray's `actors` or a `local_pool`.
+5. `worker_core` and `image_pipeline`: the work inside one worker.
 
 Terms:
     driver: The process of the command. It hands out images and keeps counts, but holds no rows.
