@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import torch
 
+from pipeline.core.system.torch_state import preserve_torch_settings
 from pipeline.models import Model
 from pipeline.models.timm import TimmModel
 from tests.support.commands import run_job_inline
@@ -73,6 +74,13 @@ def private_cache(tmp_path_factory):
     """Keep the tests and the processes that they start out of the user's cache."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("PIXEL_QUORUM_CACHE", str(tmp_path_factory.mktemp("cache")))
+        yield
+
+
+@pytest.fixture(autouse=True)
+def restored_torch_settings():
+    """Undo what a test has set for the whole process, as loading a worker's model on a GPU does."""
+    with preserve_torch_settings():
         yield
 
 

@@ -22,7 +22,11 @@ from torch import nn
 
 import pixel_quorum
 from pipeline.audits.findings.search import steps
-from pipeline.core.system.torch_state import set_default_dtype, set_float32_precision
+from pipeline.core.system.torch_state import (
+    preserve_torch_settings,
+    set_default_dtype,
+    set_float32_precision,
+)
 from pipeline.inference.engine import memory
 from pipeline.models.timm import TimmModel
 from pipeline.models.torchvision import TorchvisionModel
@@ -224,6 +228,9 @@ def test_restored_switches_still_follow_the_switch_for_all(device):
     without_override = read_switches()
     with train_in_tf32("newer"), set_float32_precision(device):
         pass
+    assert read_switches() == without_override
+    with train_in_tf32("newer"), preserve_torch_settings():
+        set_float32_precision(device)
     assert read_switches() == without_override
 
 

@@ -150,10 +150,11 @@ def _list_settings() -> list[tuple[Callable[[], Any], Callable[[Any], Any]]]:
     cudnn, mkldnn = backends.cudnn, backends.mkldnn
     attributes = [(cudnn, name) for name in ("enabled", "benchmark", "deterministic", "allow_tf32")]
     attributes.append((mkldnn, "enabled"))
+    switches: tuple[Any, ...] = ()
     if hasattr(backends, "fp32_precision"):
-        switches = (backends, cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn)
+        attributes.append((backends, "fp32_precision"))
+        switches = (cudnn, backends.cuda.matmul, cudnn.conv, cudnn.rnn)
         switches += (mkldnn.matmul, mkldnn.conv, mkldnn.rnn)
-        attributes += [(switch, "fp32_precision") for switch in switches]
     return [
         (torch.get_default_dtype, torch.set_default_dtype),
         (torch.get_num_threads, torch.set_num_threads),
@@ -162,6 +163,10 @@ def _list_settings() -> list[tuple[Callable[[], Any], Callable[[Any], Any]]]:
         (torch.get_deterministic_debug_mode, torch.set_deterministic_debug_mode),
         (torch.get_float32_matmul_precision, torch.set_float32_matmul_precision),
         *((partial(getattr, *place), partial(setattr, *place)) for place in attributes),
+        *(
+            (partial(_read_own_value, switch), partial(setattr, switch, "fp32_precision"))
+            for switch in switches
+        ),
     ]
 
 
