@@ -74,7 +74,11 @@ def run(tmp_path, monkeypatch):
 
 
 def start_pipeline(
-    run: RunDir, work: ToyWork, in_engine: int = 2, engine: type[IdleEngine] = IdleEngine
+    run: RunDir,
+    work: ToyWork,
+    in_engine: int = 2,
+    engine: type[IdleEngine] = IdleEngine,
+    on_fatal_error=pytest.fail,
 ) -> ImagePipeline:
     writer = Writer(run, register_writer(run), make_provenance("f"))
     return ImagePipeline(
@@ -84,7 +88,7 @@ def start_pipeline(
         images_in_engine=in_engine,
         threads=1,
         deadline_s=60,
-        on_fatal_error=pytest.fail,
+        on_fatal_error=on_fatal_error,
     )
 
 
@@ -132,8 +136,7 @@ def test_engine_time_is_divided_among_images_except_during_a_hang(run, monkeypat
                 released.wait(20)
                 raise SystemExit
 
-    pipeline = start_pipeline(run, ToyWork(), 4, SlowEngine)
-    pipeline.on_fatal_error = lambda error: None
+    pipeline = start_pipeline(run, ToyWork(), 4, SlowEngine, on_fatal_error=lambda error: None)
     pipeline.add_leases(make_numbered_leases(4))
     assert hangs.wait(20)
     report = pipeline.wait_for_report()
