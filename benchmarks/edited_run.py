@@ -26,9 +26,8 @@ SETTINGS = (
 
 
 def measure_megabytes(folder: Path) -> float:
-    """Return the size of a folder. As with `du`, a file with several hard links counts once."""
-    files = (path.lstat() for path in folder.rglob("*") if path.is_file())
-    return sum({file.st_ino: file.st_size for file in files}.values()) / 1e6
+    """Return the size of a folder, in which each hard link counts as a file of its own."""
+    return sum(path.lstat().st_size for path in folder.rglob("*") if path.is_file()) / 1e6
 
 
 def main() -> None:

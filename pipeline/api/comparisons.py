@@ -187,7 +187,7 @@ def _format_workers(workers: Any, settings: Sequence[str]) -> str:
 
 
 def _format_choice(setting: str, entries: Any, run: Storage, functions: dict[str, Any]) -> str:
-    """Return the argument that chooses the methods or metrics.
+    """Build the Hydra override `methods=[...]` or `metrics=[...]` from Python objects.
 
     The caller's functions are stored in the run directory, and added to `functions`.
     """

@@ -22,7 +22,7 @@ from ..core.components import (
     describe_component,
     get_component_name,
 )
-from ..core.components.metric_settings import UNNAMED, get_metric_setting, read_metrics
+from ..core.components.metric_settings import UNNAMED, format_metric_key, read_metrics
 from ..core.components.options import read_options
 from ..errors import UsageError
 from ..inference.answers import check_answer_fits_model
@@ -91,7 +91,7 @@ def build_parts(evaluations: Sequence[Mapping[str, Any]], model: Model) -> list[
 def build_metrics(settings: Mapping[str, Any]) -> dict[str, Judge]:
     """Build the metrics of a run, which must all differ."""
     judges = {
-        name: build_component(node, get_metric_setting(name), allowed=settings.get("plugins", ()))
+        name: build_component(node, format_metric_key(name), allowed=settings.get("plugins", ()))
         for name, node in read_metrics(settings).items()
     }
     identities = {

@@ -110,7 +110,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     return compare_with_baseline(
         _build_nightly_options(config),
         baseline,
-        _name_requested_rows(outcome.scope),
+        _collect_fingerprints(outcome.scope),
         CURVES,
         build_panels,
         outcome.scope,
@@ -118,8 +118,8 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     )
 
 
-def _name_requested_rows(scope: RowScope) -> dict[str, str]:
-    """Return the fingerprints of all of a night's evaluations, named as in its baseline."""
+def _collect_fingerprints(scope: RowScope) -> dict[str, str]:
+    """Map `<metric>/<method>`, or only the method with `judge=`, to the fingerprint of its rows."""
     return {
         join_row_name((entry.provenance["metric_list"] or {}).get("name", UNNAMED), method): value
         for entry in scope.entries

@@ -31,8 +31,8 @@ def keep_first_metric(settings: Mapping[str, Any]) -> dict[str, Any]:
     return replace_metrics(settings, {UNNAMED: first})
 
 
-def get_metric_setting(name: str) -> str:
-    """Return the setting by which messages name a metric."""
+def format_metric_key(name: str) -> str:
+    """Return the config key of a metric for error messages: `metrics.<name>` or `judge`."""
     return "judge" if name == UNNAMED else f"metrics.{name}"
 
 

@@ -53,7 +53,7 @@ class LocalPool(WorkerPool):
         self._load_model = load_model
 
     def wait_for_answer(self, timeout_s: float) -> Answer | None:
-        """Compute batches until a call has finished or the time is over."""
+        """Run batches in this thread until the worker can reply, or return None on a timeout."""
         deadline = time.monotonic() + timeout_s
         for member in self.members.values():
             while self.inbox.empty() and time.monotonic() < deadline:

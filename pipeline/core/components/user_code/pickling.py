@@ -112,7 +112,7 @@ def _cache_function(function: Callable[..., Any], parameters: Mapping[str, Any])
 
 
 class ClassKeepingPickler(cloudpickle.Pickler):
-    """Writes pickles that leave the caller's classes alone when the caller's process opens them.
+    """A cloudpickler whose output does not modify existing classes when this process loads it.
 
     cloudpickle would replace their methods with copies that no longer see the caller's globals.
     """
