@@ -10,7 +10,7 @@ from benchmarks import gpu
 from benchmarks.gpu.layout import Allocation, plan_workers
 from benchmarks.gpu.recording import MODELS, list_overrides, record_images
 from benchmarks.gpu.replay import replay_images
-from benchmarks.turns import restart_in_worker_environment
+from benchmarks.support.turns import restart_in_worker_environment
 from pipeline.core.components import compute_fingerprint
 from pipeline.runtime.submission.sbatch_options import CORES_PER_GPU, MEMORY_GB_PER_GPU
 

@@ -12,7 +12,7 @@ lists shapiq's estimators. `orders` compares the AUCs with those of `moxi_fast` 
 
 from pathlib import Path
 
-from benchmarks.orders import build_parser, load_bench
+from benchmarks.attribution.orders import build_parser, load_bench
 from benchmarks.pairs import known_games, real_games
 from pipeline.inference.players.patch_grid import PatchGrid
 

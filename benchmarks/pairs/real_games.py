@@ -13,8 +13,8 @@ import torch
 from scipy.spatial.distance import squareform
 from scipy.special import ndtri
 
-from benchmarks.comparison import choose_curve_steps
-from benchmarks.orders import (
+from benchmarks.attribution.comparison import choose_curve_steps
+from benchmarks.attribution.orders import (
     Bench,
     OrderMeasurement,
     draw_correct_images,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from benchmarks.orders import Bench, draw_correct_images, read_model_component
+from benchmarks.attribution.orders import Bench, draw_correct_images, read_model_component
 from pipeline.api import value_function
 from pipeline.attribution.methods.banzhaf_pairs import BanzhafPairs, draw_coalitions
 from pipeline.core.components import compute_fingerprint, describe_component

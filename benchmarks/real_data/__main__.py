@@ -9,7 +9,7 @@ folder, and an interrupted audit continues. Delete `<data set>/verdicts.json` to
 from pathlib import Path
 from typing import Any
 
-from benchmarks.commands import Results
+from benchmarks.support.commands import Results
 
 from .audits import audit_model, build_parser
 from .sets import SETS

@@ -5,7 +5,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from benchmarks.commands import measure_command
+from benchmarks.support.commands import measure_command
 
 from .sets import SETS
 from .training import MODEL_SETTINGS, fine_tune

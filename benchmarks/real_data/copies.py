@@ -17,7 +17,7 @@ from typing import Any
 
 from PIL import Image, ImageOps
 
-from benchmarks.commands import Results, measure_command
+from benchmarks.support.commands import Results, measure_command
 
 from .audits import ROOT, build_command, build_parser, prepare_model
 from .peers import PEERS

@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 import torch
 
-from benchmarks.commands import Results, measure_command
+from benchmarks.support.commands import Results, measure_command
 from jobs import audit
 from pipeline.audits.evidence.fill_results import CHOICES_FILE
 from pipeline.data import SampleRef

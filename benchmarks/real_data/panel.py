@@ -15,7 +15,7 @@ from pathlib import Path
 
 import numpy as np
 
-from benchmarks.commands import measure_command
+from benchmarks.support.commands import measure_command
 from pipeline.api.audits import load_audit_result
 
 from .audits import ROOT, build_command, build_parser

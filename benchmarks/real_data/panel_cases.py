@@ -8,7 +8,7 @@ from typing import NamedTuple
 import numpy as np
 from PIL import Image, ImageDraw
 
-from benchmarks.birds_data import write_splits
+from benchmarks.audits.birds_data import write_splits
 
 from .last_layers import locate, read_lesions, read_track
 from .sets import SETS, Classes, Parts, read_folders, read_named_files, read_roboflow, take_images

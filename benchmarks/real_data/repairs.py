@@ -21,7 +21,7 @@ import numpy as np
 import torch
 from sklearn.linear_model import LogisticRegression
 
-from benchmarks.commands import Results, measure_command
+from benchmarks.support.commands import Results, measure_command
 
 from .audits import ROOT, audit_model, build_command, build_parser, prepare_model
 from .held_out import (

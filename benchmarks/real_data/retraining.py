@@ -17,7 +17,7 @@ from PIL import Image
 from torch import Tensor
 from torchvision.transforms import v2
 
-from benchmarks.commands import Results, measure_command
+from benchmarks.support.commands import Results, measure_command
 
 from .audits import ROOT, build_parser
 from .training import BATCH_SIZE, PREPARE, SIDE, load_network, read_images, train

@@ -11,8 +11,8 @@ from pixel_quorum.core.storage import RunDir
 from pixel_quorum.curves.rows import CURVES
 
 from benchmarks import whole_job
-from benchmarks.commands import Results, measure_command
-from benchmarks.turns import describe_machine
+from benchmarks.support.commands import Results, measure_command
+from benchmarks.support.turns import describe_machine
 from benchmarks.whole_job.peer import METHODS, WHOLE_STEPS
 
 ROOT = Path(__file__).resolve().parents[2]

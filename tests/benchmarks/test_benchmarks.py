@@ -11,11 +11,11 @@ import pytest
 import torch
 from PIL import Image
 
-from benchmarks import turns
 from benchmarks.gpu import recording, replay
+from benchmarks.support import turns
 from pipeline.runtime.run.settings import WORKER_ENVIRONMENT
 
-FOLDER = Path(turns.__file__).parent
+FOLDER = Path(turns.__file__).parents[1]
 PROGRAMS = [
     ".".join(path.relative_to(FOLDER).with_suffix("").parts)
     for path in sorted(FOLDER.rglob("*.py"))

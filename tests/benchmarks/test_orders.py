@@ -9,9 +9,9 @@ import pytest
 from PIL import Image
 from webdataset import TarWriter
 
-from benchmarks import comparison, screened
-from benchmarks.orders import Bench, OrderMeasurement, RowFile
-from benchmarks.unseen_maskings import RegressionAlone
+from benchmarks.attribution import comparison, screened
+from benchmarks.attribution.orders import Bench, OrderMeasurement, RowFile
+from benchmarks.attribution.unseen_maskings import RegressionAlone
 from pipeline.api.presets import build_preset
 from pipeline.attribution.metrics.regions import Regions
 from pipeline.inference.game import OBJECTIVES, VariantGameQuery

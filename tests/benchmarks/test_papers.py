@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from benchmarks import papers
+from benchmarks.paper_claims import papers
 from benchmarks.reproduction import running, smdl
 from benchmarks.reproduction.definitions import (
     ImageList,

@@ -3,10 +3,10 @@
 import pytest
 import torch
 
-from benchmarks import tf32
-from benchmarks.effects import require_fast_copy
+from benchmarks.attribution import tf32
+from benchmarks.attribution.screened import parse_method
 from benchmarks.gpu.layout import Allocation, plan_workers
-from benchmarks.screened import parse_method
+from benchmarks.support.effects import require_fast_copy
 from pipeline.api.runner import explain_stream
 
 GB = 2**30

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from benchmarks.sequential_errors import ALPHA, measure_error_rate
+from benchmarks.attribution.sequential_errors import ALPHA, measure_error_rate
 from pipeline.analysis.statistics import confidence_sequence
 from pipeline.analysis.statistics.decision import decide_from_gains, shuffle_images
 from pipeline.errors import UsageError

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from scipy import stats
 
-from benchmarks.certainty import (
+from benchmarks.attribution.certainty import (
     DIFFERENCE_SCALE,
     DISTRIBUTIONS,
     collect_claims,

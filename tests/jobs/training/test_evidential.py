@@ -8,7 +8,7 @@ from safetensors import safe_open
 from torch.distributions import Dirichlet, kl_divergence
 from torch.testing import assert_close
 
-from benchmarks.evidential_head import compare_heads
+from benchmarks.paper_claims.evidential_head import compare_heads
 from jobs.training.evidential import (
     EvidentialHead,
     HeadTraining,

@@ -1,0 +1,1 @@
+"""Measure the quality of attribution methods, and the statistics that compare them."""

@@ -1,0 +1,1 @@
+"""Measure the claims of docs/papers.md. `benchmarks.reproduction` defines their tables."""

@@ -1,0 +1,1 @@
+"""Measure time and memory with many images, rows or workers."""

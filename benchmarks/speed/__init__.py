@@ -1,0 +1,1 @@
+"""Time commands, searches and forward passes."""

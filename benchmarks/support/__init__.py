@@ -1,0 +1,1 @@
+"""The measuring tools that the programs of several subjects share."""
