@@ -6,6 +6,9 @@
 Each order is scored under the masking with which the methods ran, and under a second masking that
 no method has seen. The command prints a Markdown table. If you run it again, also with more images,
 it computes only what is missing.
+
+The methods that sample get 350 forward passes, which is about the cost of `moxi_fast` and less than
+their defaults. Each curve is evaluated at 11 of its 50 points, unless you add `--all-steps`.
 """
 
 from collections.abc import Sequence

@@ -5,6 +5,11 @@
 The run's images stand for the population. Each resample draws as many images, each with a random
 offset that all methods share, and computes the intervals of the report: a bootstrap for each mean,
 and the paired interval for each difference. They should cover the mean of the whole curves.
+
+The manual's figures are from 1,000 resamples of the curves of `benchmarks.whole_job`, with
+Layer-CAM added on patches. Four points were chosen on other images. Their intervals cover 94 to 97%
+of the resamples, but only 92 to 93% for the close rivals Grad-CAM and Layer-CAM, for which the
+intervals of whole curves cover 84 to 95%.
 """
 
 import argparse

@@ -5,6 +5,9 @@
 `--setting precision` computes everything in bf16, and `--setting ranking` only ranks candidates in
 it. Each order is then scored in fp32, beside the order of fp32. The program fails for a method on
 which the setting has no effect. The images and --model are chosen as in `benchmarks.screened`.
+
+The manual's figures are for insertion with 49 patches at 112 pixels, and its five images are too
+few to rank the searches. The figure for ranking needs `--setting ranking --methods moxi_insertion`.
 """
 
 from itertools import islice

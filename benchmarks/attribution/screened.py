@@ -6,6 +6,9 @@ Each of --methods is a preset, such as moxi_fast, or a preset with changed setti
 'moxi_screened(search.risk=0.03)'. It is compared with exact search on the same images, for each of
 its objectives. The command prints a Markdown table. If you run it again, also with more images, it
 computes only what is missing.
+
+The same command measures `token_drop` if `--model` names a Vision Transformer, and 196 patches with
+`--grid 14`. The settings of `moxi_fast` were tuned on ViT-S/14 and EfficientNet-Lite0.
 """
 
 import re

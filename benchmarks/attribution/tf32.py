@@ -5,6 +5,9 @@
 A tensor core rounds the operands of a product to ten bits of mantissa, and adds in fp32. This
 program rounds the operands of all convolutions and matrix products in that way, also in backward
 passes. Of fused attention, it rounds the inputs. Both the orders and their curves are affected.
+
+The manual's figures are for `moxi_fast` and `gradcam` with 49 patches at 112 pixels. The largest
+change, +0.0022 [-0.0021, +0.0122] for ViT-T/16, does not show that the means stay within 0.002.
 """
 
 import argparse

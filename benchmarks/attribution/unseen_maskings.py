@@ -7,6 +7,12 @@ The first command scores the orders under `zero`, under ROAD's imputation and un
 The second command uses no curve: it counts how many of an order's first patches lie on the object.
 Its data is a folder of images. Each command prints a Markdown table, and computes only the rows
 that are missing.
+
+The manual's table has 49 patches, and 11 points of each curve. To save time, ResNet-18 reads 168
+pixels and ViT-T/16 reads 160. `moxi_robust` takes 616 and 657 forward passes. Rivals that sample
+get 640, which is a third of the default of `banzhaf_pairs`. The searches and `banzhaf_pairs` have
+two orders, and the other rivals have one. Under `zero`, `moxi_robust` is behind `moxi_fast` by
+0.007 [-0.027, 0.025] and 0.019 [0.009, 0.030].
 """
 
 import csv

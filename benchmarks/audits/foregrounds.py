@@ -6,6 +6,11 @@
 
 The cells are the GitHub repository zxaoyou/segmentation_WBC. The lesions are PH2, with a
 PH2_dataset.txt that is separated by tabs. The classes lose their names, so no detector is used.
+
+An image counts if its mask is trusted and leaves enough background for a test. That holds for some
+images of 8 of the 10 classes of cells, and of 4 of the 10 classes of Imagenette. A mask follows the
+outline of an object, so it leaves the corners of a true box visible. The comparison with boxes
+cannot tell those corners from missed parts of the object.
 """
 
 import argparse

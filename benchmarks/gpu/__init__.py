@@ -18,4 +18,8 @@ The estimate is optimistic: it assumes that the card reaches `--tflops`, that a 
 least `--launch-us`, and that the workers take turns on the card without a loss.
 
 On a real card, `pixel-quorum run` itself prints its speed and the card's busy share.
+
+The manual's figures replay eight recorded images on a busy AMD EPYC with AVX2. An image takes 34 ms
+on the card. On the host, it takes 156 ms with one worker, and 199 ms with four. Repeated images
+make the same requests at the same time, which fills the batches.
 """

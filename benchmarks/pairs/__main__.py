@@ -8,6 +8,11 @@
 `exact` compares games of 12 players with shapiq's exact values. `fit` records games, and checks the
 fit and the confirmed pairs on fresh coalitions. After rivals.py has run on the recordings, it also
 lists shapiq's estimators. `orders` compares the AUCs with those of `moxi_fast` and `lime`.
+
+A pair holds if the fresh coalitions give it the same sign, at 1% one-sided. The passes of
+`banzhaf_pairs` include its tests. The rivals' LightGBM proxy was tuned once on other images,
+instead of by a search for each image. The manual's games ran at 112 pixels in bf16, whose error was
+at most 0.3% of their variance on four other images. `exact` ran on one image for each model.
 """
 
 from pathlib import Path

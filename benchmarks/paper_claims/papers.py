@@ -5,6 +5,12 @@
 
 The images come in a seeded random order. If you run the command again, also with more images, it
 computes only the missing rows. Arguments of the form key=value are passed to every job.
+
+A table uses the images only up to the first that is not finished, so an interrupted table is a
+valid smaller table. A failed image is left out for both methods of a comparison. Each claim was
+turned into a range before its table was measured, and only the verdict at the planned number of
+images counts. The size of a published lead is not part of its claim, because our models and images
+differ. The manual says "not found" for a "contradicted" that a departure could explain.
 """
 
 import argparse

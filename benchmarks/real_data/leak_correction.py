@@ -4,6 +4,11 @@
 
 Each repetition draws subjects, splits their images without regard to them, and fits a last layer.
 The truth is that layer's accuracy on all images of the other subjects. The subjects are known.
+
+The layer is trained on 30%, 50% or 70% of the images. The lesions are a fifth of HAM10000 each
+time. The signs are half of the tracks of 12 classes, with one to five frames each. For the signs,
+the mean absolute error is 6.6 points with the correction, 5.4 for the clean images, and 9.6 for all
+images.
 """
 
 from collections.abc import Iterator, Mapping, Sequence

@@ -7,6 +7,11 @@ Each model is a last layer on a released ResNet-18. The first command prints its
 separate images, which shows whether it is sound before any audit. The second command audits the
 models at the default settings, as far as the verdict, and prints the decisions. It keeps the rows,
 so a repetition only applies the present rules.
+
+`panel_cases` defines the models. Each is audited on 100 to 600 images at 128 pixels. The birds and
+the mark are pasted. The separate images of the bones, of COVID and of the published malaria share
+the flaws of the audited images. The steel is split by file number, because the audit blocked a
+random split for its overlapping crops.
 """
 
 import argparse

@@ -1,4 +1,8 @@
-"""The tables of docs/validation.md for a released detector and a released language model."""
+"""The tables of docs/validation.md for a released detector and a released language model.
+
+The manual's figures for DETR are in bf16 at 192 pixels with 16 patches, on the 63 of 68 ImageNet
+images that gave a result.
+"""
 
 from benchmarks.reproduction.definitions import (
     DELETION_AUC,

@@ -3,6 +3,23 @@
 The paper quotes the accuracy with 4% of the patches visible and with 10% masked, so the searches
 stop after 8 and 20 picks. Insertion uses the paper's exact search. Deletion uses the screened
 search of `moxi_fast`, which the table `moxi_deletion_check` compares with the exact search.
+
+For Fig. 4, an image whose prediction has not changed by then counts as 8 or 20 patches. ResNet-18
+sees hidden patches in the mean colour. Grad-CAM++ is missing, as in the authors' code, and MoXI(-)
+is left out on ViT-B/16 because of its cost. The paper's Shapley values take 78,400 forward passes
+per image, so `moxi_shapley` has 49 patches, with exact and complete searches.
+
+The Vision Transformers are timm's `vit_tiny_patch16_224.augreg_in21k_ft_in1k` and
+`vit_base_patch16_224.augreg2_in21k_ft_in1k`. The authors load `WinKawaks/vit-tiny-patch16-224`, and
+we have not checked that its weights equal those of our ViT-T/16.
+
+Fig. 6 is one point of the paper's curves, with ImageNet-C's fog of severity 5, and needs the extra
+`corruptions`. The orders are found with tokens removed, so no method has seen the fog.
+
+For Fig. 7, the paper trains a model for each number of classes, whereas we fit only a head.
+`--data` must hold an image of every ImageNet class, and 50 images of each class of Imagenette. An
+image is left out if either head misclassifies it. The head with 1,000 classes is the released head,
+so it has no verdict. Attention rollout does not read the head, so its order is the same for all.
 """
 
 from collections.abc import Sequence

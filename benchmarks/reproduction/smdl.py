@@ -3,6 +3,29 @@
 Each baseline has a run of its own, whose players are the groups of that baseline's heatmap. The
 heatmap is computed once for the baseline's row and the groups, and every SMDL order is scored on
 the groups that it has ranked. The published figures beside ImageNet are those for CUB-200-2011.
+
+On ImageNet, our Tables 1 and 2 use 224 x 224 pixels, as the paper does for CUB. Table 1 inserts
+pixels in 25 steps and deletes them in 10 steps, with hidden pixels in the mean colour. Table 2
+reports the highest probability of the true class while at most 25%, 50%, 75% or 100% of the image
+is visible. It also reports an insertion AUC. As in the authors' code, the hidden pixels are black
+for the four highest probabilities, and have the mean colour for the AUC.
+
+The commands also compute the paper's rows of RISE and HSIC for Table 1, and of Score-CAM and HSIC
+for Table 2, which are not measured here. They use the authors' numbers of samples: 4,000 for RISE
+and 500 for HSIC.
+
+The 10 x 10 cells are sorted by the heatmap's value at their centres, and four consecutive cells
+form a group. For the highest probabilities, the authors give a baseline 50 steps and SMDL one step
+for each group. We give both 25 steps of equal area.
+
+The authors' recipes take 1,000 samples for Kernel SHAP and 100 for LIME. Their script also has a
+disabled call of LIME with 1,000 samples, and we do not know which call made their table. For Kernel
+SHAP, quickshift finds about 1,700 superpixels in our model's input. It finds about 30,000 in the
+authors' input, which has another scale.
+
+The lines that begin with "Departure" use `smdl`, whose effectiveness term has the authors' later
+weight of 0.05. In Table 1, they also search under the mean colour. They test no claim of the paper.
+In the table of divisions, Segment Anything has the base size instead of the authors' huge size.
 """
 
 import math

@@ -1,4 +1,9 @@
-"""Tables 1 and 2 of F-TC and F-NTC (arXiv:1909.12446), with ResNet-18 on ImageNet."""
+"""Tables 1 and 2 of F-TC and F-NTC (arXiv:1909.12446), with ResNet-18 on ImageNet.
+
+The result is the mask after the last of 200 steps, with the paper's constant learning rate and
+without noise. The paper uses 1,000 images, and also VGG-19. `undesirable_torchvision` takes 100
+random images, and `undesirable_tables` takes 200 uncertain images with `resnet18.a1_in1k`.
+"""
 
 import math
 from dataclasses import replace

@@ -6,6 +6,9 @@ Each checkout gets a process with one thread, which computes the rows as a worke
 take turns on groups of images, so a busy machine affects all of them equally. The times cover the
 evidence, the removal sets and the controls. The preparation of a fast copy is listed apart.
 The library is imported by its earlier module names, which work in both checkouts.
+
+The search gains less from int7 than a single pass does, because fp32 shares work between similar
+images, and the errors of the copy cost further passes. The manual's figures are for 12 images.
 """
 
 import argparse

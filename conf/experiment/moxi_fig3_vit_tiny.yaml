@@ -1,6 +1,9 @@
 # jobs: evaluate, plan
 # Figs. 3 and 4 in the main text of the MoXI paper: ViT-T/16, 1,000 ImageNet images and 14 x 14
 # patches. The tokens of hidden patches are removed.
+# Each exact order takes 19,306 forward passes, so this experiment has not been run. `python -m
+# benchmarks.papers moxi_curves` computes whole curves with moxi_fast, in about a minute for each
+# image on one CPU core.
 defaults:
   - override /dataset: imagenet
   - override /model: timm

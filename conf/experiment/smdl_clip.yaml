@@ -1,6 +1,8 @@
 # jobs: evaluate, plan
 # The experiment in the README of SMDL: CLIP ViT-L/14 with 49 superpixels, on the ImageNet images
 # that it classifies correctly.
+# It needs a file of the classes' text embeddings. The means have not been measured, because an
+# image takes about an hour on a CPU core.
 defaults:
   - override /dataset: imagenet
   - override /model: dual_encoder

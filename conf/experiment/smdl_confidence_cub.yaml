@@ -1,7 +1,18 @@
 # jobs: evaluate, plan
 # SMDL with and without its confidence term, on CUB with the protocol of Table 1. The term uses the
 # model's entropy, unless methods.smdl_iclr.score.terms.confidence.head names an evidential head.
-# docs/papers.md has the commands that train this head and the classifier on a frozen ResNet-18.
+# These commands train this head and the classifier on a frozen ResNet-18, and compare the two:
+#     pixel-quorum prototypes dataset=cub dataset.split=train train=true \
+#         out=data/cub-224.safetensors model.name=resnet18.a1_in1k model.pooled=true model.scale=30
+#     pixel-quorum evidential dataset=cub dataset.split=train training.annealing=1000 \
+#         out=data/cub-evidential.safetensors model=dual_encoder model.name=resnet18.a1_in1k \
+#         model.pooled=true model.prototypes=data/cub-224.safetensors
+#     pixel-quorum evaluate experiment=smdl_confidence_cub \
+#         methods.smdl_iclr.score.terms.confidence.head=data/cub-evidential.safetensors
+#     pixel-quorum aggregate out=runs/smdl_confidence_cub against=smdl_no_confidence subset=correct
+# The result in docs/papers.md is from the 47 correctly classified of 50 test birds, in the copy
+# that cub.yaml describes. The evidential head is right on 76% of 581 held-out training birds, on
+# which its annealing was chosen among six settings.
 defaults:
   - smdl_table1_resnet18
   - override /dataset: cub

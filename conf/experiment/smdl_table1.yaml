@@ -6,6 +6,8 @@
 # The confidence term has the weight 0, because it needs an evidential network. If you have a head
 # from `pixel-quorum evidential`, set head and weight=1 in methods.smdl_iclr.score.terms.confidence.
 # This experiment computes each baseline twice. smdl_table1_resnet18 computes one baseline once.
+# The experiments on the paper's datasets have not been run, because they need PyTorch classifiers,
+# and the authors release Keras files.
 defaults:
   - override /dataset: webdataset
   - override /players: groups_cub

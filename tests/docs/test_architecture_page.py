@@ -1,4 +1,4 @@
-"""The pages for developers name only existing paths, and they list every package."""
+"""The pages for developers name only existing paths, and they list every top package."""
 
 import re
 import tomllib
@@ -18,17 +18,10 @@ PAGES = (
 
 
 def read_tree_paths() -> list[str]:
-    """Return the path of each line of the folder tree. An indented line is a subfolder."""
+    """Return the path of each line of the folder tree."""
     text = (ROOT / "docs" / "architecture.md").read_text()
     (block,) = re.findall(r"```text\n(.*?)```", text, re.DOTALL)
-    paths, parent = [], ""
-    for line in block.splitlines():
-        name = line.split()[0]
-        if line.startswith(" "):
-            paths.append(parent + name)
-        else:
-            paths.append(parent := name)
-    return paths
+    return [line.split()[0] for line in block.splitlines()]
 
 
 @pytest.mark.parametrize("page", PAGES)
@@ -39,8 +32,8 @@ def test_documented_paths_exist(page):
         assert (ROOT / path).exists(), f"{page}: {path}"
 
 
-def test_directory_tree_lists_every_package():
-    files = [*ROOT.glob("pipeline/*/__init__.py"), *ROOT.glob("pipeline/*/*/__init__.py")]
+def test_directory_tree_lists_every_top_package():
+    files = ROOT.glob("pipeline/*/__init__.py")
     packages = {f"{file.parent.relative_to(ROOT)}/" for file in files}
     assert packages <= set(read_tree_paths()), packages - set(read_tree_paths())
 

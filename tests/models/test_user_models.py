@@ -94,7 +94,7 @@ def test_clip_is_evaluated_with_class_names(folder, shared_ray):
         folder / "words",
         shared_ray,
         read_documented_settings(
-            "reference/model-formats.md", "pixel-quorum evaluate dataset=imagenet model=clip"
+            "reference/model-formats.md", "pixel-quorum run dataset=imagenet model=clip"
         ),
         {"dataset": "images", "dataset.path": str(folder / "pets"), "target": "dog"},
         {"players.grid": "2", "methods": "[moxi_insertion]"} | model_settings,
@@ -111,7 +111,7 @@ def test_greyscale_checkpoint_is_evaluated_on_windowed_scans(folder, shared_ray)
         folder / "scans",
         shared_ray,
         read_documented_settings(
-            "reference/data-formats.md", "pixel-quorum evaluate dataset=folder dataset.name=ct"
+            "reference/data-formats.md", "pixel-quorum run dataset=folder dataset.name=ct"
         ),
         {
             "model": "timm",

@@ -25,6 +25,11 @@ FILLS_WITHOUT_CONTENT = (Zero, Black, TokenDrop)
 """Under these fills, all images have the same blank image."""
 
 N_DONOR_SETS = 3
+"""The sets of donors of one image, which its key and `masking.seed` choose from a pool.
+
+The pool does not depend on `dataset.limit`, `keys` or `slice`. It is part of the fingerprint, so
+all rows are computed again if an added or changed image enters it. If the images are aligned, as
+X-rays are, the evidence also has the patches that cover the signs of the donors' class."""
 SEARCH_SET, PAIRED_SET, TEST_SET = range(N_DONOR_SETS)
 
 

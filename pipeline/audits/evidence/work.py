@@ -44,10 +44,19 @@ FORWARDS_PER_PLAYER = {True: 2.2, False: 6.0}
 """A rough estimate of the forward passes per player, with and without a heatmap."""
 SEARCH_MARGIN = 0.2
 """A search ends at the first set that suffices, which would often fail under any other fill. It
-therefore aims this share of the way from the required log-odds to those of the whole image."""
+therefore aims this share of the way from the required log-odds to those of the whole image.
+
+Evidence must keep half of the probability, because a class can come first on an almost blank image
+while its probability is tiny. With two classes, every prediction has that much, so a share of the
+log-odds above chance is required too. Evidence of a wrong class must reach the same output.
+"""
 
 MIN_GAIN_OVER_BLANK = 0.1
-"""An image whose log-odds exceed those of a blank image by less than this has no evidence."""
+"""An image whose log-odds exceed those of a blank image by less than this has no evidence.
+
+If the blank image gets the class under every fill, the share of the log-odds is measured from the
+blank image. An image without a gain still counts in the total, so it lowers the rates of both sets.
+"""
 
 ROWS_PER_REQUEST = 2
 """The typical size of a request. Most steps of a search depend on the step before them."""

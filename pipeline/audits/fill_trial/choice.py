@@ -18,6 +18,11 @@ from ..findings.base.step_runner import StepInputs
 from .rows import FILL_TRIAL
 
 TRIAL_IMAGES = 12
+"""The images of a trial, which come from the classes in turn, each also with a wrong class.
+
+The usual fill is `token_drop` for a Vision Transformer whose tokens fit the grid, and otherwise
+`zero`. A masking that the user gives is only tested. A directory that has evidence for the same
+weights keeps its masking without a trial."""
 MIN_AUDITED_IMAGES = 2 * TRIAL_IMAGES + 1
 """A smaller audit has no trial, because the trial would take longer than the audit."""
 SUFFICIENT_RATE = 0.75

@@ -17,7 +17,12 @@ from .rows import DESCRIPTION_COLUMNS
 from .sampling import draw_sort_keys
 
 MAX_SAMPLED_IMAGES = 50_000
-"""Half of a sample is drawn from all images. The other half fills up the smallest classes."""
+"""Half of a sample is drawn from all images. The other half fills up the smallest classes.
+
+The sample serves the tests of shortcuts, the confounders, the check of boxes, and the error slices
+by embedding or concept. That search for slices shares its false alarms with the search on all
+images. A repair uses at most the random half, and further images of each group.
+"""
 MAX_SCORES = 50_000_000
 """If the scores of all classes in all images are more, only the first half of the sample has them.
 A multi-label model keeps them all, because they decide whether an image is right."""

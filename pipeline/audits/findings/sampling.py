@@ -15,6 +15,9 @@ MAX_OBJECT_SHARE = 0.7
 """An image whose object covers more than this has too little context to test or to lend."""
 MAX_STRAY_SHARE_OF_IMAGES = 0.01
 MAX_STRAY_SHARE_OF_CLASS = 0.1
+"""A class that is no image's label is searched only if the model gives it to at least 1% of the
+labelled images, or to a tenth as many images as an average labelled class has. The output says how
+many classes were left out."""
 FOLDER_SHARD = "images"
 """The only shard of a folder is named after its dataset. The random order uses this instead."""
 

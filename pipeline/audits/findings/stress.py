@@ -20,9 +20,22 @@ from .rows import METHOD, Group, ImageRecord
 from .shortcut import Shortcut
 
 MIN_STRESSED_IMAGES, MAX_STRESSED_IMAGES = 24, 48
-"""The images in each direction of a stress test. The smaller number is for a tight budget."""
+"""The images in each direction of a stress test. The smaller number is for a tight budget.
+
+A background or an edge is taken from another class, and its control from the image's own class. A
+concept is hidden or pasted, and its control is another region. A cue is erased or added.
+
+The background inside an object's boxes stays, so the test understates its cost. The sample overlaps
+the images that showed the finding, and the verdict quotes the worse direction first, so a small
+loss can be overstated.
+"""
 MAX_EXAMINED_MISTAKES = 32
-"""The number of a class's false positives that are edited, and also that of its misses."""
+"""The number of a class's false positives that are edited, and also that of its misses.
+
+A mistake has a background if its surroundings alone give the class, and a concept if its feature
+map shows the concept. It has an edge if, on a blend of both classes, its edge acts more like that
+of the finding's class than like that of its own class. For a cue, all false positives are examined.
+"""
 
 
 def plan_stress(

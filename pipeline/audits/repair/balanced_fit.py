@@ -30,7 +30,12 @@ FIELD_ANCHORS = (*ANCHORS, 0.0)
 LABELLED_EDITS = ("cue", "object", "foreign")
 LABELLED_EDIT_WEIGHT = 0.8
 REGION_WEIGHT = 0.15
-"""The total weights of the counter-examples with and without an object. Real images have 1."""
+"""The total weights of the counter-examples with and without an object. Real images have 1.
+
+A cue gives each image with the cue and without it. A background or a concept gives the object on
+black and in the surroundings of another class, and another class's object on black and with this
+region. All these should get their labels. The region alone should get the output of a blank image.
+"""
 N_RAKING_SWEEPS = 5
 SOFTNESS = 0.15
 """In the choice of a candidate, a margin within about this share of the usual one counts partly."""
@@ -38,7 +43,10 @@ MEAN_WEIGHT = 0.5
 """The weight of the mean of the groups beside the worst group, which alone is a noisy measure."""
 BIASES = Candidate("biases", 0.0)
 TIE_MARGIN = 0.01
-"""Moving only the biases is the smaller change, so it wins unless a refit leads by this much."""
+"""Moving only the biases is the smaller change, so it wins unless a refit leads by this much.
+
+Biases cannot remove a shortcut, so with chosen findings they must lead by this much instead.
+"""
 
 
 @dataclass(frozen=True)

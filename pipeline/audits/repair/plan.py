@@ -23,7 +23,12 @@ FIELD_SHARD_PREFIX = "field\t"
 """It keeps the names of the field images apart from those of the audited images."""
 MAX_TESTS = 256
 MAX_TESTS_OF_OTHER_FINDINGS = 96
-"""The number of images on which a finding is tested if it is repaired, and if it is not."""
+"""The number of images on which a finding is tested if it is repaired, and if it is not.
+
+The fit hides pixels under black or under other surroundings, and the test hides them under the mean
+colour. A cue is fitted at full strength, and tested at 80% (`faint`). The full strength decides
+only if the original model ignores the faint cue.
+"""
 
 
 class Edit(NamedTuple):

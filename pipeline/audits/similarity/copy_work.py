@@ -27,6 +27,10 @@ from .rows import SIMILARITY
 
 MAX_CACHED_PICTURES = 2048
 INDEX_BYTES_PER_IMAGE, PICTURE_BYTES = 65_000, 100_000
+"""Each worker holds an index of 65 kB for each audited image, so a host uses only as many workers
+for this search as its free memory allows. If the search follows a provisional verdict, the tests of
+shortcuts do not know which audited images copy the same training image, and count them as separate
+images."""
 
 
 class _Picture(NamedTuple):

@@ -13,7 +13,12 @@ CENTRAL_CELLS = (THUMBNAIL_SIDE // 2 - 3, THUMBNAIL_SIDE // 2 + 2)
 GREY_WEIGHT = 0.4
 """Shadows change the grey level of a backdrop, but hardly its tint."""
 MIN_BACKDROP_CONTRAST = 2.0
-"""The contrast is about 1 if the middle of an image is like any other part of it."""
+"""The contrast is about 1 if the middle of an image is like any other part of it.
+
+The corners show a plain backdrop if most images of most classes reach this contrast. Other corners
+must tell the label significantly better than the central cells do. Otherwise they may show a
+texture or a scene, and are at most a suspected risk.
+"""
 
 
 def describe_cells(images: LabelledImages, positions: Sequence[int]) -> np.ndarray:

@@ -30,7 +30,14 @@ MAX_COLUMN_VALUES = 200
 """Only the most frequent values of a column are tried."""
 
 TAIL_SHARES = (0.05, 0.1, 0.2, 0.35, 0.5)
-"""A numeric attribute is cut so that these shares of the images lie below or above the cut."""
+"""A numeric attribute is cut so that these shares of the images lie below or above the cut.
+
+The candidates are each value of a column that at least 8 images have, and the lowest and highest 5%
+to 50% of a numeric column or property. Missing values, periods of a date column, and the 2, 4 and 8
+embedding clusters of each class and of all images are candidates too. A background or concept gives
+two candidates: the images of its class that lack it, and the images of other classes that have it.
+These two candidates need a model whose last layer is linear.
+"""
 
 QUALITIES = {
     "brightness": ("brightness", "that are dark", "that are bright"),

@@ -18,7 +18,11 @@ MIN_CLEAN_UNITS = 10
 MIN_STRATUM_UNITS = 5
 """The classes that have fewer clean units of a kind are estimated together."""
 MAX_UNKNOWN_SHARE = 0.5
-"""No figure is given if clean images stand for less than the rest of the audited images."""
+"""No figure is given if clean images stand for less than the rest of the audited images.
+
+Without known subjects, there is also no figure where undetected relatives are likely: if subjects
+are suspected, or if found and suspected copies reach `MIN_BLOCKING_SHARE`.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)

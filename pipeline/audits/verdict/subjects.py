@@ -36,7 +36,11 @@ MIN_COPIED_SHARE = 0.1
 MIN_ALIKE_SUBJECTS = 20
 MIN_ALIKE_SIMILARITY = 0.1
 """The images of a subject look alike if their features, without the mean of their class, have this
-mean cosine. It is about 0 for unrelated images, and must be measured on that many subjects."""
+mean cosine. It is about 0 for unrelated images, and must be measured on that many subjects.
+
+A name counts as shared with the training only under the same label, and not if it is a word without
+digits, such as a breed.
+"""
 MIN_DESIGN_EFFECT = 1.2
 N_PERMUTATIONS = 500
 MAX_P_VALUE = 0.005

@@ -15,7 +15,11 @@ from .remedies import Forecast
 N_FOLDS = 5
 MIN_CLASS_UNITS = 8
 MIN_REMOVED_SHARE = 0.2
-"""A threshold is reported if it removes this share of the error, and if its gain is significant."""
+"""A threshold is reported if it removes this share of the error, and if its gain is significant.
+
+It must not lower the balanced accuracy. If it only removes this share of the balanced error, as for
+a rare class, it is a trade-off, which the verdict lists as a note.
+"""
 
 
 class ThresholdGain(NamedTuple):

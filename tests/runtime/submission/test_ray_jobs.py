@@ -173,8 +173,8 @@ class FailingJob(Job):
 def test_documented_commands_produce_results(head):
     assert re.search(r"package: \d+ files of .*, \d+\.\d MB", head.output)
     assert "has no GPU, so the workers will use CPUs" in head.output
-    assert re.search(r"evaluate-\w{12}: succeeded, exit status 0", head.output)
-    assert "next: pixel-quorum aggregate" in head.output  # This is the job's own output.
+    assert re.search(r"run-\w{12}: succeeded, exit status 0", head.output)
+    assert "report/index.html" in head.output  # This is the job's own output.
     rows = pq.read_table(head.data / "runs" / "demo" / "results").to_pylist()
     assert {row["status"] for row in rows} == {"ok"} and len({row["key"] for row in rows}) == 2
     assert (Path(head.env["HOME"]) / ".ray" / "auth_token").stat().st_mode & 0o777 == 0o600
@@ -182,7 +182,7 @@ def test_documented_commands_produce_results(head):
 
 def test_repeated_submission_finds_the_finished_job(head):
     (command,) = (
-        c for c in read_commands("docs/clusters.md", "## A Ray cluster") if "jobs.submit" in c
+        c for c in read_commands("docs/clusters.md", "## A Ray cluster") if "submit=ray" in c
     )
     process = head.run(command)
     assert process and process.returncode == 0

@@ -21,7 +21,19 @@ from .step_runner import StepRunner
 
 PASSES_PER_IMAGE, MIN_PASSES = 4, 2000
 MAX_SMALL_INPUT_PIXELS, MIN_SMALL_INPUT_PASSES = 128 * 128, 4500
-"""The automatic budget. A small input gets a larger minimum, because its passes are cheap."""
+"""The automatic budget. A small input gets a larger minimum, because its passes are cheap.
+
+A test starts only if the remaining passes cover its largest possible cost. A confirmed finding is
+always counted and weighed, so the budget can be exceeded by that work, and by the comparison of an
+edge with the centre. A promising cue without its trial is a suspected risk.
+
+The p values are corrected for all tests that an unlimited search could make, so a small budget
+makes no test easier to pass. A cue that ordinary objects have too, such as a colour, must beat the
+same kind of cue in the other classes. Only their screened groups enter that comparison.
+
+The first pass, the detector, the encoders and the evidence are not counted. A stored audit of the
+same model keeps a budget that is larger than the automatic budget.
+"""
 MAX_WAVES = 8
 """Each wave of tests is a round trip to the workers."""
 

@@ -32,7 +32,11 @@ from .plan import MAX_CLASS_IMAGES
 
 MAX_PAIRS = {"alone": 16, "removed": 6, "added": 6}
 """The usual limit on the pairs in each test of a concept. Context mostly shows in the test `alone`,
-because it rarely overturns a visible object."""
+because it rarely overturns a visible object.
+
+The control of `alone` is the same region of an image of another class. That of `removed` hides a
+region of the same shape elsewhere, and that of `added` pastes the same region of a third image.
+"""
 PILOT_IMAGES = 6
 MIN_PILOT_FLIPS = 2
 MAX_EXTENDED_PAIRS = 24

@@ -32,7 +32,16 @@ from .groups import MIN_GROUP_SIZE
 from .kinds import CUE_TYPES
 
 MIN_EFFECT_OVER_CONTROL = 0.5
-"""The normalised effect of a finding must exceed that of its control by this much."""
+"""The normalised effect of a finding must exceed that of its control by this much.
+
+The *main region* of an image is the part that its prediction rests on. Images with the same
+prediction and similar main regions form a group, from which cues are estimated. The cue and its
+control are each pasted onto a random sample of up to 96 images of other classes.
+
+A cue is a finding if it raises the log-odds of the class significantly, and by clearly more than
+its control does. The interval of its rate must also lie above twice the control's rate, with at
+least 20% of the images flipped, or else above both the control's rate and the rate of chance.
+"""
 MIN_EFFECT_WITH_MANY_FLIPS = 0.3
 """This lower limit applies if the cue flips many predictions: significantly more than twice the
 control's rate, and `MIN_FLIP_RATE` or `MANY_FLIPS_OVER_CHANCE` times the rate of chance."""

@@ -17,7 +17,13 @@ MIN_PAIRS = 5
 """A test with fewer pairs is not run."""
 MIN_NORMALISED_EFFECT = 0.3
 """A model with few classes must give one of them to an image without any object, so the faintest
-hint decides. A region must then have at least this normalised effect to count."""
+hint decides. A region must then have at least this normalised effect to count.
+
+A model has few classes if its prediction for a blank image is also that for some audited images.
+The rule is waived if the edited images get the class at least 8 times as often as by a random
+choice among the predicted classes. The value is a convention, chosen with new last layers of
+ResNet-18 for two or three classes of Imagenette.
+"""
 LOG_ODDS_DECIMALS = 3
 """Differences are rounded, so that rounding errors of the model cannot become significant."""
 

@@ -12,7 +12,10 @@ from ..editing.edits import AnnotatedImage
 from .kind import ShortcutKind
 
 EDGE_WIDTH = 0.08
-"""The fraction of each side, which makes 29% of the area. A wider edge holds much of the object."""
+"""The fraction of each side, which makes 29% of the area. A wider edge holds much of the object.
+
+The edge fades into the image, because a sharp seam changes many predictions.
+"""
 INNER_SIDE = 1 - 2 * EDGE_WIDTH
 
 

@@ -20,6 +20,10 @@ from ..shortcut import Outcomes, Row, Shortcut
 from .work import MIN_SWAPS
 
 MIN_RATIO_TO_REFERENCE = 2.0
+"""A swap must change the log-odds this many times as much as its reference, such as the centre.
+
+The interval of their paired difference must also exclude 0. This factor and the width of the edge
+are conventions, chosen on one model of X-rays, one of leaves and two of scenes."""
 
 
 @dataclass(frozen=True, kw_only=True)

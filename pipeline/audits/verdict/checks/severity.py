@@ -5,6 +5,11 @@ from typing import NamedTuple
 from .base import Severity
 
 MIN_BLOCKING_COST = 0.5
+"""A problem with this cost blocks a model.
+
+A class that is only a risk, and a slice that lowers the accuracy by less than five points, cost the
+lower end of the interval of their error rate. For a shortcut, the excess error rate of its worst
+error slice replaces the rate of real mistakes if it is higher."""
 MIN_BLOCKING_SHARE = 0.1
 EDITED_WEIGHT = 2 / 3
 """A mistake on an edited image counts less, because edits also mislead sound models."""

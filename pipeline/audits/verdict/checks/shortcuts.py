@@ -37,6 +37,8 @@ from .severity import Harm
 from .unconfirmed import FlipBound, bound_paired_tests, bound_trials, judge_bounds
 
 MIN_CLEAR_LOSS = 0.1
+"""A loss in a stress test counts in full only if its interval starts above this value. Otherwise
+the lower end of the interval counts, or 0 if that end is negative."""
 
 
 class ShortcutCheck(Check):

@@ -13,6 +13,11 @@ from ..statements import quote_class
 from .base import CheckResult
 
 MAX_HARMLESS_FLIP_RATE = 0.25
+"""A check passes only if no test's interval allows a larger share of changed predictions.
+
+If most controls already get the prediction that the shortcut would cause, they count as changed. A
+cue that was only screened has no interval, and counts by its effect on the logits, as a share of a
+whole image's effect."""
 
 
 class FlipBound(NamedTuple):
