@@ -20,9 +20,11 @@ out: runs/${dataset.name}  # The run directory: a path or any fsspec URL, such a
 target: prediction  # The class to explain: prediction | label | a class index or name
 metrics: {}  # The metrics of the table, in place of the one judge, as in 'metrics=[regions,pointing]' metrics.pointing.tolerance=0. The names are those of judge.
 curve_points: null  # Estimate the mean AUCs from about so many points of each curve, such as 8. null scores whole curves.
-masks:  # Masks of the objects, for metrics such as mask_iou. The value 0 is the background.
+masks:  # Masks of the objects, for metrics such as mask_iou.
   member: null  # The extension of the mask in a sample, such as seg.png for <key>.seg.png.
   folder: null  # A directory that holds a mask for each image, such as <key>.png or <key>_mask.jpg.
+  object: null  # The values of the object, such as 1 or [1,3], or its class as target, label or target+1. null takes all values but the background's.
+  ignore: null  # The values of pixels that no metric counts, such as 255 in Pascal VOC, 3 in Oxford Pets or 1000 in ImageNet-S.
 orders: null  # Another model's run directory. Its orders are scored on this model, and no method is run.
 engine:
   precision: fp32  # The model's own arithmetic: fp32 | tf32 | bf16 | verified (fp32 with ranking=auto). `pixel-quorum compare` shows the effect.

@@ -41,6 +41,9 @@ judge: The name of the metric.
 measure: The quantity that `value` holds.
 value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null. With `curve_points`, it is the unbiased estimate for the whole curve, and `measure` begins with `estimated_`.
 stride: With `curve_points`, the curve holds its ends and one in so many inner points. Its two areas are then biased, and `flip` is null. For a whole curve, this column is null.
+correct: With `read=accuracy`, whether the prediction equals the label at each point of the curve.
+counts: For a metric that is pooled over the data set, the numerator and the denominator of each of its ratios in turn. `value` is then the result of this image alone.
+smoothed: Whether a metric over pixels has read the bilinear enlargement of cells that `scores` reads as blocks. It is null for methods without such cells, and before version 0.3.0.
 order_model: The model on which the order was found, if it differs from `model`.
 order_weights: A short hash of the weights of `order_model`.
 answer: What is explained if it is not a class, which is `box`, `mask`, `similarity`, `score` or `words`. It is null for a class.

@@ -2,3 +2,5 @@
 _target_: pipeline.attribution.metrics.masks.Masks
 folder: ${oc.select:masks.folder,null}
 member: ${oc.select:masks.member,null}
+object_values: ${oc.select:masks.object,null}
+ignored_values: ${oc.select:masks.ignore,null}

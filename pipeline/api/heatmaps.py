@@ -6,6 +6,7 @@ import torch
 from torch import Tensor
 
 from ..attribution.methods import HeatMap, HeatmapCoroutine
+from ..attribution.methods.heatmap_alignment import is_grid_of_input
 from ..errors import UsageError
 
 
@@ -67,12 +68,12 @@ class _FixedHeatmap(HeatMap):
         self.heatmap_HW = heatmap_HW
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
-        """Return the stored heatmap, or raise UsageError if its size is not the image's."""
+        """Return the stored heatmap, or raise UsageError if it may not show the model's input."""
         yield from ()
-        if self.heatmap_HW.shape != image_CHW.shape[1:]:
+        size, input_hw = tuple(self.heatmap_HW.shape), tuple(image_CHW.shape[1:])
+        if not is_grid_of_input(size, input_hw):
             raise UsageError(
-                f"attributions_BHW: The heatmaps have {tuple(self.heatmap_HW.shape)} pixels, but "
-                f"the model's input has {tuple(image_CHW.shape[1:])}. Resize them, for example "
-                "with torch.nn.functional.interpolate."
+                f"attributions_BHW: The heatmaps have {size} pixels, but the model's input has "
+                f"{input_hw}. Resize and crop them like the images, to at most that size."
             )
         return self.heatmap_HW

@@ -28,7 +28,10 @@ COLOUR_MASKING = re.compile(r"masking\.(black|corruption|adversarial|linear_impu
 N_INSPECTED_HEATMAPS = 16
 MIN_CORRELATION = 0.95
 """A transform keeps pixels in place if its result correlates so well with the resized image."""
-ADVICE = "pass the images' folder with a transform that only resizes, crops and normalises"
+ADVICE = (
+    "pass the images' folder with a transform that first resizes, then crops the centre, and then "
+    "normalises. For images of one size, a crop before the resize can be rewritten in that order"
+)
 
 
 def check_files_of_images(
@@ -66,7 +69,7 @@ def warn_of_assumed_colours(job: str, arguments: Sequence[str], config: DataConf
 
 
 def _expand_presets(arguments: Sequence[str]) -> Iterator[str]:
-    """Yield the arguments, and the settings of the maskings and methods that they name."""
+    """Yield the arguments, and the settings of the maskings, methods and metrics that they name."""
     from ..runtime.config.composition import list_presets, load_preset
 
     for argument in arguments:
@@ -74,7 +77,8 @@ def _expand_presets(arguments: Sequence[str]) -> Iterator[str]:
         name, _, value = argument.partition("=")
         if name.lstrip("+") == "experiment":  # Most experiments hide pixels in black.
             name, value = "masking", "black"
-        for group in ("masking", "methods"):
+        name = "judge" if name.lstrip("+") == "metrics" else name
+        for group in ("masking", "methods", "judge"):
             words = re.findall(r"\w+", value) if group in name else []
             for preset in set(words).intersection(list_presets(group)):
                 with suppress(UsageError):

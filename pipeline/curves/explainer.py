@@ -17,11 +17,12 @@ from torch import Tensor
 
 from ..attribution.methods import Attribution, Method, compute_interactions
 from ..attribution.methods.base import MethodTraits, use_for_all_objectives
+from ..attribution.methods.heatmaps import smooth_token_heatmap
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
 from ..attribution.metrics import Judge
 from ..attribution.metrics.curves import play_curve
 from ..attribution.metrics.estimated import Estimated
-from ..attribution.metrics.full_heatmaps import lacks_heatmap, select_heatmap
+from ..attribution.metrics.full_heatmaps import lacks_heatmap, may_smooth_heatmap, select_heatmap
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import get_component_name
@@ -120,13 +121,14 @@ class Explainer:
             objective: order
             for objective, order in known.items()
             if not lacks_heatmap(self.judge, order.attribution, self.model.input_hw)
+            and not may_smooth_heatmap(self.judge, method)
         }
         missing: list[Objective] = [name for name in objectives if name not in orders]
         if missing:
             if shared.orders is None:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
-                    shared.orders = yield from self._run_method(
+                    shared.orders = yield from self.run_method(
                         session, game, method, shared.singles
                     )
                 except Exception as error:
@@ -170,7 +172,7 @@ class Explainer:
             for name in ("order", "scores", "heat")
         )
 
-    def _run_method(
+    def run_method(
         self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
@@ -185,6 +187,9 @@ class Explainer:
             if MethodTraits(method).has_interactions:
                 explaining = singles.observe(explaining)
             explanation, cost = yield from session.play(explaining, self.masking)
+        if MethodTraits(method).scores_tokens:
+            smoothed = smooth_token_heatmap(next(iter(explanation.values())), self.model)
+            explanation = use_for_all_objectives(smoothed, method.objectives)
         orders = {}
         for objective, attribution in explanation.items():
             own_forwards = 0 if is_prior else attribution.evaluations
@@ -223,6 +228,8 @@ class Explainer:
         if isinstance(metric, Regions):  # Other metrics may draw coalitions, or run a method.
             scoring = session.curve_caches[self.curve_masking].serve(scoring)
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
+        if may_smooth_heatmap(self.judge, method):
+            return metric_columns | {"smoothed": attribution.is_smoothed}
         return metric_columns
 
     def _add_interactions(

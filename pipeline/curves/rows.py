@@ -43,6 +43,9 @@ SCHEMA = pa.schema(
         ("ranking_precision", pa.string()),
         ("own_value", pa.list_(pa.float32())),
         ("stride", pa.int32()),
+        ("correct", pa.list_(pa.bool_())),
+        ("counts", pa.list_(pa.int32())),
+        ("smoothed", pa.bool_()),
     ]
 )
 CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum evaluate")

@@ -14,6 +14,7 @@ from ..attribution.metrics.direction import (
     get_direction_sign,
     get_measure_name,
 )
+from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.limits import AUC_COLUMNS
 from ..core.storage import RunDir
 from ..core.system.counts import format_count
@@ -152,7 +153,7 @@ def is_more_better(
         method_objective
         for name, component in build_methods(settings).items()
         if method in (None, name)
-        for method_objective in component.objectives
+        for method_objective in MetricTraits(metric).select_objectives(component)
     }
     if objective is not None:
         objectives = {str(objective)}

@@ -24,17 +24,18 @@ from typing import Any, ClassVar, NamedTuple
 import torch
 from torch import Tensor
 
-from ..attribution.methods import Method
+from ..attribution.methods import Attribution, Method
 from ..attribution.methods.base import MethodTraits, compares_many_candidates, count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
+from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
 from ..core.components.metric_settings import UNNAMED, read_metrics, replace_metrics
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
-from ..core.storage import RowKind
+from ..core.storage import RowKind, RunDir
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import has_interpreted_boxes
 from ..data.content import (
@@ -58,7 +59,8 @@ from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
-from .dry_run import run_dry_run
+from .block_rows import discard_block_rows
+from .dry_run import Unscored, run_dry_run
 from .explainer import (
     Explainer,
     MethodResults,
@@ -67,6 +69,7 @@ from .explainer import (
     segment_by_heatmap,
 )
 from .heatmap_inputs import HeatmapInputs
+from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
 
 END_POINT_FORWARDS = 2
@@ -164,8 +167,8 @@ class CurvesWork(Explainer, Work):
             if box_field and has_interpreted_boxes(sample, box_field):
                 sample = add_inputs(sample, {name: self._class_names_hash.encode()})
         sample = self._heatmaps.attach(sample)
-        if self._mask_folder:
-            sample = self._mask_folder.add_to_content(sample)
+        if isinstance(self.judge, MaskReader):
+            sample = self.judge.add_masks_to_content(sample)
         read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
@@ -179,16 +182,12 @@ class CurvesWork(Explainer, Work):
             *super()._describe_reading(),
             stamp_external_files and stamp_external_files(),
             *self._heatmaps.stamps.values(),
-            *([self._mask_folder.compute_stamp()] if self._mask_folder else []),
+            *(self.judge.stamp_masks() if isinstance(self.judge, MaskReader) else []),
         ]
 
     @cached_property
     def _heatmaps(self) -> HeatmapInputs:
         return HeatmapInputs(self.methods, self.data, self.model)
-
-    @cached_property
-    def _mask_folder(self) -> Any:
-        return MetricTraits(self.judge).mask_folder
 
     @property
     def reads_annotations(self) -> bool:
@@ -392,7 +391,7 @@ class CurvesWork(Explainer, Work):
         return [
             (name, objective)
             for name, method in self.methods.items()
-            for objective in method.objectives
+            for objective in MetricTraits(self.judge).select_objectives(method)
         ]
 
     @cached_property
@@ -413,6 +412,7 @@ class CurvesWork(Explainer, Work):
         traits = {
             "has_curve": MetricTraits(self.judge).has_curve,
             "is_over_players": MetricTraits(self.judge).is_over_players,
+            "smooths_heatmaps": bool(MetricTraits(self.judge).reads_pixels),
         }
         metric_list = self.metric_list and self.metric_list._asdict()
         # No fingerprint depends on the name of a function, so its stored rows may have another.
@@ -511,6 +511,28 @@ class CurvesWork(Explainer, Work):
         """Match the stored heatmaps with the images."""
         return list(self._heatmaps.check())
 
+    def describe_inputs(self) -> list[str]:
+        """Say how the metric reads masks and labels. Missing labels raise UsageError."""
+        return describe_metric_inputs(self)
+
+    def discard_wrong_rows(self, run: RunDir) -> list[str]:
+        """Remove the rows that have scored a coarse heatmap as blocks."""
+        return discard_block_rows(run, self)
+
+    def explain_sample(self, ref: SampleRef, method_name: str) -> Attribution:
+        """Return a method's first attribution of one image without scoring it, or raise."""
+        objective = self.methods[method_name].objectives[0]
+        requested = [(method_name, objective)]
+        image = self.prepare_image(ref, requested, {})._replace(shared={})
+        task = replace(self, judge=Unscored()).compute_rows(image, requested, {})
+        ((row,),) = Engine(self.model, counts_flops=False).run([task], in_flight=1)
+        if not image.shared:
+            raise ValueError(row["error"])
+        orders = image.shared[self.target].results[method_name].orders
+        if not isinstance(orders, dict):
+            raise orders or ValueError(row["error"])
+        return orders[objective].attribution
+
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.
 
@@ -560,7 +582,7 @@ class CurvesWork(Explainer, Work):
         metric_forwards = self.judge.forwards(self.n_players)
         if self._metric_repeats:  # The repeated explanations serve all objectives at once.
             return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
-        return len(method.objectives) * metric_forwards
+        return len(MetricTraits(self.judge).select_objectives(method)) * metric_forwards
 
     @property
     def _metric_repeats(self) -> int:

@@ -4,18 +4,15 @@ import re
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
-
-import numpy as np
-from PIL import Image
+from functools import lru_cache
 
 from .content import MASKS_INPUT, add_inputs
-from .decoding.image_limits import check_image_size
-from .decoding.images import open_image
 from .keyed_files import KeyedFile
 from .map_folders import MapFolder
+from .mask_values import decode_mask_image
 from .samples import Sample
 
-READER_VERSION = 2
+READER_VERSION = 3
 """Increase it to have stored rows compared with their masks once more."""
 _MASK_WORD = r"(masks?|seg|segmentation|gt|trimap|label|matte)"
 _AFFIX = re.compile(rf"[-_. ]{_MASK_WORD}([-_ ]?\d+)?$|(?<![^/]){_MASK_WORD}[-_](?!.*/)", re.I)
@@ -30,7 +27,7 @@ class MaskFolder(MapFolder):
     def add_to_content(self, sample: Sample) -> Sample:
         """Record a sample's masks in its `content`, so that its rows go stale when they change."""
         try:
-            masks = b"".join(map(_mark_if_reread, self.read(sample).values()))
+            masks = b"".join(file + find_reread_mark(file) for file in self.read(sample).values())
         except ValueError:  # The code that needs the masks reports the cause.
             masks = b""
         return add_inputs(sample, {MASKS_INPUT: masks})
@@ -59,22 +56,14 @@ class MaskFolder(MapFolder):
         ]
 
 
-def has_reordered_grey_palette(mask: Image.Image) -> bool:
-    """Return whether a palette only stores grey levels, and its index 0 is not the darkest."""
-    if mask.mode != "P":
-        return False
-    palette_K3 = np.reshape(mask.getpalette() or [0, 0, 0], (-1, 3))
-    return bool((palette_K3 == palette_K3[:, :1]).all() and palette_K3[0, 0] > palette_K3.min())
-
-
-def _mark_if_reread(content: bytes) -> bytes:
-    """Change the hashed bytes of a mask whose background earlier releases took for the object."""
+@lru_cache(maxsize=32)  # Each metric asks for the same file.
+def find_reread_mark(content: bytes) -> bytes:
+    """Return bytes to hash with a mask if earlier releases have taken too much for its object."""
     try:
-        with open_image(content) as mask:
-            check_image_size(*mask.size)
-            return content + b"grey" if has_reordered_grey_palette(mask) else content
-    except (OSError, ValueError, SyntaxError):  # It is an .npz file, or its row reports the damage.
-        return content
+        mask = decode_mask_image("", content)
+    except ValueError:  # It is an .npz file, or its row reports the damage.
+        return b""
+    return b"whole" if mask.object_HW.all() else mask.reread_mark
 
 
 def _find_shared_suffix(stems: Sequence[str]) -> str:

@@ -138,6 +138,12 @@ def compare_with_baseline(
     pairs = match_rows(
         *runs, across=["model", "order_model"], where=(checkpoint_filter, baseline_filter)
     )
+    if methods := pairs.list_block_methods():
+        raise UsageError(
+            f"baseline={baseline.name}: An earlier version has scored the coarse heatmaps of "
+            f"{', '.join(methods)} as blocks, so the values cannot be compared. Repeat the "
+            "baseline's command, and promote it again."
+        )
     drift = compute_drift(pairs, options.top)
     box_notes: list[str] = []
     if options.box_field is not None and options.tolerance["moved"] is not None:

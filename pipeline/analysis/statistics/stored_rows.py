@@ -20,7 +20,7 @@ from .groups import IMAGE_COLUMNS, LABEL_COLUMNS
 
 logger = logging.getLogger(__name__)
 
-RESULT_COLUMNS = ("label", "prediction", "target", "measure")
+RESULT_COLUMNS = ("label", "prediction", "target", "measure", "counts")
 """The small result columns that the index holds."""
 ROWS_PER_BATCH = 16384
 

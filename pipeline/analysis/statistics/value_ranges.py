@@ -5,7 +5,7 @@ import re
 from .intervals import UNBOUNDED, Range
 
 UNIT_RANGE_MEASURES = (
-    *("pointing", "energy", "mask_pointing", "mask_energy", "mask_ap", "mask_iou"),
+    *("pointing", "energy", "mask_pointing", "mask_energy", "mask_ap", "mask_iou", "mask_accuracy"),
     *("average_drop", "confidence_increase", "monotonicity", "mas", "sparseness"),
 )
 """The measures that lie between 0 and 1, apart from AUCs of probabilities and of top-1 accuracy."""
@@ -18,7 +18,7 @@ def get_value_range(measure: str, quantity: str = "value") -> Range:
         (0, 1) for probabilities, fractions and their AUCs, and `UNBOUNDED` otherwise.
     """
     name = measure if quantity == "value" else quantity
-    is_unit_auc = re.match("(auc|mean)_(probability|top1)", name) is not None
+    is_unit_auc = re.match("(auc|mean)_(probability|top1|accuracy)", name) is not None
     return (0.0, 1.0) if is_unit_auc or name in UNIT_RANGE_MEASURES else UNBOUNDED
 
 

@@ -36,8 +36,10 @@ class Attribution:
         pairs: The interaction of each pair of players i < j, in row-major order.
         heat_hw: The downsampled heatmap of a method that scores pixels. See
             `pipeline.inference.players.downsample_heatmap`.
-        full_heat_HW: The heatmap as the method computed it. Rows do not store it, and only the
-            metrics that need it get it.
+        full_heat_HW: The heatmap at the resolution of the input. Rows do not store it, and only
+            the metrics that need it get it.
+        is_smoothed: Whether that is the bilinear enlargement of cells that `scores_N` reads as
+            flat blocks.
         details: Additional JSON-compatible results that are specific to the method.
         method: The method that produced this result. The evaluation fills it in for the metric.
         masking: The masking that the method used, also filled in for the metric. None means that
@@ -52,6 +54,7 @@ class Attribution:
     pairs: Tensor | None = None
     heat_hw: Tensor | None = None
     full_heat_HW: Tensor | None = None
+    is_smoothed: bool = False
     details: dict[str, Any] | None = None
     method: "Method | None" = None
     masking: Any = None
@@ -77,6 +80,8 @@ class Method(Protocol):
       its rows add up. The default is False, which means that one order serves both.
     - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
     - `has_pooled_heatmap`: True if it returns the result of `rank_players_by_heatmap`.
+    - `scores_tokens`: True if its heatmap is constant on each patch of a Vision Transformer.
+      Metrics over pixels then read the bilinear enlargement of the patches' values.
     - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
       not evaluate every single player itself. The default is False.
     - `uses_run_masking`: False if it never hides players with the run's masking, as a `HeatMap`.
@@ -132,6 +137,8 @@ class MethodTraits(Traits):
     is_placeholder = Trait(False)
     has_one_heatmap = Trait(False)
     has_pooled_heatmap = Trait[bool | None](None)
+    scores_tokens = Trait(False)
+    may_be_coarse = Trait(False)
     has_interactions = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())

@@ -21,7 +21,6 @@ from ...inference.game import Game
 from ...inference.players import upsample_heatmap
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
-from .heatmap_alignment import average_areas
 from .heatmap_files import decode_heatmap_file
 from .heatmaps import HeatMap, HeatmapCoroutine
 from .user_calls import UserCallProgram, call_user_function
@@ -41,6 +40,7 @@ class FunctionMethod(UserFunction, HeatMap):
     fill: str | None = None  # The masking with which the function hides pixels, such as zero.
 
     has_one_heatmap = False
+    may_be_coarse = True
 
     @property
     def identity(self) -> dict[str, Any]:
@@ -60,9 +60,7 @@ class FunctionMethod(UserFunction, HeatMap):
             self._compute_heatmap, game.view.image_CHW, game.target, seed, game.view.blank
         )
         ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
-        resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
-        heat_HW = resize(heat_hw, game.regions_HW.shape)
-        attribution = self.rank_by_heatmap(heat_HW, game.regions_HW, n_forwards)
+        attribution = self.rank_by_heatmap(heat_hw, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:

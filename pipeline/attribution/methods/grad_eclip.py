@@ -36,6 +36,8 @@ class GradEclip(HeatMap):
 
     component_id: ClassVar[str] = "pipeline.methods.grad_eclip.GradEclip"
 
+    scores_tokens = True
+
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
         require_plain_vit(model, "grad_eclip")

@@ -38,18 +38,21 @@ def align_heatmap(name: str, heat_HW: Tensor, view: View, covers: Coverage) -> H
         turned_HW = orient_label_map(_number_pixels(heat_HW).numpy(), sample.encoded)
         upright_HW = _take_pixels(heat_HW, torch.from_numpy(turned_HW))
 
-    is_enlarged = _fits_into(upright_HW.shape, resized_hw)
-    if upright_HW.shape == image_hw:
-        if is_enlarged:
-            nearest_HW = align_class_map(name, _number_pixels(heat_HW), view)
-            return Heatmap(_take_pixels(heat_HW, nearest_HW), is_read_as_before=True)
-    elif covers == "auto":
+    has_image_size = upright_HW.shape == image_hw
+    if not has_image_size and covers == "auto":
         _check_covers_input(name, heat_HW.shape, image_hw, input_hw, resized_hw != input_hw)
+    if not has_image_size and (covers == "auto" or resized_hw == input_hw):
         return _limit_resolution(heat_HW, input_hw)
-    elif resized_hw == input_hw:
-        return _limit_resolution(heat_HW, input_hw)
+    is_enlarged = _fits_into(upright_HW.shape, resized_hw)
     resized_HW = (upsample_heatmap if is_enlarged else average_areas)(upright_HW, resized_hw)
-    return Heatmap(_take_pixels(resized_HW, torch.from_numpy(index_HW)), is_read_as_before=False)
+    cropped_HW = _take_pixels(resized_HW, torch.from_numpy(index_HW))
+    if has_image_size and is_enlarged:
+        blocks_HW = _take_pixels(heat_HW, align_class_map(name, _number_pixels(heat_HW), view))
+        has_blocks = image_hw != resized_hw and heat_HW.max() > heat_HW.min()
+        return Heatmap(
+            blocks_HW, is_read_as_before=True, smooth_HW=cropped_HW if has_blocks else None
+        )
+    return Heatmap(cropped_HW, is_read_as_before=False)
 
 
 def average_areas(heat_HW: Tensor, size: Sequence[int]) -> Tensor:
@@ -58,6 +61,11 @@ def average_areas(heat_HW: Tensor, size: Sequence[int]) -> Tensor:
         return heat_HW
     rows_hH, columns_wW = map(_compute_overlaps, size, heat_HW.shape)
     return (rows_hH @ heat_HW.double() @ columns_wW.T).float()
+
+
+def is_grid_of_input(size: Sequence[int], input_hw: Sequence[int]) -> bool:
+    """Check whether a map of this size can hold cells of the input. Grids of patches are square."""
+    return _fits_into(size, input_hw) and (size[0] == size[1] or _have_same_aspect(size, input_hw))
 
 
 def _compute_overlaps(n_new: int, n_old: int) -> Tensor:
@@ -76,12 +84,8 @@ def _check_covers_input(
     is_cropped: bool,
 ) -> None:
     """Raise ValueError unless a map has cells of the input, or the input is the whole image."""
-    has_input_aspect = _have_same_aspect(size, input_hw)
-    if is_cropped:
-        is_clear = has_input_aspect and _fits_into(size, input_hw)
-    else:
-        is_clear = has_input_aspect or _have_same_aspect(size, image_hw)
-    if not is_clear and not size[0] == size[1] <= min(input_hw):  # Grids of patches are square.
+    is_whole = _have_same_aspect(size, input_hw) or _have_same_aspect(size, image_hw)
+    if not is_grid_of_input(size, input_hw) and (is_cropped or not is_whole):
         map_size, image_size, input_size = (f"{h}x{w}" for h, w in (size, image_hw, input_hw))
         raise ValueError(
             f"{name} has {map_size} pixels, the image has {image_size} and the model's input has "

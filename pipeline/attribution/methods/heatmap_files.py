@@ -29,11 +29,13 @@ MIN_PICTURE_BRIGHTNESS = 64
 class Heatmap(NamedTuple):
     """The values of a stored heatmap.
 
-    `is_read_as_before` says that all releases have got these values from the file.
+    `is_read_as_before` says that all releases have got these values from the file. If `heat_HW`
+    holds enlarged pixels as flat blocks, `smooth_HW` is their bilinear enlargement.
     """
 
     heat_HW: Tensor
     is_read_as_before: bool
+    smooth_HW: Tensor | None = None
 
 
 def decode_heatmap_file(name: str, content: bytes, n_input_channels: int) -> Heatmap:

@@ -33,6 +33,8 @@ class LeGrad(HeatMap):
 
     component_id: ClassVar[str] = "pipeline.methods.legrad.LeGrad"
 
+    scores_tokens = True
+
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
         require_plain_vit(model, "legrad")

@@ -42,6 +42,8 @@ class LibraFullGradPlus(HeatMap, place="libra_fullgrad_plus"):
 
     read: Literal["log_odds", "logit"] = "log_odds"  # The differentiated output: log_odds | logit
 
+    scores_tokens = True
+
     def of_model(self, /, model: Model) -> dict[str, Any]:
         """Describe the rules that this model needs, for the fingerprint."""
         return {**super().of_model(model), **describe_rules(model, "lrp")}

@@ -30,6 +30,8 @@ class Rollout(HeatMap):
 
     component_id: ClassVar[str] = "pipeline.methods.rollout.Rollout"
 
+    scores_tokens = True
+
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
         require_plain_vit(model, "rollout")

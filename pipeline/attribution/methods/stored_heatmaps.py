@@ -18,11 +18,11 @@ from ...data.file_matching import FileMatcher
 from ...data.keyed_files import KeyedFiles
 from ...errors import UsageError
 from ...inference.game import Game
-from ...inference.players import View, build_blank_view, upsample_heatmap
+from ...inference.players import View, build_blank_view
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
-from .heatmap_alignment import Coverage, align_heatmap, average_areas
+from .heatmap_alignment import Coverage, align_heatmap
 from .heatmap_files import decode_heatmap_file
-from .heatmaps import rank_players_by_heatmap
+from .heatmaps import rank_players_by_heatmap, smooth_heatmap
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,8 +31,8 @@ class StoredHeatmaps(ScoringMethod):
 
     A heatmap is an array (H, W), (C, H, W) or (H, W, C), or the cells of a square grid row by row.
     Channels are summed, and axes of size one are ignored. With `extension`, it can also be an .npz
-    file with one array, a PyTorch tensor or a grey picture. A large map is averaged. A map with
-    fewer cells than there are players is interpolated bilinearly, as for gradcam.
+    file with one array, a PyTorch tensor or a grey picture. A large map is averaged, and a coarse
+    map is enlarged bilinearly for the metrics over pixels.
 
     A heatmap is part of its rows' `content`, so only these rows are computed again if it changes.
     """
@@ -42,6 +42,7 @@ class StoredHeatmaps(ScoringMethod):
     forwards = 0
     has_pooled_heatmap = True
     is_stored = True
+    may_be_coarse = True
     # A folder with a file <key>.npy for each image, WebDataset tars with such members, or one .npz
     # file with an array for each key.
     path: str
@@ -81,7 +82,8 @@ class StoredHeatmaps(ScoringMethod):
             content = matcher.read(sample.shard, sample.key)
             decoded = decode_heatmap_file(name, content, len(view.image_CHW))
             aligned = align_heatmap(name, decoded.heat_HW, view, self.covers)
-            np.save(buffer := io.BytesIO(), aligned.heat_HW.numpy())
+            forms = [form for form in (aligned.heat_HW, aligned.smooth_HW) if form is not None]
+            np.save(buffer := io.BytesIO(), torch.stack(forms).numpy())
             members = {self.input_name: buffer.getvalue()}
             is_read_as_before = decoded.is_read_as_before and aligned.is_read_as_before
         except ValueError as error:
@@ -95,17 +97,17 @@ class StoredHeatmaps(ScoringMethod):
         """Derive one order that serves both objectives, without running the model."""
         yield from ()
         assert game.view is not None and game.regions_HW is not None
-        heat_hw = self._load_heatmap(game.view)
-        resize = upsample_heatmap if heat_hw.numel() < game.n_players else average_areas
-        heat_HW = resize(heat_hw, game.regions_HW.shape)
-        attribution = rank_players_by_heatmap(heat_HW, game.regions_HW, 0)
+        heat_hw, *smooth = self._load_heatmaps(game.view)
+        attribution = rank_players_by_heatmap(heat_hw, game.regions_HW, 0)
+        if smooth:
+            attribution = smooth_heatmap(attribution, *smooth)
         return use_for_all_objectives(attribution, self.objectives)
 
-    def _load_heatmap(self, view: View) -> Tensor:
-        """Return the attached heatmap. For a blank view, only `path` is checked."""
+    def _load_heatmaps(self, view: View) -> Tensor:
+        """Return the attached heatmap and any smooth form of it. A blank view checks `path`."""
         if view.blank:
             self.files.check()
-            return torch.arange(view.image_CHW[0].numel()).view_as(view.image_CHW[0]).float()
+            return torch.arange(view.image_CHW[0].numel()).view_as(view.image_CHW[:1]).float()
         if view.sample is None:
             raise UsageError(
                 "Stored heatmaps exist only for the samples of a dataset. In Python, pass your "

@@ -53,6 +53,8 @@ class TokenTM(HeatMap, place="tokentm"):
     # The differentiated output: logit | probability
     read: TargetOutput = setting("logit", later=True)
 
+    scores_tokens = True
+
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
         """Return heatmaps that are constant on each patch and have the maximum 1."""
         require_plain_vit(model, "tokentm")

@@ -12,9 +12,14 @@ from typing import Any, ClassVar, Literal
 from torch import Tensor
 from torch.nn.functional import logsigmoid
 
-from ...core.components.limits import Component
+from ...core.components.limits import Component, setting
 from ...errors import UsageError
 from ...inference.game import Game, Objective, Query, VariantGameQuery
+from ...inference.masking import Masking
+from ...inference.masking.adversarial import Adversarial
+from ...inference.masking.donors import Donors
+from ...inference.masking.linear_imputation import LinearImputation
+from ...inference.masking.pixel_masking import PixelMasking
 from ...inference.masking.zero import Zero
 from ..methods import Attribution
 from .importance import compute_pixel_importance, scale_heatmap
@@ -30,6 +35,9 @@ class Confidence(Component, place="judge"):
     # average_drop: the fraction of the probability that is lost | confidence_increase: whether the
     # probability rises
     measure: Literal["average_drop", "confidence_increase"] = "average_drop"
+    # What the unimportant pixels fade to. null is zero, which multiplies the normalised image, and
+    # black multiplies the image before its normalisation.
+    masking: Masking | None = setting(None, later=True)
 
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "average_drop": False,
@@ -37,6 +45,15 @@ class Confidence(Component, place="judge"):
     }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        has_fill = isinstance(self.masking, PixelMasking | None)
+        if not has_fill or isinstance(self.masking, Adversarial | Donors | LinearImputation):
+            raise UsageError(
+                "judge.masking: This masking has no fixed fill to which pixels could fade. Use "
+                "zero, black, mean or blur."
+            )
 
     def forwards(self, n_players: int) -> int:
         """Return 2 forward passes, for the two ends of the multiplied image's game."""
@@ -53,7 +70,7 @@ class Confidence(Component, place="judge"):
         # Log-odds keep their precision where a probability rounds to 0 or 1.
         before = game.ends.value_C[1].double()
         after = yield VariantGameQuery(
-            _read_log_odds, masking=Zero(), image=lambda view: view.image_CHW * weight_HW
+            _read_log_odds, masking=self.masking or Zero(), opacity_HW=weight_HW
         )
         if self.measure == "confidence_increase":
             return {"measure": self.measure, "value": float(after > before)}

@@ -90,12 +90,16 @@ class CurveSample(NamedTuple):
         return columns if self.stride == 1 else columns | {"stride": self.stride, "flip": None}
 
     def estimate_auc(
-        self, fraction_G: np.ndarray, kept_values: np.ndarray, area: AucRule = "trapezoid"
+        self,
+        fraction_G: np.ndarray,
+        kept_values: np.ndarray,
+        area: AucRule = "trapezoid",
+        end: float = 1,
     ) -> float:
         """Estimate the AUC from the x values of all points and the y values of the kept points."""
         if self.stride == 1:
-            return compute_auc(fraction_G, kept_values, area)
+            return compute_auc(fraction_G, kept_values, area, end)
         kept, anchors = self.kept, self.anchors
         y_G = np.interp(fraction_G, fraction_G[anchors], kept_values[np.isin(kept, anchors)])
         y_G[kept] += self.stride * (kept_values - y_G[kept])
-        return compute_auc(fraction_G, y_G, area)
+        return compute_auc(fraction_G, y_G, area, end)

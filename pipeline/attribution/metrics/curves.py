@@ -21,6 +21,8 @@ from ...inference.players import View, build_prefix_coalitions
 
 AucRule = Literal["trapezoid", "mean"]
 
+FRACTION_TOLERANCE = 1e-6
+"""More than the rounding error of a float32 fraction, and less than one pixel."""
 CLASS_COLUMNS = ("probability", "top1", "auc_probability", "auc_top1", "flip")
 """The columns that are only defined if the model's outputs are classes."""
 
@@ -124,11 +126,19 @@ def find_flip(top1_G: Tensor, objective: Objective) -> int | None:
     return int(flipped[0]) if len(flipped) else None
 
 
-def compute_auc(fraction_G: np.ndarray, y_G: np.ndarray, area: AucRule = "trapezoid") -> float:
-    """Compute the area under a curve, without rescaling it.
+def compute_auc(
+    fraction_G: np.ndarray, y_G: np.ndarray, area: AucRule = "trapezoid", end: float = 1
+) -> float:
+    """Compute the area under a curve from 0 to the fraction `end`, without rescaling it.
 
     `area="mean"` averages all points except the first, as MoXI averages its accuracies over k =
     1..n.
     """
     y_G = np.asarray(y_G, dtype=np.float64)
-    return float(np.mean(y_G[1:]) if area == "mean" else np.trapezoid(y_G, fraction_G))
+    if area == "mean":
+        n_points = np.searchsorted(fraction_G, end + FRACTION_TOLERANCE)
+        return float(np.mean(y_G[1 : max(2, n_points)]))
+    if end < 1:
+        x_G = np.append(fraction_G[fraction_G < end], end)
+        fraction_G, y_G = x_G, np.interp(x_G, fraction_G, y_G)
+    return float(np.trapezoid(y_G, fraction_G))

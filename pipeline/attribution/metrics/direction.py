@@ -22,7 +22,7 @@ ESTIMATE_PREFIX = "estimated_"
 
 def is_estimated_measure(measure: str) -> bool:
     """Check whether a measure's name is that of an area estimated from a few points of a curve."""
-    areas = "srg|(auc|mean)_(probability|log_odds|logit|top1|output)(_least_first)?"
+    areas = "srg|(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(_least_first)?"
     return re.fullmatch(f"{ESTIMATE_PREFIX}({areas})", measure) is not None
 
 

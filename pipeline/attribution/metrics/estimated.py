@@ -1,7 +1,7 @@
 """The form that a metric takes under the setting `curve_points`."""
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
@@ -11,7 +11,7 @@ from ..methods import Attribution
 from .curve_sampling import choose_stride
 from .direction import ESTIMATE_PREFIX, get_declared_directions
 from .pixel_steps import PixelSteps
-from .protocol import Judge, Verdict
+from .protocol import Judge, MetricTraits, Verdict
 from .regions import Regions
 from .srg import Srg
 
@@ -37,6 +37,16 @@ class Estimated:
     def more_is_better(self) -> Mapping[str, bool]:
         """Whether a higher value is better, for each measure of the wrapped metric."""
         return get_declared_directions(self.metric)
+
+    @property
+    def scored_objectives(self) -> Sequence[Objective]:
+        """The curves of the wrapped metric."""
+        return MetricTraits(self.metric).scored_objectives
+
+    @property
+    def reads_labels(self) -> bool:
+        """Whether the wrapped metric needs the true classes."""
+        return MetricTraits(self.metric).reads_labels
 
     def follows_order(self, objective: Objective) -> bool:
         """Return False, because a step of the curve may take several players."""

@@ -38,9 +38,17 @@ def lacks_heatmap(judge: Any, attribution: Attribution, input_hw: Sequence[int])
     return _rejects_copy(judge, attribution.heat_hw.shape != tuple(input_hw))
 
 
+def may_smooth_heatmap(judge: Any, method: Any) -> bool:
+    """Check whether a metric may read a smoothed heatmap, where version 0.2 has read blocks."""
+    traits = MethodTraits(method)
+    return bool(MetricTraits(judge).reads_pixels) and (traits.scores_tokens or traits.may_be_coarse)
+
+
 def select_heatmap(judge: Any, attribution: Attribution) -> Attribution:
     """Remove the full heatmap unless the metric needs it, so that stored orders score the same."""
     if attribution.full_heat_HW is None:
+        return attribution
+    if attribution.is_smoothed and MetricTraits(judge).reads_pixels:
         return attribution
     stored = replace(attribution, full_heat_HW=None)
     return attribution if lacks_heatmap(judge, stored, attribution.full_heat_HW.shape) else stored

@@ -3,7 +3,7 @@
 import inspect
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, ClassVar, Literal, NamedTuple
@@ -12,6 +12,7 @@ import numpy as np
 import torch
 from torch import Tensor, nn
 
+from ...core.components.limits import setting
 from ...core.components.user_code import UserFunction
 from ...core.components.user_code.functions import get_function_name
 from ...errors import UsageError
@@ -23,6 +24,7 @@ from ..methods import Attribution
 from ..methods.user_calls import UserCallProgram, call_user_function
 from .direction import collect_builtin_directions
 from .importance import compute_pixel_importance
+from .labels import read_labels
 from .masks import MaskReader
 from .protocol import Verdict
 from .quantus_objects import QuantusMetric, list_quantus_classes
@@ -33,7 +35,7 @@ INPUT_NAMES = ("model", "images", "targets", "heatmaps")
 CURVE_MEASURE_PREFIXES = tuple(
     f"{area}_{quantity}"
     for area in ("auc", "mean")
-    for quantity in ("probability", "log_odds", "logit", "top1", "output")
+    for quantity in ("probability", "log_odds", "logit", "top1", "accuracy", "output")
 )
 
 
@@ -41,7 +43,8 @@ CURVE_MEASURE_PREFIXES = tuple(
 class FunctionMetric(MaskReader, UserFunction, place="judge"):
     """Scores heatmaps (B, H, W) with `function(model, images, targets, heatmaps)`.
 
-    Each batch holds one image. A function with a parameter `masks` also gets the objects' masks.
+    Each batch holds one image. Parameters called `labels`, `masks` and `ignored` get the true
+    classes, the objects' masks and the pixels that these masks leave out.
     """
 
     component_id: ClassVar[str] = "pipeline.judges.function.FunctionMetric"
@@ -51,10 +54,18 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
     better: Literal["higher", "lower", "declared"] = "declared"
     folder: str | None = None  # The directory of the masks.
     member: str | None = None  # The extension of the mask in a sample, instead of a directory.
+    # The values of the object, as in masks.object.
+    object_values: int | Sequence[int] | str | None = setting(None, later=True)
+    # The values of the pixels that do not count, as in masks.ignore.
+    ignored_values: int | Sequence[int] | None = setting(None, later=True)
 
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
     reads_heatmap_scale: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.normalise_mask_values()
 
     def __str__(self) -> str:
         return self.name
@@ -62,7 +73,9 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
     @property
     def identity(self) -> dict[str, Any]:
         """The code and its arguments, and the settings that reach the rows or their metadata."""
-        masks = [self.folder, self.member]
+        masks: list[Any] = [self.folder, self.member]
+        if self.object_values or self.ignored_values:
+            masks += [self.object_values, self.ignored_values]
         return super().identity | {"seed": self.seed, "better": self.better, "masks": masks}
 
     @property
@@ -90,6 +103,21 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """Whether the function takes masks."""
         return self.is_admitted and self._declaration.reads_masks
 
+    @property
+    def reads_labels(self) -> bool:
+        """Whether the function takes the true classes."""
+        return self.is_admitted and self._declaration.reads_labels
+
+    def list_warnings(self) -> list[str]:
+        """Warn if the name of the function's third parameter suggests the true classes."""
+        if not (name := self._declaration.misnamed_targets):
+            return []
+        return [
+            f"The metric {self.name} calls its third parameter {name}, but it gets the targets, "
+            "which are the explained classes. For the true classes, let it take (model, images, "
+            "targets, heatmaps, labels)."
+        ]
+
     def forwards(self, n_players: int) -> int:
         """Return 0, because the function's forward passes are unknown before it has run."""
         return 0
@@ -98,9 +126,13 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """Return the function's result as `value`, or raise ValueError if it is not finite."""
         heatmap_HW = compute_pixel_importance(attribution, game)
         assert game.view is not None
-        object_HW = self.read_object(game.view) if self.reads_masks else None
+        annotations: dict[str, Tensor] = {}
+        if self.reads_masks:
+            annotations["masks"], annotations["ignored"] = self.read_mask(game)
+        if self.reads_labels:
+            annotations["labels"] = torch.tensor(read_labels(game)[0])
         seed = int(game.rng(self.seed).integers(2**32))
-        row = _MetricCall(self, game.view, game.target, heatmap_HW, object_HW, seed)
+        row = _MetricCall(self, game.view, game.target, heatmap_HW, annotations, seed)
         ((value, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         if not math.isfinite(value) and not game.view.blank:
             raise ValueError(f"The metric {self.name} returned {value} instead of a finite number.")
@@ -112,12 +144,16 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
             if list_quantus_classes(function):
                 metric = QuantusMetric(function)
                 return _Declaration(metric.more_is_better, metric.reads_masks)
-            masks = _read_parameters(function).get("masks")
+            parameters = _read_parameters(function)
+            masks, labels = parameters.get("masks"), parameters.get("labels")
+            misnamed = _find_misnamed_targets(list(parameters))
+            reads_labels = bool(labels and labels.default is labels.empty and misnamed != "labels")
             is_located = bool(self.folder or self.member)
             reads_masks = masks is not None and (is_located or masks.default is masks.empty)
             while isinstance(function, partial) and not hasattr(function, "more_is_better"):
                 function = function.func
-            return _Declaration(bool(getattr(function, "more_is_better", True)), reads_masks)
+            more_is_better = bool(getattr(function, "more_is_better", True))
+            return _Declaration(more_is_better, reads_masks, reads_labels, misnamed)
 
 
 def wrap_metric_function(metric: Any) -> Any:
@@ -130,6 +166,8 @@ def wrap_metric_function(metric: Any) -> Any:
 class _Declaration(NamedTuple):
     more_is_better: bool
     reads_masks: bool
+    reads_labels: bool = False
+    misnamed_targets: str = ""
 
 
 class _MetricCall(NamedTuple):
@@ -139,7 +177,7 @@ class _MetricCall(NamedTuple):
     view: View
     target: int
     heatmap_HW: Tensor
-    object_HW: Tensor | None
+    annotations: Mapping[str, Tensor]
     seed: int
 
     def __call__(self, model: Model) -> tuple[float, int]:
@@ -161,8 +199,7 @@ class _MetricCall(NamedTuple):
             "targets": torch.tensor([self.target], device=model.device),
             "heatmaps": copy_as_batch(self.heatmap_HW, torch.float32),
         }
-        if self.object_HW is not None:
-            inputs["masks"] = copy_as_batch(self.object_HW, torch.bool)
+        inputs |= {name: copy_as_batch(x, x.dtype) for name, x in self.annotations.items()}
         if list_quantus_classes(function):
             function = QuantusMetric(function)
         return _read_value(self.metric.name, _call_with_inputs(self.metric.name, function, inputs))
@@ -175,6 +212,13 @@ def _read_parameters(function: Any) -> Mapping[str, inspect.Parameter]:
         return {}
 
 
+def _find_misnamed_targets(names: Sequence[str]) -> str:
+    """Return the name of a parameter that has the place of `targets`, but suggests the labels."""
+    is_positional = len(names) >= len(INPUT_NAMES) and "targets" not in names
+    is_label = is_positional and re.search("label|true|truth|^gt$", names[2])
+    return names[2] if is_label else ""
+
+
 def _call_with_inputs(name: str, function: Any, inputs: Mapping[str, Any]) -> Any:
     """Pass the inputs by name if the function needs no other names, and otherwise in order."""
     parameters = _read_parameters(function)
@@ -183,6 +227,7 @@ def _call_with_inputs(name: str, function: Any, inputs: Mapping[str, Any]) -> An
         for key, parameter in parameters.items()
         if parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD
     }
+    inputs = {key: value for key, value in inputs.items() if key != "ignored" or key in required}
     kinds = {parameter.kind for parameter in parameters.values()}
     if required and required <= inputs.keys() and inspect.Parameter.POSITIONAL_ONLY not in kinds:
         return function(**{key: value for key, value in inputs.items() if key in parameters})
@@ -194,8 +239,8 @@ def _call_with_inputs(name: str, function: Any, inputs: Mapping[str, Any]) -> An
             f"The metric {name} takes ({', '.join(parameters)}). Let it take "
             f"({', '.join(INPUT_NAMES)}) in this order, or some of them by these names."
         )
-    masks = {"masks": inputs["masks"]} if "masks" in inputs else {}
-    return function(*(inputs[key] for key in INPUT_NAMES), **masks)
+    annotations = {key: inputs[key] for key in parameters if key in inputs.keys() - INPUT_NAMES}
+    return function(*(inputs[key] for key in INPUT_NAMES), **annotations)
 
 
 def _read_value(name: str, result: Any) -> float:

@@ -31,30 +31,28 @@ def compute_energy(heatmap_HW: Tensor, object_HW: Tensor) -> float:
     return float(positive_HW[object_HW.numpy()].sum(dtype=float) / total) if total else 0.0
 
 
-def compute_average_precision(heatmap_HW: Tensor, object_HW: Tensor, background: bool) -> float:
+def compute_average_precision(
+    heatmap_HW: Tensor, object_HW: Tensor, background: bool, ignored_HW: Tensor
+) -> float:
     """Return the average precision with which the heatmap retrieves the object's pixels.
 
     With `background`, 1 minus the scaled heatmap retrieves the other pixels in the same ranking.
     """
     from sklearn.metrics import average_precision_score  # Most runs do not need this slow import.
 
-    scores, truth = heatmap_HW.double(), object_HW
+    scores_P, truth_P = heatmap_HW.double()[~ignored_HW], object_HW[~ignored_HW]
     if background:
-        scaled_HW = scale_heatmap(heatmap_HW)
-        scores, truth = torch.cat([scaled_HW, 1 - scaled_HW]), torch.cat([object_HW, ~object_HW])
-    return float(average_precision_score(truth.flatten().numpy(), scores.flatten().numpy()))
+        scaled_P = scale_heatmap(heatmap_HW)[~ignored_HW]
+        scores_P, truth_P = torch.cat([scaled_P, 1 - scaled_P]), torch.cat([truth_P, ~truth_P])
+    return float(average_precision_score(truth_P.numpy(), scores_P.numpy()))
 
 
-def compute_iou(heatmap_HW: Tensor, object_HW: Tensor, background: bool) -> float:
-    """Return the intersection over union of the object and the pixels above the heatmap's mean.
-
-    With `background`, it is averaged with the IoU of their complements.
-    """
+def threshold_at_mean(heatmap_HW: Tensor) -> Tensor:
+    """Mark the pixels above the heatmap's mean."""
     scaled_HW = scale_heatmap(heatmap_HW)
-    selected_HW = scaled_HW > scaled_HW.mean()
-    iou = _divide_areas(selected_HW, object_HW)
-    return (iou + _divide_areas(~selected_HW, ~object_HW)) / 2 if background else iou
+    return scaled_HW > scaled_HW.mean()
 
 
-def _divide_areas(first_HW: Tensor, second_HW: Tensor) -> float:
-    return int((first_HW & second_HW).sum()) / int((first_HW | second_HW).sum())
+def count_overlap(first: Tensor, second: Tensor) -> tuple[int, int]:
+    """Return the sizes of the intersection and of the union of two boolean masks."""
+    return int((first & second).sum()), int((first | second).sum())

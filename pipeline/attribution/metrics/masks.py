@@ -1,35 +1,57 @@
 """Localisation metrics against the mask of an image's object."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
-from typing import ClassVar, Literal, get_args
+from statistics import fmean
+from typing import Any, ClassVar, Literal, get_args
 
+import numpy as np
 import torch
 from torch import Tensor
 
 from ...core.components import format_with_changed_settings
 from ...core.components.limits import Component, at_least, setting
-from ...data.mask_files import MaskFolder
+from ...data import Sample
+from ...data.content import MASKS_INPUT, add_inputs
+from ...data.mask_files import READER_VERSION, MaskFolder, find_reread_mark
 from ...data.shards import Shards
 from ...errors import UsageError
 from ...inference.game import Game, Objective
-from ...inference.players import View
-from ...inference.players.object_masks import read_object_mask
+from ...inference.players.mask_survey import MaskSurvey
+from ...inference.players.object_masks import (
+    MaskValues,
+    ScoredMask,
+    read_mask_files,
+    read_scored_mask,
+)
 from ..methods import Attribution
 from .importance import compute_pixel_importance
-from .localisation import compute_average_precision, compute_energy, compute_iou, compute_pointing
+from .labels import read_labels
+from .localisation import (
+    compute_average_precision,
+    compute_energy,
+    compute_pointing,
+    count_overlap,
+    threshold_at_mean,
+)
 from .protocol import Verdict
 from .replay_cache import compute_once
 
-MaskMeasure = Literal["mask_pointing", "mask_energy", "mask_ap", "mask_iou"]
+MaskMeasure = Literal["mask_pointing", "mask_energy", "mask_ap", "mask_iou", "mask_accuracy"]
+POOLED_MEASURES = ("pooled_mask_iou", "pooled_mask_accuracy")
+_CLASS_RULE = re.compile(r"(target|label)([+-]\d+)?")
 
 
 class MaskReader:
-    """The base class of metrics with the settings `folder` and `member`, which locate masks."""
+    """The base class of metrics with these four settings, which locate and interpret masks."""
 
     folder: str | None
     member: str | None
+    object_values: int | Sequence[int] | str | None
+    ignored_values: int | Sequence[int] | None
 
     @property
     def reads_masks(self) -> bool:
@@ -51,8 +73,49 @@ class MaskReader:
         if self.mask_folder:
             self.mask_folder.check_matches(data)
 
-    def read_object(self, view: View) -> Tensor:
-        """Return the object's pixels (H, W). A missing or empty mask raises ValueError."""
+    def normalise_mask_values(self) -> None:
+        """Store the lists of values as sorted tuples, or raise UsageError."""
+        for name, key in (("object_values", "masks.object"), ("ignored_values", "masks.ignore")):
+            value = getattr(self, name)
+            if value is None or (name == "object_values" and _CLASS_RULE.fullmatch(str(value))):
+                continue
+            values = value if isinstance(value, list | tuple) else [value]
+            if not all(type(item) is int for item in values):
+                raise UsageError(
+                    f"{key}={value}: Give whole numbers, as in 1 or [1,3]. masks.object may also "
+                    "be target or label, with an offset as in target+1."
+                )
+            object.__setattr__(self, name, tuple(sorted(set(values))) or None)
+
+    def add_masks_to_content(self, sample: Sample) -> Sample:
+        """Record what the rows depend on besides the sample's own files."""
+        if self.mask_folder:
+            return self.mask_folder.add_to_content(sample)
+        mark = b"".join(find_reread_mark(sample.members.get(name, b"")) for name in self.members)
+        return add_inputs(sample, {MASKS_INPUT: mark}) if mark else sample
+
+    def stamp_masks(self) -> list[str]:
+        """Return texts that change whenever `add_masks_to_content` may give another result."""
+        if self.mask_folder:
+            return [self.mask_folder.compute_stamp()]
+        return [str(READER_VERSION)] if self.members else []
+
+    def describe_masks(self, samples: Iterable[Sample]) -> list[str]:
+        """Say how the masks of some samples are read, with warnings of other readings."""
+        if not (source := self.mask_folder or self.member):
+            return []
+        rule = self.object_values if isinstance(self.object_values, str) else ""
+        survey = MaskSurvey(self._fixed_values, rule)
+        for sample in samples:
+            with suppress(ValueError):  # The row of a missing or damaged mask reports it.
+                for mask in read_mask_files(source, sample).values():
+                    survey.add(mask, sample)
+        return survey.format_lines()
+
+    def read_mask(self, game: Game) -> ScoredMask:
+        """Return the mask of a game's image. A missing, empty or full mask raises ValueError."""
+        view = game.view
+        assert view is not None
         if view.sample is None and not view.blank:
             raise UsageError(
                 "judge: This metric needs the masks of a dataset's samples, but the image was "
@@ -65,16 +128,19 @@ class MaskReader:
                 "directory, or masks.member to their extension in the samples, such as seg.png."
             )
         if view.sample is None:  # The image of the dry run has no mask.
-            return torch.ones(view.image_CHW.shape[1:], dtype=torch.bool).tril()
-        object_HW = compute_once(
-            view, (self.folder, self.member), lambda: read_object_mask(source, view)
-        )
-        if not object_HW.any():
-            raise ValueError(
-                f"{view.sample.key}: The mask marks no pixel of the model's input as the object. "
-                "Correct the mask, or leave out the image."
-            )
-        return object_HW
+            object_HW = torch.ones(view.image_CHW.shape[1:], dtype=torch.bool).tril()
+            return ScoredMask(object_HW, torch.zeros_like(object_HW))
+        values = self._fixed_values
+        if rule := _CLASS_RULE.fullmatch(str(self.object_values)):
+            classes = [game.target] if rule[1] == "target" else read_labels(game)
+            values = values._replace(of_object=tuple(x + int(rule[2] or 0) for x in classes))
+        key = self.folder, self.member, values
+        return compute_once(view, key, lambda: read_scored_mask(source, view, values))
+
+    @property
+    def _fixed_values(self) -> MaskValues:
+        settings = self.object_values, self.ignored_values
+        return MaskValues(*(value if isinstance(value, tuple) else () for value in settings))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -83,7 +149,7 @@ class Masks(MaskReader, Component, place="judge"):
 
     component_id: ClassVar[str] = "pipeline.judges.masks.Masks"
 
-    # mask_pointing | mask_energy | mask_ap | mask_iou
+    # mask_pointing | mask_energy | mask_ap | mask_iou | mask_accuracy
     measure: MaskMeasure = "mask_pointing"
     folder: str | None = None  # The directory of the masks.
     member: str | None = None  # The extension of the mask in a sample, instead of a directory.
@@ -91,10 +157,27 @@ class Masks(MaskReader, Component, place="judge"):
     tolerance: int = setting(15, at_least(0))
     # For mask_ap and mask_iou: count the background as a second class, as Chefer et al. do.
     background: bool = False
+    # For mask_iou and mask_accuracy: divide pixel counts that are summed over all images.
+    pooled: bool = setting(False, later=True)
+    # The values of the object, as in masks.object.
+    object_values: int | Sequence[int] | str | None = setting(None, later=True)
+    # The values of the pixels that do not count, as in masks.ignore.
+    ignored_values: int | Sequence[int] | None = setting(None, later=True)
 
-    more_is_better: ClassVar[Mapping[str, bool]] = dict.fromkeys(get_args(MaskMeasure), True)
+    more_is_better: ClassVar[Mapping[str, bool]] = dict.fromkeys(
+        (*get_args(MaskMeasure), *POOLED_MEASURES), True
+    )
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.normalise_mask_values()
+        if self.pooled and f"pooled_{self.measure}" not in POOLED_MEASURES:
+            raise UsageError(
+                f"judge.pooled=true: {self.measure} is no ratio of pixel counts. Remove this "
+                "setting, or use mask_iou or mask_accuracy."
+            )
 
     def __str__(self) -> str:
         return format_with_changed_settings(self, self.measure, omit=("measure", "folder"))
@@ -107,15 +190,30 @@ class Masks(MaskReader, Component, place="judge"):
         """Return the measure as `value`, for any objective."""
         yield from ()
         heatmap_HW = compute_pixel_importance(attribution, game)
-        assert game.view is not None
-        object_HW = self.read_object(game.view)
+        object_HW, ignored_HW = self.read_mask(game)
         match self.measure:
             case "mask_pointing":
+                heatmap_HW = heatmap_HW.masked_fill(ignored_HW, heatmap_HW[~ignored_HW].min())
                 value = compute_pointing(heatmap_HW, object_HW, self.tolerance)
             case "mask_energy":
-                value = compute_energy(heatmap_HW, object_HW)
+                value = compute_energy(heatmap_HW.masked_fill(ignored_HW, 0), object_HW)
             case "mask_ap":
-                value = compute_average_precision(heatmap_HW, object_HW, self.background)
-            case "mask_iou":
-                value = compute_iou(heatmap_HW, object_HW, self.background)
+                value = compute_average_precision(
+                    heatmap_HW, object_HW, self.background, ignored_HW
+                )
+            case _:
+                selected_P = threshold_at_mean(heatmap_HW)[~ignored_HW]
+                return self._score_segmentation(selected_P, object_HW[~ignored_HW])
         return {"measure": self.measure, "value": value}
+
+    def _score_segmentation(self, selected_P: Tensor, object_P: Tensor) -> dict[str, Any]:
+        if self.measure == "mask_accuracy":
+            ratios = [(int((selected_P == object_P).sum()), len(object_P))]
+        else:
+            ratios = [count_overlap(selected_P, object_P)]
+            ratios += [count_overlap(~selected_P, ~object_P)] if self.background else []
+        value = fmean(part / whole for part, whole in ratios if whole)
+        if not self.pooled:
+            return {"measure": self.measure, "value": value}
+        counts = np.array(ratios, np.int32).ravel()
+        return {"measure": f"pooled_{self.measure}", "value": value, "counts": counts}

@@ -14,13 +14,12 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ...core.components import get_component_name
-from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.game import Game, Objective, VariantGameQuery
 from ...inference.masking import Masking
 from ...inference.players import compute_area_fractions
 from ..methods import Attribution
+from .curve_metric import CurveMetric
 from .curve_sampling import CurveSample
 from .curves import compute_curve_fractions
 from .importance import compute_pixel_importance
@@ -31,8 +30,8 @@ TYPICAL_IMAGE_PIXELS = 224 * 224
 
 
 @dataclass(frozen=True, kw_only=True)
-class PixelSteps(Component):
-    """Score a heatmap by the AUC of a curve that takes its highest pixels first.
+class PixelSteps(CurveMetric):
+    """Score a heatmap by the AUC of a curve that takes its pixels in the order of their values.
 
     Set either both numbers of steps or `pixels`. For an order without a heatmap, each pixel has
     the importance of its player. The column `flip` counts steps, not players.
@@ -52,6 +51,7 @@ class PixelSteps(Component):
 
     def __post_init__(self):
         """Require either both numbers of steps or only `pixels`, with values of at least 1."""
+        super().__post_init__()
         steps = (self.insertion_steps, self.deletion_steps)
         uses_steps = None not in steps and self.pixels is None
         uses_pixels = steps == (None, None) and self.pixels is not None
@@ -87,13 +87,13 @@ class PixelSteps(Component):
     ) -> Verdict:
         """Evaluate the curve in a game whose players are the steps, with its AUC as `value`.
 
-        A step is a group of pixels that are shown or hidden together. The AUC is that of the
-        probability (`auc_probability`), or of the raw output for a scalar output (`auc_output`).
+        A step is a group of pixels that are shown or hidden together.
         """
-        is_insertion = objective == "insertion"
-        n_steps = self.insertion_steps if is_insertion else self.deletion_steps
-        masking = self.insertion_masking if is_insertion else self.deletion_masking
+        n_steps = self.insertion_steps if objective == "insertion" else self.deletion_steps
+        masking = self.get_masking(objective)
         heatmap_HW = compute_pixel_importance(attribution, game)
+        if self.first == "least":
+            heatmap_HW = -heatmap_HW
         step_HW = assign_pixel_steps(heatmap_HW, n_steps, self.pixels)
         order = list(range(int(step_HW.max()) + 1))
         sample = CurveSample.draw(order, len(order), points, game.key)
@@ -102,12 +102,7 @@ class PixelSteps(Component):
         )
 
         fraction_G = compute_curve_fractions(order, compute_area_fractions(step_HW))
-        columns = sample.build_columns(outputs, fraction_G, objective)
-        if masking is not None:
-            columns["curve_masking"] = get_component_name(masking)
-        measure = "auc_output" if outputs.is_scalar else "auc_probability"
-        y_G = columns["log_odds" if outputs.is_scalar else "probability"]
-        return columns | {"measure": measure, "value": sample.estimate_auc(fraction_G, y_G)}
+        return self.score_curve(sample, outputs, fraction_G, objective, game)
 
 
 def assign_pixel_steps(heatmap_HW: Tensor, steps: int | None, pixels: int | None) -> Tensor:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Generator, Mapping, Sequence
 from typing import Any, Protocol
 
 from ...core.components.traits import Trait, Traits
-from ...inference.game import Game, Objective, Query
+from ...inference.game import OBJECTIVES, Game, Objective, Query
 from ..methods import Attribution
 
 Verdict = Generator[Query, Any, dict[str, Any]]
@@ -22,6 +22,8 @@ class Judge(Protocol):
     - `reads_pixels`: True if it calls `compute_pixel_importance`, which then returns the heatmap at
       its own resolution. False if it scores the players, so that its results say "over patches".
     - `reads_heatmap_scale`: True if multiplying the heatmap by a positive number may matter.
+    - `reads_labels`: True if it needs the true class, `game.view.sample.label`.
+    - `scored_objectives`: The objectives that get a row. The default is both.
     - `members`: The extensions of further files of a sample, such as `json` for boxes, that
       `game.view.sample` must contain.
     - `explains_again`: How many times the metric runs the explanation method again for an image.
@@ -68,9 +70,15 @@ class MetricTraits(Traits):
     members = Trait[Sequence[str]](())
     field = Trait[str | None](None)
     folder = Trait[str | None](None)
-    mask_folder = Trait[Any](None)
     masking = Trait[Any](None)
     insertion_masking = Trait[Any](None)
+    deletion_masking = Trait[Any](None)
+    scored_objectives = Trait[Sequence[Objective]](OBJECTIVES)
+    reads_labels = Trait(False)
+
+    def select_objectives(self, method: Any) -> list[Objective]:
+        """Return those objectives of a method that the metric scores."""
+        return [name for name in method.objectives if name in self.scored_objectives]
 
     @property
     def is_over_players(self) -> bool:
@@ -85,4 +93,5 @@ class MetricTraits(Traits):
     @property
     def uses_curve_masking(self) -> bool:
         """Whether the metric draws a curve, and has no masking of its own for it."""
-        return self.has_curve and not (self.masking or self.insertion_masking)
+        own_masking = self.masking or self.insertion_masking or self.deletion_masking
+        return self.has_curve and not own_masking

@@ -16,6 +16,7 @@ from ...analysis.statistics.intervals import (
     estimate_mean,
 )
 from ...analysis.statistics.paired import compare_paired, estimate_more_images
+from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...analysis.statistics.standings import (
     Standings,
     compute_performance_profile,
@@ -358,8 +359,9 @@ def _iter_attribute_rows(
         in_group_N = (scored_rows.group_N == index) & has_value_N
         for attribute_value in sorted(set(attribute_N[in_group_N]) - {None}):
             selected_N = in_group_N & (attribute_N == attribute_value)
+            counts = stored_rows.rows["counts"].filter(selected_N)
             estimate = estimate_mean(
-                scored_rows.value_N[selected_N],
+                scored_rows.value_N[selected_N] if counts.null_count else linearise_ratios(counts),
                 scored_rows.cluster_N[selected_N],
                 confidence=confidence,
                 within=get_value_range(scored_rows.measures[index], scored_rows.quantity),

@@ -17,12 +17,12 @@ and B the budgets.
 import numpy as np
 import pyarrow as pa
 
+from ...attribution.metrics.curves import FRACTION_TOLERANCE
+
 AREA_BUDGETS_PERCENT = (25, 50, 75, 100)
 SMALL_AREA_PERCENT = 10
 ANSWER_THRESHOLD = 0.5
 """An answer holds while its value is at least this high."""
-FRACTION_TOLERANCE = 1e-6
-"""More than the rounding error of a float32 fraction, and less than one pixel."""
 
 
 class RaggedCurves:

@@ -15,6 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.statistics.bootstrap import BootstrapSums, draw_unit_weights
+from ...analysis.statistics.pooled_ratios import pool_values
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.direction import ESTIMATE_PREFIX
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
@@ -96,6 +97,7 @@ def accumulate_sums(
     groups = sorted(set(group_N.tolist()))
     sums = {group: GroupSums() for group in groups}
     quantity_N = np.full(len(stored_rows), np.nan)
+    pooled_N = pool_values(quantity_N, stored_rows.rows["counts"], group_N)
     deletion_groups = [group for group in groups if objective_by_group[group] == "deletion"]
     is_deletion_N = np.isin(group_N, deletion_groups)
 
@@ -107,7 +109,9 @@ def accumulate_sums(
         pass_rows = np.flatnonzero(in_pass_N)
         for indices, table in stored_rows.select(in_pass_N).read_batches(STREAMED_COLUMNS):
             row_n = pass_rows[indices]
-            batch = _CurveBatch(hide_sampled_curves(table), is_deletion_N[row_n], grid_G)
+            batch = _CurveBatch(
+                hide_sampled_curves(table), is_deletion_N[row_n], grid_G, pooled_N[row_n]
+            )
             quantity_N[row_n] = batch.scalars[options.quantity]
             unit_u, unit_index_n = np.unique(unit_N[row_n], return_inverse=True)
             weights_uR = draw_unit_weights(unit_u, options.resamples, options.seed).T
@@ -134,11 +138,14 @@ class _CurveBatch:
         missed_nB: Whether each curve has no step inside each area budget.
     """
 
-    def __init__(self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray):
+    def __init__(
+        self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray, pooled_n: np.ndarray
+    ):
         n_rows = len(table)
         self.has_curve_n = np.asarray(table["fraction"].is_valid())
         self.scalars = {name: to_float_array(table[name]) for name in (*AUC_COLUMNS, *MEAN_COLUMNS)}
-        self.scalars["value"] = to_float_array(pc.coalesce(table["value"], table[DEFAULT_MEASURE]))
+        value_n = to_float_array(pc.coalesce(table["value"], table[DEFAULT_MEASURE]))
+        self.scalars["value"] = np.where(np.isnan(pooled_n), value_n, pooled_n)
         self.scalars |= {name: np.full(n_rows, np.nan) for name in PARTIAL_COLUMNS}
         self.missed_nB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), dtype=bool)
         self.values_nK = np.full((n_rows, _count_values(len(grid_G))), np.nan, np.float32)

@@ -8,6 +8,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.statistics.intervals import estimate_mean, has_too_few_samples
+from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...core.storage.versions import VersionRecord
@@ -28,7 +29,7 @@ def compare_with_previous_versions(
     """
     stored_rows = scored_rows.stored_rows
     record = VersionRecord(stored_rows.run)
-    read_new_values = cache(partial(_read_values, stored_rows.run, name="new"))
+    read_new_rows = cache(partial(_read_scored_rows, stored_rows.run))
     results = []
     for index, key in enumerate(scored_rows.keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
@@ -38,10 +39,9 @@ def compare_with_previous_versions(
             continue
         if not (shelf := record.open_shelf(previous)).list_parts():
             continue
-        pairs = read_new_values(fingerprint).join(
-            _read_values(shelf, previous.fingerprint, "old"),
-            [*_ROW_COLUMNS, "content"],
-            join_type="inner",
+        new, old = read_new_rows(fingerprint), _read_scored_rows(shelf, previous.fingerprint)
+        pairs = _number_rows(new, "new").join(
+            _number_rows(old, "old"), [*_ROW_COLUMNS, "content"], join_type="inner"
         )
         in_group_N = scored_rows.group_N == index
         group = stored_rows.rows.filter(pa.array(in_group_N))
@@ -50,7 +50,8 @@ def compare_with_previous_versions(
         pairs = pairs.join(clusters, _ROW_COLUMNS, join_type="inner").sort_by("cluster")
         if not len(pairs):
             continue
-        new_n, old_n, cluster_n = (np.asarray(pairs[name]) for name in ("new", "old", "cluster"))
+        new_n, old_n = _read_values(new.take(pairs["new"])), _read_values(old.take(pairs["old"]))
+        cluster_n = np.asarray(pairs["cluster"])
         estimate = estimate_mean(new_n - old_n, cluster_n, confidence=confidence)
         low, high = estimate.compute_interval(confidence)
         measure = scored_rows.measures[index]
@@ -89,10 +90,18 @@ def format_edits(edits: list[dict[str, Any]]) -> str:
     return "\n  ".join([HEADING, *describe_edits(edits)]) if edits else ""
 
 
-def _read_values(run: RunDir, fingerprint: str, name: str) -> pa.Table:
-    """Read the finite values of a fingerprint's rows into the column `name`."""
-    columns = [*_ROW_COLUMNS, "content", "value", DEFAULT_MEASURE]
+def _read_scored_rows(run: RunDir, fingerprint: str) -> pa.Table:
+    columns = [*_ROW_COLUMNS, "content", "value", "counts", DEFAULT_MEASURE]
     rows = run.read(columns, fingerprint=fingerprint, status="ok")
-    values = pc.coalesce(rows["value"], rows[DEFAULT_MEASURE])
-    rows = rows.select([*_ROW_COLUMNS, "content"]).append_column(name, values)
-    return rows.filter(pc.is_finite(values))
+    return rows.filter(pc.is_finite(pc.coalesce(rows["value"], rows[DEFAULT_MEASURE])))
+
+
+def _number_rows(rows: pa.Table, column: str) -> pa.Table:
+    numbers = pa.array(np.arange(len(rows)))
+    return rows.select([*_ROW_COLUMNS, "content"]).append_column(column, numbers)
+
+
+def _read_values(rows: pa.Table) -> np.ndarray:
+    if not rows["counts"].null_count:
+        return linearise_ratios(rows["counts"])
+    return np.asarray(pc.coalesce(rows["value"], rows[DEFAULT_MEASURE]))

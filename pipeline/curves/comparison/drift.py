@@ -4,12 +4,14 @@
 the same number with its sign chosen so that larger is worse. See docs/reference/files.md.
 """
 
+from collections import defaultdict
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
 
 from ...analysis.statistics.directions import read_metric_directions
+from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
 from ..class_orders import map_classes
 from ..rows import hide_sampled_curves
@@ -70,7 +72,9 @@ def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
 
     The result has `DRIFT_SCHEMA`. `top` is the fraction of the players that `overlap` considers.
     """
-    columns, against_columns = map(_RunColumns, pairs.sides)
+    columns, against_columns = map(
+        _RunColumns, pairs.sides, (pairs.indices_P, pairs.against_indices_P)
+    )
     index_pairs = list(zip(pairs.indices_P.tolist(), pairs.against_indices_P.tolist(), strict=True))
     tables = [DRIFT_SCHEMA.empty_table()]
     for start in range(0, len(index_pairs), ROWS_PER_BATCH):
@@ -111,13 +115,14 @@ def _get_drift_magnitude(row: dict[str, Any]) -> tuple[float, float, float]:
 class _RunColumns:
     """Fast access to single values of a run's rows. All orders share one flat array."""
 
-    def __init__(self, side: RunRows):
+    def __init__(self, side: RunRows, paired_P: np.ndarray):
         rows = hide_sampled_curves(side.rows)
         self._values = {
             name: rows[name].to_pylist()
             for name in rows.column_names
-            if name not in ("order", "fraction", "content")
+            if name not in ("order", "fraction", "content", "counts")
         }
+        self._pool_ratios(rows["counts"], paired_P)
         orders = rows["order"].combine_chunks()
         order_lengths = np.asarray(orders.value_lengths().fill_null(0)).astype(np.int64)
         self._flat_orders = orders.flatten().to_numpy(zero_copy_only=False)
@@ -129,6 +134,15 @@ class _RunColumns:
 
     def __getitem__(self, column: str) -> list[Any]:
         return self._values[column]
+
+    def _pool_ratios(self, counts: pa.ChunkedArray, paired_P: np.ndarray) -> None:
+        """Give the paired rows of a pooled metric values whose mean is that of the table."""
+        groups = defaultdict[tuple[str, str], list[int]](list)
+        for index in paired_P[np.asarray(counts.is_valid())[paired_P]].tolist():
+            groups[self["fingerprint"][index], self["objective"][index]].append(index)
+        for indices in groups.values():
+            for index, value in zip(indices, linearise_ratios(counts.take(indices)), strict=True):
+                self["value"][index] = float(value)
 
     def translate_prediction(
         self, index: int, other: "_RunColumns", other_index: int

@@ -43,6 +43,7 @@ REQUIRED_COLUMNS = (
     *(*IMAGE_COLUMNS, *GAME_COLUMNS, *METHOD_COLUMNS),
     *("fingerprint", "content", "label", "prediction", "target", "order"),
     *("fraction", "auc_probability", "auc_top1", "flip", "measure", "value", "status", "stride"),
+    *("counts", "smoothed"),
 )
 MAX_LISTED_VALUES = 3
 
@@ -119,6 +120,13 @@ class MatchedRows:
                 "them again for each checkpoint."
             )
         return notes
+
+    def list_block_methods(self) -> list[str]:
+        """List the methods whose coarse heatmaps only `against` has scored as flat blocks."""
+        rows = self.sides[0].rows.select(["method", "smoothed"]).take(self.indices_P)
+        is_old_P = self.sides[1].rows["smoothed"].take(self.against_indices_P).is_null()
+        methods = rows["method"].filter(pc.and_(rows["smoothed"], is_old_P))
+        return sorted(methods.unique().to_pylist())
 
     def count_left_out(self) -> dict[RowType, int]:
         """Count the successful rows of `against` without a pair, for each type of its rows."""

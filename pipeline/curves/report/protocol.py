@@ -29,6 +29,9 @@ def describe_protocol(grid: MetricGrid, confidence: float) -> str:
             "Of a method with two orders, a metric without a curve scores the insertion order. "
             "Without a heatmap, each pixel has the score of its patch, or else its rank."
         )
+    traits = (column.provenance.get("metric_traits", {}) for column in grid.columns)
+    if any(trait.get("smooths_heatmaps") for trait in traits):
+        sentences.append("For metrics over pixels, coarse heatmaps were enlarged bilinearly.")
     if points := " or ".join(map(str, grid.curve_points)):
         sentences.append(
             f"The areas were estimated without bias from both ends and about {points} evenly "

@@ -78,6 +78,7 @@ class VariantGameQuery:
             that runs a modified model.
         image: A function that returns another image (C, H, W) to show instead of the current image.
         sets: The number of coalitions that the query counts towards the cost of a method.
+        opacity_HW: The weight of each pixel, from 0 to 1, in a blend with the fill of `masking`.
     """
 
     play: Callable[[Game], GameCoroutine]
@@ -86,6 +87,7 @@ class VariantGameQuery:
     through: Callable[[Program], Program] | None = None
     image: Callable[[View], Tensor] | None = None
     sets: int = 0
+    opacity_HW: Tensor | None = None
 
     def at(self, context: GameContext) -> Request:
         """Refuse the conversion, because `ImageSession.play` answers this query itself."""

@@ -238,6 +238,9 @@ class ImageSession:
         The result is the coroutine's return value and its cost.
         """
         view = self.view if query.image is None else self.view.with_image(query.image(self.view))
+        if (opacity_HW := query.opacity_HW) is not None:
+            fill_CHW = query.masking.fill(self.model, view.image_CHW)
+            view = view.with_image(view.image_CHW * opacity_HW + fill_CHW * (1 - opacity_HW))
         # This runs on the engine's thread, because the function is known only once it is yielded.
         regions_HW = self.regions_HW if query.cut is None else query.cut(view)
         session = self.with_players(regions_HW, view)
@@ -254,7 +257,7 @@ class ImageSession:
         self, query: VariantGameQuery, masking: Masking
     ) -> EngineCoroutine[tuple[Any, CoroutineCost]]:
         """Open the game of this variant session, and run the query's coroutine in it."""
-        if query.through is not None or query.image is not None:
+        if query.through or query.image or query.opacity_HW is not None:
             # Another model or image makes the inherited outputs for the full image invalid.
             yield from self.evaluate_full_image(masking, self.classes[0])
         game = yield from self.open_game(masking)

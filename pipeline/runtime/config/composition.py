@@ -43,7 +43,12 @@ from .function_choices import (
     locate_argument,
 )
 from .history import read_command_history
-from .metric_lists import expand_metric_list, restore_metric_names, take_list_of_file
+from .metric_lists import (
+    expand_masking_names,
+    expand_metric_list,
+    restore_metric_names,
+    take_list_of_file,
+)
 from .override_values import (
     SettingKind,
     explain_multiple_values,
@@ -261,8 +266,14 @@ def _compose_with_overrides(
 
     config = copy.deepcopy(compose(*choices))
     if listed := take_list_of_file(config, overrides):
-        overrides = [listed, *overrides]
+        overrides = [*listed, *overrides]
         return _compose_with_overrides(job, schema, overrides, use_old_defaults=use_old_defaults)
+
+    def load_masking(preset: str) -> dict[str, Any]:
+        others = (choice for choice in choices if not choice.startswith("+judge@metrics."))
+        return _convert_to_dict(compose(*others, f"masking={_quote(preset)}"))["masking"]
+
+    expand_masking_names(config, load_masking)
     defaults = _convert_to_dict(config)
     for assignment in assignments:
         key, _, text = assignment.partition("=")
@@ -274,6 +285,9 @@ def _compose_with_overrides(
             OmegaConf.update(config, argument, value, force_add=True)
         else:
             _assign_value(config, assignment, schema, defaults)
+            if key.endswith("masking"):
+                expand_masking_names(config, load_masking)
+                defaults = _convert_to_dict(config)
     _allow_model_package(config, assignments)
     restore_metric_names(config, overrides)
     return config

@@ -78,6 +78,8 @@ def explain_unknown_setting(key: str, settings: Mapping[str, Any], plus: str = "
             "that list."
         )
     same_ending = [name for name in _list_keys(settings) if name.endswith(f".{names[-1]}")]
+    if settings.get("metrics"):  # That list replaces `judge`.
+        same_ending = [name for name in same_ending if not name.startswith("judge.")]
     if same_ending and not find_similar_names(unknown_name, valid_names):
         alternatives = " or ".join(same_ending[:3])
         return UsageError(f"{plus}{key}: There is no such setting. Use {alternatives}.")

@@ -14,6 +14,12 @@ from .override_values import split_at_commas
 FUNCTION_METHOD = "pipeline.attribution.methods.function.FunctionMethod"
 METHOD_OBJECT = "pipeline.attribution.methods.function.MethodObject"
 FUNCTION_METRIC = "pipeline.attribution.metrics.function.FunctionMetric"
+MASK_SETTINGS = {
+    "folder": "masks.folder",
+    "member": "masks.member",
+    "object_values": "masks.object",
+    "ignored_values": "masks.ignore",
+}
 DIRECT_SETTINGS = ("_target_", "function", "arguments", "code_version", "snapshot")
 """The settings of a function's component that are never taken for the function's arguments."""
 
@@ -35,7 +41,9 @@ def apply_function_choice(
         key = key.rpartition("@")[2]
         settings = build_function_settings(FUNCTION_METRIC, text, unquote(key.partition(".")[2]))
         settings |= {"seed": 0, "better": "declared"}
-        settings |= {name: f"${{oc.select:masks.{name},null}}" for name in ("folder", "member")}
+        settings |= {
+            name: f"${{oc.select:{source},null}}" for name, source in MASK_SETTINGS.items()
+        }
     with open_dict(config):
         OmegaConf.update(config, key, settings, merge=False)
 

@@ -40,10 +40,12 @@ POSITIVE_OR_AUTO = Limit(
 
 @dataclass
 class MetricMasksConfig:
-    """Where the metrics for masks find them. Their presets refer to these settings."""
+    """How the metrics find and read masks. Their presets refer to these settings."""
 
     member: str | None = None
     folder: str | None = None
+    object: Any = None
+    ignore: Any = None
 
 
 @dataclass

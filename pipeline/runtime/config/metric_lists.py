@@ -1,13 +1,14 @@
 """Expand `metrics=[a,b]` into one choice of the group `judge` for each metric."""
 
 import re
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
-from omegaconf import DictConfig, open_dict
+from omegaconf import DictConfig, OmegaConf, open_dict
 
 from ...core.components import compute_fingerprint, suggest_names
+from ...core.components.building import PROJECT_PACKAGES
 from ...errors import UsageError
 from .override_values import split_at_commas
 from .yaml_files import CONF_DIR, METRIC_LIST_KEY, SEARCH_PATH_PREFIX
@@ -44,18 +45,30 @@ def expand_metric_list(overrides: Sequence[str]) -> list[str]:
     return [*(f"+judge@metrics.{key}={entry.choice}" for key, entry in entries.items()), *others]
 
 
-def take_list_of_file(config: DictConfig, overrides: Sequence[str]) -> str | None:
-    """Remove a YAML file's list from a configuration, and return it as an argument.
+def take_list_of_file(config: DictConfig, overrides: Sequence[str]) -> list[str]:
+    """Remove a YAML file's list from a configuration, and return it as arguments.
 
-    The result is None without such a list, or if the arguments choose the metrics themselves.
+    The result is empty without such a list, or if the arguments choose the metrics themselves.
     """
     metrics = config.get("metrics")
     if not isinstance(metrics, DictConfig) or METRIC_LIST_KEY not in metrics:
-        return None
+        return []
     with open_dict(metrics):
-        text = metrics.pop(METRIC_LIST_KEY)
+        arguments = list(metrics[METRIC_LIST_KEY])
+        del metrics[METRIC_LIST_KEY]
     is_replaced = any(re.match(r"\+*(metrics|judge)=", override) for override in overrides)
-    return None if is_replaced else f"metrics=[{text}]"
+    return [] if is_replaced else arguments
+
+
+def expand_masking_names(config: DictConfig, load_masking: Callable[[str], Any]) -> None:
+    """Replace a name such as `black` in one of our metrics with the settings of that masking."""
+    settings: Any = OmegaConf.to_container(config, resolve=False)
+    metrics = {f"metrics.{name}": node for name, node in (settings.get("metrics") or {}).items()}
+    for prefix, node in (metrics | {"judge": settings.get("judge")}).items():
+        if isinstance(node, dict) and str(node.get("_target_")).split(".")[0] in PROJECT_PACKAGES:
+            for name, value in node.items():
+                if name.endswith("masking") and isinstance(value, str) and "${" not in value:
+                    OmegaConf.update(config, f"{prefix}.{name}", load_masking(value), merge=False)
 
 
 def restore_metric_names(config: DictConfig, overrides: Sequence[str]) -> None:

@@ -6,6 +6,7 @@ set are part of the fingerprint, so added keys would make their stored rows stal
 """
 
 import io
+import json
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -39,7 +40,7 @@ from .shorthands import derive_dataset_name
 CONF_DIR = Path(__file__).resolve().parents[3] / "conf"
 """The directory of our presets. It lies beside `pipeline/`, in a checkout and when installed."""
 METRIC_LIST_KEY = "_list_"
-"""Holds the entries of `metrics: [a, b]`, because Hydra cannot merge a list into that setting."""
+"""Holds `metrics: [a, b]` as arguments, because Hydra cannot merge a list into that setting."""
 SEARCH_PATH_PREFIX = "hydra.searchpath="
 """The start of the override that names further directories and packages with presets."""
 _NUMBER_LIKE_TEXT = re.compile(
@@ -268,23 +269,30 @@ def _parse_yaml(text: str, *, is_preset: bool) -> Any:
 
 
 def _wrap_metric_list(config: DictConfig) -> None:
-    """Turn a list of metrics, or names with their metrics, into the text of the command line."""
-    listed: Any = dict(config.items_ex(resolve=False)).get("metrics")
-    words = []
-    for entry in listed if OmegaConf.is_list(listed) else filter(None, [listed]):
-        if not isinstance(entry, DictConfig):
+    """Turn a list of metrics, or names with their metrics, into arguments of the command line."""
+    settings: Any = OmegaConf.to_container(config, resolve=False)
+    listed = settings.get("metrics")
+    words, assignments = [], []
+    for entry in listed if isinstance(listed, list) else filter(None, [listed]):
+        if not isinstance(entry, dict):
             words.append(str(entry))
-        elif all(isinstance(choice, str) for choice in entry.values()):
-            words += [f"{quote(str(name), safe='')}={choice}" for name, choice in entry.items()]
-        elif entry is listed:
-            return  # These are the settings of metrics that the file's defaults choose.
-        else:
-            raise UsageError(
-                "metrics: An entry of the list is a name, or `heading: name`. Change its settings "
-                "with an argument such as metrics.pointing.tolerance=0."
-            )
-    if words or OmegaConf.is_list(listed):
-        config.metrics = {METRIC_LIST_KEY: ",".join(words)}
+            continue
+        for name, choice in entry.items():
+            own = dict(choice) if isinstance(choice, dict) else {"preset": choice or name}
+            if entry is listed and "preset" not in own:
+                return  # These are the settings of metrics that the file's defaults choose.
+            words.append(f"{quote(str(name), safe='')}={own.pop('preset', name)}")
+            assignments += _iter_assignments(f"metrics.{name}", own)
+    if words or isinstance(listed, list):
+        config.metrics = {METRIC_LIST_KEY: [f"metrics=[{','.join(words)}]", *assignments]}
+
+
+def _iter_assignments(key: str, value: Any) -> Iterator[str]:
+    if isinstance(value, dict):
+        for name, item in value.items():
+            yield from _iter_assignments(key if name == "preset" else f"{key}.{name}", item)
+    else:
+        yield f"{key}={value if isinstance(value, str) else json.dumps(value)}"
 
 
 def _explain_yaml_error(error: yaml.MarkedYAMLError, text: str, path: str) -> str:

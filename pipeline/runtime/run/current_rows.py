@@ -146,6 +146,8 @@ def prepare_worklist(
         log_once = cache(log)
         for part in work.parts:
             discard_stale_rows(run, part, indexes, stamps, log_once, work.parts)
+            for line in part.discard_wrong_rows(run):
+                log_once(line)
         reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
         committed = CommittedIndex.read(
             run,

@@ -48,6 +48,10 @@ class DriverModel:
         """Say how files such as heatmaps match the images, and if another model has used them."""
         for part in work.parts:
             _check_external_files(part)
+            for line in part.describe_inputs():
+                if line not in self._announced_matches:
+                    self._announced_matches.add(line)
+                    print(redact_secrets(line), flush=True)
         for files in work.check_model_files():
             if files.summary not in self._announced_matches:
                 self._announced_matches.add(files.summary)

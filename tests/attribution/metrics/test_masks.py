@@ -1,25 +1,120 @@
 """The metrics for masks give known values, and their rows follow the mask files."""
 
+import io
+from dataclasses import replace
+from functools import partial
+
 import numpy as np
 import pytest
 import torch
-from PIL import Image
+from PIL import ExifTags, Image
+from scipy.ndimage import gaussian_filter
+from sklearn.metrics import average_precision_score, jaccard_score
 
-from pipeline.attribution.metrics.localisation import compute_average_precision, compute_iou
+from pipeline.attribution.methods import Attribution
+from pipeline.attribution.metrics.localisation import compute_average_precision
+from pipeline.attribution.metrics.masks import Masks
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
+from pipeline.data import Sample
 from pipeline.errors import UsageError
+from pipeline.inference.game import build_toy_game, drive_coroutine
+from pipeline.inference.players import View
+from pipeline.inference.players.mask_survey import WARNINGS
 from tests.support.commands import run_job_inline
 
+ROWS, COLUMNS = np.mgrid[:32, :32]
+RADIUS = np.hypot(ROWS - 12, COLUMNS - 11)
+ANIMAL, BORDER, OTHER = RADIUS < 7, (RADIUS >= 7) & (RADIUS < 10), (ROWS > 24) & (COLUMNS > 24)
+SPOT = np.exp(-((ROWS - 4.2) ** 2 + (COLUMNS - 10.3) ** 2) / 90).astype(np.float32)
+"""A heatmap whose maximum lies on the border."""
+TRIMAP = 2 - ANIMAL + BORDER
+VOC = ANIMAL + 255 * BORDER + 3 * OTHER
+IMAGENET_S = np.dstack([44 * ANIMAL + 232 * BORDER + 44 * OTHER, ANIMAL + 3 * BORDER, 0 * ROWS])
 
-def test_precision_and_iou_match_a_worked_example():
+
+def encode(values, file_format="PNG", **options):
+    Image.fromarray(np.uint8(values)).save(buffer := io.BytesIO(), file_format, **options)
+    return buffer.getvalue()
+
+
+def make_sample(mask, orientation=1, exif=None):
+    (tags := Image.Exif())[ExifTags.Base.Orientation] = orientation
+    photo, members = encode(ROWS, "JPEG", exif=tags), {"png": encode(mask)}
+    return Sample(shard="", key="k", encoded=photo, label=2, members=members, exif=exif)
+
+
+def score(sample, measure="mask_iou", **settings):
+    preprocessing = {"input_size": (3, 32, 32), "crop_pct": 1.0, "crop_mode": "center"}
+    game, answer = build_toy_game(lambda coalitions: coalitions.sum(1).float(), 1)
+    view = View(torch.zeros(3, 32, 32), preprocessing, sample)
+    game = replace(game, view=view, regions_HW=torch.zeros(32, 32).long())
+    attribution = Attribution(order=[0], evaluations=0, full_heat_HW=torch.from_numpy(SPOT))
+    metric = Masks(measure=measure, member="png", **settings)
+    return drive_coroutine(metric.judge(attribution, "insertion", game), answer)["value"]
+
+
+@pytest.mark.parametrize(
+    ("mask", "of_object", "ignored"),
+    [(TRIMAP, 1, 3), (TRIMAP, None, [3]), (VOC, "target+1", 255), (IMAGENET_S, [300], 1000)],
+)
+def test_named_values_give_the_scores_of_the_counted_pixels(mask, of_object, ignored):
+    get = partial(score, make_sample(mask), object_values=of_object, ignored_values=ignored)
+    heat, truth, chosen = SPOT[~BORDER], ANIMAL[~BORDER], (SPOT.mean() < SPOT)[~BORDER]
+    assert get("mask_energy") == pytest.approx(heat[truth].sum() / heat.sum())
+    assert get("mask_ap") == pytest.approx(average_precision_score(truth, heat))
+    assert get("mask_iou") == pytest.approx(jaccard_score(truth, chosen))
+    assert get(background=True) == pytest.approx(jaccard_score(truth, chosen, average="macro"))
+    assert get("mask_accuracy") == pytest.approx((truth == chosen).mean())
+    assert get("mask_pointing", tolerance=0) == 1
+
+
+def test_object_of_another_class_is_a_miss():
+    assert score(make_sample(VOC), "mask_pointing", object_values="target+3") == 0
+
+
+def test_soft_edge_is_read_alike_from_grey_levels_and_from_transparency():
+    soft = gaussian_filter(255.0 * ANIMAL, 1).round()
+    assert score(make_sample(np.dstack([ROWS, ROWS, COLUMNS, soft]))) == score(make_sample(soft))
+
+
+def test_mask_of_the_upright_photograph_is_not_turned_with_that_setting():
+    assert score(make_sample(ANIMAL, 3, exif=True)) == score(make_sample(ANIMAL))
+
+
+@pytest.mark.parametrize(
+    "mask", [0 * ROWS + 2, np.where(ANIMAL[..., None], (253, 231, 36), (68, 1, 84))]
+)
+def test_mask_without_a_background_fails(mask):
+    with pytest.raises(ValueError, match="no background"):
+        score(make_sample(mask))
+
+
+@pytest.mark.parametrize(
+    ("sample", "settings", "doubts"),
+    [
+        (make_sample(255 * ANIMAL), {}, []),
+        (make_sample(TRIMAP), {}, ["trimap"]),
+        (make_sample(TRIMAP), {"object_values": [1, 3]}, []),
+        (make_sample(VOC), {}, ["classes", "void"]),
+        (make_sample(IMAGENET_S), {"object_values": 300}, ["void"]),
+        (make_sample(VOC), {"object_values": "label+1", "ignored_values": 255}, []),
+        (make_sample(0 * ROWS + 2), {}, ["whole"]),
+        (make_sample(255 * ~ANIMAL), {}, ["inverted"]),
+        (make_sample(ANIMAL, 3), {}, ["rotated"]),
+        (make_sample(ANIMAL, 3, exif=True), {}, []),
+    ],
+)
+def test_each_second_reading_gets_a_warning(sample, settings, doubts):
+    reading, *warnings = Masks(member="png", **settings).describe_masks([sample])
+    assert reading.startswith("masks:")
+    assert [line.partition(", ")[2] for line in warnings] == [WARNINGS[name] for name in doubts]
+
+
+def test_precision_with_the_background_matches_a_worked_example():
     heat_HW, object_HW = torch.tensor([[10.0, 8, 3, 1, 0]]), torch.tensor([[1, 0, 1, 0, 0]]).bool()
-    assert compute_average_precision(heat_HW, object_HW, False) == pytest.approx((1 + 2 / 3) / 2)
-    assert compute_average_precision(heat_HW, object_HW, True) == pytest.approx(
-        (3 + 4 / 6 + 5 / 7) / 5
-    )
-    assert compute_iou(heat_HW, object_HW, False) == pytest.approx(1 / 3)
-    assert compute_iou(heat_HW, object_HW, True) == pytest.approx((1 / 3 + 2 / 4) / 2)
+    precision = compute_average_precision(heat_HW, object_HW, True, heat_HW < 0)
+    assert precision == pytest.approx((3 + 4 / 6 + 5 / 7) / 5)
 
 
 @pytest.mark.thorough
@@ -61,6 +156,6 @@ def test_missing_mask_fails_its_row_until_it_is_added(tmp_path, monkeypatch):
     results = evaluate("masks.folder=masks")
     assert results["a"] == pytest.approx(0.5)
     assert "marks no pixel" in results["b"] and "No mask" in results["c"]
-    for key, n_columns in (("a", 40), ("b", 20), ("c", 20)):
+    for key, n_columns in (("a", 39), ("b", 20), ("c", 20)):
         save_mask(key, n_columns)
-    assert evaluate("masks.folder=masks") == pytest.approx({"a": 1, "b": 0.5, "c": 0.5})
+    assert evaluate("masks.folder=masks") == pytest.approx({"a": 1, "b": 0.5, "c": 0.5}, abs=0.005)

@@ -1,21 +1,24 @@
-"""Every preset gives the values that `benchmarks.metric_agreement` recorded from outside code."""
+"""Every preset gives the values that the benchmarks have recorded from outside code."""
 
 import json
 
 import pytest
+import timm
 
 from benchmarks.metric_agreement.__main__ import RECORD
 from benchmarks.metric_agreement.cases import CASES, compute_our_values, load_model
+from benchmarks.paper_protocols import ours as protocols
 from pipeline.api.presets import build_preset
 from pipeline.runtime.config.composition import list_presets
 from tests.support.hub import skip_without_hub
 
 OUTSIDE = json.loads(RECORD.read_text())
+AUTHORS = json.loads(protocols.RECORD.read_text())
 MAX_CHEAP_FORWARDS = 10
 
 
 def test_every_preset_has_outside_values():
-    assert set(OUTSIDE) == set(list_presets("judge"))
+    assert {*OUTSIDE, *protocols.CHEFER_METRICS} == set(list_presets("judge"))
 
 
 @pytest.mark.thorough
@@ -29,3 +32,25 @@ def test_values_agree_with_an_outside_implementation(metric):
     for case in CASES if is_cheap else CASES[::4]:
         expected = pytest.approx(OUTSIDE[metric][str(case)], abs=0.002, rel=0.002)
         assert compute_our_values(metric, case) == expected, str(case)
+
+
+@pytest.fixture
+def examples(tmp_path, one_thread):
+    with skip_without_hub():
+        timm.create_model(protocols.MODEL, pretrained=True)
+    protocols.write_examples(tmp_path)
+    return tmp_path
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("target", ["prediction", "label"])
+def test_table_equals_that_of_chefers_scripts(examples, target):
+    table = protocols.compute_chefer_table(examples, AUTHORS[target]["heatmaps"], target, examples)
+    assert table == pytest.approx(AUTHORS[target]["values"], abs=0.001)
+
+
+@pytest.mark.thorough
+def test_curves_equal_those_of_tis(examples):
+    tis = AUTHORS["tis"]
+    curves = protocols.compute_tis_curves(examples, tis["heatmaps"], tis["steps"], examples)
+    assert curves == {name: pytest.approx(x, abs=0.002) for name, x in tis["values"].items()}

@@ -6,18 +6,21 @@ of many images share a batch.
 """
 
 import logging
-from collections.abc import Container, Generator, Iterable, Mapping, Sequence
+from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, ClassVar, Literal, NamedTuple, Self
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 import torch
 from torch import Tensor
 
 from ....core.components import compute_fingerprint
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
-from ....core.storage import RowKind
+from ....core.storage import RowKind, RunDir
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
 from ....data.content import CLASSES_INPUT, add_inputs
@@ -214,6 +217,20 @@ class Work:
     def check_model_files(self) -> list[ModelFiles]:
         """Match any such files with the images, or raise UsageError. Only the driver calls this."""
         return []
+
+    def describe_inputs(self) -> list[str]:
+        """Return lines and warnings on how the inputs are read. Only the driver calls this."""
+        return []
+
+    def discard_wrong_rows(self, run: RunDir) -> list[str]:
+        """Remove rows that an earlier release got wrong under today's fingerprints, and say so."""
+        return []
+
+    def iter_refs_of_rows(self, rows: pa.Table) -> Iterator[SampleRef]:
+        """Yield the samples of the dataset that the columns `shard` and `key` name."""
+        for index, _ in self.data.select_samples():
+            keys = rows.filter(pc.field("shard") == index.shard)["key"].unique()
+            yield from index.iter_refs(np.flatnonzero(np.asarray(pc.is_in(index.keys, keys))))
 
     def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
         """Estimate the cost of one image.

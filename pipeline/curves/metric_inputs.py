@@ -1,0 +1,59 @@
+"""Check before a run that a metric's labels exist, and say how its masks are read."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from ..attribution.metrics.function import FunctionMetric
+from ..attribution.metrics.masks import MaskReader
+from ..attribution.metrics.protocol import MetricTraits
+from ..core.components.metric_settings import UNNAMED, format_metric_key
+from ..data import Sample
+from ..errors import UsageError
+
+if TYPE_CHECKING:
+    from .work import CurvesWork
+
+N_INSPECTED_SAMPLES = 128
+
+
+def describe_metric_inputs(work: "CurvesWork") -> list[str]:
+    """Return the lines for the terminal, or raise UsageError if the metric lacks its labels."""
+    metric, lines = work.judge, []
+    if MetricTraits(metric).reads_labels:
+        _check_labels(work)
+    if isinstance(metric, FunctionMetric) and work.target != "label":
+        lines += [f"warning: {text}" for text in metric.list_warnings()]
+    if isinstance(metric, MaskReader) and metric.reads_masks:
+        lines += metric.describe_masks(_iter_samples(work))
+    return lines
+
+
+def _check_labels(work: "CurvesWork") -> None:
+    setting = format_metric_key(work.metric_list.name if work.metric_list else UNNAMED)
+    if work.answer is not None:
+        raise UsageError(
+            f"{setting}: This metric compares classes with labels, but the run explains another "
+            "kind of answer. Choose another metric, such as regions."
+        )
+    labels = (sample.label for sample in _iter_samples(work))
+    has_labels = any(label is not None and label >= 0 for label in labels)
+    if work.classes.has_no_common_class or not has_labels:
+        raise UsageError(
+            f"{setting}: This metric needs the true classes, but the images have no labels that "
+            "are classes of the model. Name their folders after the classes, or choose a metric "
+            "without labels. A curve with read=top1 compares with the explained class instead."
+        )
+
+
+def _iter_samples(work: "CurvesWork") -> Iterator[Sample]:
+    """Yield some readable samples, spread evenly over the first shards."""
+    refs = (
+        ref
+        for index, positions in work.data.select_samples()
+        for ref in index.iter_refs(positions[:: 1 + len(positions) // N_INSPECTED_SAMPLES])
+    )
+    for ref in islice(refs, N_INSPECTED_SAMPLES):
+        with suppress(ValueError):
+            yield work.read_sample(ref)
