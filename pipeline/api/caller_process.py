@@ -44,18 +44,27 @@ def run_in_this_process(
     """
     command = import_module(f"pixel_quorum.jobs.{job}").main
     with (
-        _COMMAND_LOCK,
-        _set_variables(variables),
-        _borrow_pytorch(),
+        borrow_process(variables, reloads=any(map(NAMES_CODE.match, arguments))),
         output.filter_own_lines(),
         lend_functions(functions),
-        _import_as_a_new_process(reloads=any(map(NAMES_CODE.match, arguments))),
         freeze_existing_objects(),
     ):
         try:
             return command.run(arguments)
         except RunInterruptedError as error:
             raise KeyboardInterrupt(str(error)) from None
+
+
+@contextmanager
+def borrow_process(variables: Mapping[str, str], *, reloads: bool) -> Iterator[None]:
+    """Give a block the environment, the state of PyTorch and the imports of a new command."""
+    with (
+        _COMMAND_LOCK,
+        _set_variables(variables),
+        _borrow_pytorch(),
+        _import_as_a_new_process(reloads=reloads),
+    ):
+        yield
 
 
 @contextmanager

@@ -4,12 +4,13 @@ import json
 import os
 import subprocess
 import sys
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import yaml
 
 from ..errors import RunError, UsageError
+from ..runtime.run.caller_trials import CALLER_VARIABLE, REQUEST_PREFIX
 from .caller_process import run_in_this_process
 from .command_output import CommandOutput
 
@@ -63,7 +64,8 @@ def run_command(
     if read_setting([word for word in arguments if "=" in word], "cluster.actors") == 0:
         status = run_in_this_process(job, arguments, output, variables or {}, functions or {})
     else:
-        status = _run_in_new_process(job, arguments, output, variables or {})
+        caller = {CALLER_VARIABLE: str(os.getpid()) if functions else ""}
+        status = _run_in_new_process(job, arguments, output, {**caller, **(variables or {})})
     if status not in accepted_statuses:
         message = "".join(["\n", *output.last_lines]).rpartition("\nerror: ")[2]
         raise (UsageError if status == 2 else RunError)(message.strip())
@@ -91,10 +93,22 @@ def _run_in_new_process(
     ) as process:
         assert process.stdout is not None
         try:
-            for line in process.stdout:
+            for line in _answer_requests(process.stdout):
                 output.add_line(line, sys.stdout)
         except KeyboardInterrupt:
             process.terminate()  # The command then saves its finished images, and reports them.
-            print(process.communicate()[0], end="")
+            print("".join(_answer_requests(process.stdout)), end="")
+            process.wait()
             raise
     return process.returncode
+
+
+def _answer_requests(lines: Iterable[str]) -> Iterator[str]:
+    """Repeat the trials for which a command asks, and yield its other lines."""
+    for line in lines:
+        if folder := line.partition(REQUEST_PREFIX)[2].strip():
+            from .function_trials import answer_trial_request  # This import loads all methods.
+
+            answer_trial_request(folder)
+        else:
+            yield line

@@ -4,18 +4,20 @@ import math
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
+from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.nn.parallel import DistributedDataParallel
+from torch.overrides import TorchFunctionMode
 
-from ..core.system.error_messages import translate_errors
 from ..core.system.logged_warnings import collect_warnings
 from ..core.system.pipe_permission import allow_pipes
 from ..data import Sample
 from ..data.decoding.images import read_sample_image
 from ..errors import UsageError
 from ..models import ImagePreprocessor
+from ..models.examination import translate_network_errors
 from ..models.layers import get_module_dtype, replace_submodule
 from ..models.loading import unwrap_module
 from ..models.outputs import invert_sigmoid
@@ -64,8 +66,11 @@ def compute_reference(
     """Run the caller's module. `adapted` only finds the logits among its outputs."""
     module = unwrap_module(model)
     max_logit = MAX_SIGMOID_LOGIT if invert_sigmoid in getattr(adapted, "steps", ()) else math.inf
-    failure = f"model: The network cannot read an image of shape {tuple(inputs_BCHW.shape[1:])}"
-    with try_out_module(model), translate_errors(failure, "Resize the images with `transform`."):
+    with (
+        try_out_module(model),
+        translate_network_errors(inputs_BCHW.shape[1:]),
+        _DtypeRecorder() as recorder,
+    ):
         x_BCHW = place_inputs(inputs_BCHW, module)
         outputs = None
         if model is not module and not any(map(_is_costly_wrapper, model.modules())):
@@ -75,7 +80,7 @@ def compute_reference(
                     replace_submodule(adapted, path, model), x_BCHW, max_logit
                 )
         outputs = outputs or compute_outputs(adapted, x_BCHW, max_logit)
-    dtypes: list[torch.dtype] = [get_module_dtype(module), outputs.logits_BK.dtype]
+    dtypes = [get_module_dtype(module), outputs.logits_BK.dtype, *recorder.dtypes]
     return Reference(
         samples=samples,
         inputs_BCHW=inputs_BCHW,
@@ -83,6 +88,20 @@ def compute_reference(
         mantissa_bits=min(map(count_mantissa_bits, dtypes)),
         max_logit=max_logit,
     )
+
+
+class _DtypeRecorder(TorchFunctionMode):
+    """Collects the dtypes of all results, which reveal an autocast inside the network."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.dtypes: set[torch.dtype] = set()
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        if isinstance(result, Tensor):
+            self.dtypes.add(result.dtype)
+        return result
 
 
 def _is_costly_wrapper(layer: nn.Module) -> bool:

@@ -10,9 +10,12 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from ..attribution.methods.function import place_method
+from ..attribution.methods.user_calls import describe_single_logit
 from ..attribution.metrics import Judge
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
+from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
@@ -137,7 +140,7 @@ def _prepare_builder(
     players = build_from_settings(settings, "players")
     masking = build_from_settings(settings, "masking")
     curve_masking = build_from_settings(settings, "curve_masking")
-    methods = build_methods(settings)
+    methods = {name: place_method(x, model.device) for name, x in build_methods(settings).items()}
     search_components = {"players": players, "masking": masking}
     metric_components = {"curve_masking": curve_masking}
 
@@ -175,6 +178,7 @@ def _prepare_builder(
     def identify_rows(judge: Judge, name: str) -> str:
         reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
         own_identity = metric_identity | {"judge": describe_component(judge)} | reading
+        own_identity |= describe_single_logit(model) if isinstance(judge, FunctionMetric) else {}
         return compute_row_fingerprints(own_identity, {name: order_fingerprints[name]})[name]
 
     def build_for_metric(metric: Judge, left_out: Container[str]) -> CurvesWork:

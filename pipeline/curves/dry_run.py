@@ -2,7 +2,7 @@
 
 The dry run must be fast. Each masking runs the real model on two coalitions. Each method and the
 metric then get only a few requests answered. Heatmaps are really computed, but the outputs for
-coalitions are random numbers.
+coalitions are random numbers. The user's functions are tried on a real image instead.
 """
 
 from collections import Counter
@@ -15,9 +15,10 @@ import numpy as np
 import torch
 
 from ..attribution.methods import Attribution, HeatmapProgram, Method
+from ..attribution.methods.function import MethodObject
 from ..attribution.metrics import Judge, Verdict
 from ..attribution.metrics.protocol import MetricTraits
-from ..core.components.plugin_errors import locate_plugin_error
+from ..core.components.plugin_errors import is_plugin, locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UnusableMethodError, UsageError
 from ..inference.engine import Engine, ForwardCounter, ProgramWrapper
@@ -28,6 +29,7 @@ from ..inference.masking import Masking
 from ..inference.players import View, compute_rank_scores
 from ..models import Model
 from ..models.layers import make_example_image
+from ..models.loose_state import needs_gpu
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""
@@ -114,8 +116,8 @@ def run_dry_run(
     session = ImageSession(model, View(image_CHW, model.preprocessing, blank=True), regions_HW, "")
     engine = Engine(model, counts_flops=False)
     for setting, masking in maskings.items():
-        _, n_classes = _run_for_setting(setting, engine, session.evaluate_full_image(masking, None))
-        _run_for_setting(setting, engine, session.open_game(masking))
+        _, n_classes = run_for_setting(setting, engine, session.evaluate_full_image(masking, None))
+        run_for_setting(setting, engine, session.open_game(masking))
         if isinstance(target, int) and target >= n_classes:
             raise UsageError(
                 f"target={target}: The model has classes 0 to {n_classes - 1}. Use one of these."
@@ -123,15 +125,19 @@ def run_dry_run(
 
     session.program_factory = partial(RandomOutputs, rng=np.random.default_rng(0))
     setting, masking = next(iter(maskings.items()))
-    _run_for_setting(setting, engine, session.evaluate_full_image(masking, 0))
-    game = _run_for_setting(setting, engine, session.open_game(masking))
+    run_for_setting(setting, engine, session.evaluate_full_image(masking, 0))
+    game = run_for_setting(setting, engine, session.open_game(masking))
     start = partial(_answer_first_requests, session, masking)
     if prior is not None:
-        _run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
+        run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
     for name, method in () if only_metric else methods.items():
         try:
-            _run_for_setting(f"methods.{name}", engine, start(method.explain, game))
+            run_for_setting(f"methods.{name}", engine, start(method.explain, game))
         except UsageError as error:
+            if (is_plugin(method) or isinstance(method, MethodObject)) and needs_gpu(
+                error, model.device
+            ):
+                continue  # A worker with a GPU repeats the dry run.
             raise UnusableMethodError(str(error), name) from error.__cause__
 
     if check_methods_fit := MetricTraits(judge).fits:
@@ -140,7 +146,7 @@ def run_dry_run(
     attribution = _build_example_attribution(first_method, game.n_players)
     objective = next(iter(first_method.objectives))
     scoring = start(judge.judge, attribution, objective, game)
-    _run_for_setting(only_metric or "judge", engine, scoring)
+    run_for_setting(only_metric or "judge", engine, scoring)
 
 
 def _build_example_attribution(method: Method, n_players: int) -> Attribution:
@@ -179,7 +185,7 @@ def _computes_heatmaps(program: Any) -> bool:
     return isinstance(program, HeatmapProgram)
 
 
-def _run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Result]) -> Result:
+def run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Result]) -> Result:
     """Run a coroutine to its end, and turn any error into a UsageError that names the setting."""
     try:
         (result,) = engine.run([coroutine], in_flight=1)

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from itertools import islice
 from typing import TYPE_CHECKING
 
 from ..attribution.metrics.function import FunctionMetric
@@ -48,12 +47,6 @@ def _check_labels(work: "CurvesWork") -> None:
 
 
 def _iter_samples(work: "CurvesWork") -> Iterator[Sample]:
-    """Yield some readable samples, spread evenly over the first shards."""
-    refs = (
-        ref
-        for index, positions in work.data.select_samples()
-        for ref in index.iter_refs(positions[:: 1 + len(positions) // N_INSPECTED_SAMPLES])
-    )
-    for ref in islice(refs, N_INSPECTED_SAMPLES):
+    for ref in work.iter_spread_refs(N_INSPECTED_SAMPLES):
         with suppress(ValueError):
             yield work.read_sample(ref)

@@ -16,7 +16,7 @@ Step 3 is defined in the base class, in `explainer.py`.
 """
 
 from collections import defaultdict
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, is_dataclass, replace
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
@@ -59,6 +59,7 @@ from ..inference.players.segment_anything import SegmentAnything
 from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
+from ..studies.base.work.trials import Subject, TrialImage
 from .block_rows import discard_block_rows
 from .dry_run import Unscored, run_dry_run
 from .explainer import (
@@ -71,6 +72,7 @@ from .explainer import (
 from .heatmap_inputs import HeatmapInputs
 from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
+from .trial_subjects import MetricSubject, describe_patched_gradients, iter_subjects
 
 END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""
@@ -514,6 +516,31 @@ class CurvesWork(Explainer, Work):
     def describe_inputs(self) -> list[str]:
         """Say how the metric reads masks and labels. Missing labels raise UsageError."""
         return describe_metric_inputs(self)
+
+    def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
+        """Yield the user's methods, metric and network."""
+        metrics = {self.metric_list.name if self.metric_list else UNNAMED: self.judge}
+        return iter_subjects(settings, self.model, self.methods, metrics)
+
+    def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
+        """Decode an image and select its target, or raise ValueError."""
+        image = self.prepare_image(ref, [], {})
+        task = self._open_image(image, {})
+        (opened,) = Engine(self.model, counts_flops=False).run([task], in_flight=1)
+        game = opened.games[self.curve_masking]
+        return TrialImage(
+            key=game.key,
+            image_CHW=image.view.image_CHW.clone(),
+            regions_HW=opened.session.regions_HW,
+            target=game.target,
+            annotations=subject.metric.read_annotations(game)
+            if isinstance(subject, MetricSubject)
+            else {},
+        )
+
+    def describe_side_effects(self, image: TrialImage) -> list[str]:
+        """Warn if a patch of a library falsifies the gradients of the other methods."""
+        return describe_patched_gradients(self.model, self.methods, image)
 
     def discard_wrong_rows(self, run: RunDir) -> list[str]:
         """Remove the rows that have scored a coarse heatmap as blocks."""

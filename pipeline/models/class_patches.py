@@ -33,6 +33,7 @@ def keep_class_patches(copy: nn.Module) -> None:
     """Give each layer with patched methods a subclass that defines them."""
     for layer_class in {type(layer) for layer in copy.modules()}:
         if patches := find_patched_methods(layer_class):
+            patches |= _find_aliases(layer_class)
             methods = {name: _copy_function(function) for name, function in patches.items()}
             subclass = type(
                 layer_class.__name__,
@@ -42,6 +43,17 @@ def keep_class_patches(copy: nn.Module) -> None:
             for layer in copy.modules():
                 if type(layer) is layer_class:
                     layer.__class__ = subclass
+
+
+def _find_aliases(layer_class: type) -> dict[str, FunctionType]:
+    """Return the replaced methods that a patch has kept under a name such as `original_forward`."""
+    patched = find_patched_methods(layer_class)
+    return {
+        name: value
+        for base in reversed(layer_class.__mro__)
+        for name, value in vars(base).items()
+        if isinstance(value, FunctionType) and value.__name__ in patched.keys() - {name}
+    }
 
 
 def _is_patch(owner: type, value: Any) -> bool:

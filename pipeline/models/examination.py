@@ -5,16 +5,19 @@ other images, or if the network cannot read the engine's batches, it is wrapped 
 that calls it in a way that works. A network whose output is random is rejected.
 """
 
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 
+from ..core.components.user_code.debugging import locate_own_lines
 from ..core.system.devices import is_out_of_memory
 from ..core.system.error_messages import end_sentence, format_one_line
-from ..errors import UsageError
+from ..errors import RunError, UsageError
 from .layers import get_module_device, get_module_dtype
 from .logits_adapter import LogitsOf, OutputStep
 from .loose_state import DEVICE_ERROR_PATTERN, describe_device_error
@@ -35,6 +38,10 @@ EXACT_TOLERANCE = 1e-5
 """The allowed difference between two batches of equal size, relative to the largest logit."""
 BATCH_TOLERANCE = 0.02
 """The allowed difference between an image in a batch and alone, relative to the largest logit."""
+GRADIENT_ERROR = re.compile(r"requires?[ _]grad|grad_fn")
+SIZE_ERROR = re.compile(
+    r"(?i)(?<![a-z])(size|shape|dim|dimension|channel|height|width|kernel|resolution)s?(?![a-z])"
+)
 
 
 class UnreadableInputError(UsageError):
@@ -46,6 +53,36 @@ class UnreadableInputError(UsageError):
     def __init__(self, problem: str, fix: str = ""):
         super().__init__(f"{problem} {fix}".rstrip())
         self.problem = problem
+
+
+def explain_network_error(error: Exception, shape: Sequence[int]) -> UnreadableInputError:
+    """Describe a failed forward pass. The image's size is blamed only if the error concerns one."""
+    cause = end_sentence(format_one_line(error))
+    is_lookup = isinstance(error, AttributeError | NameError | TypeError | KeyError)
+    if SIZE_ERROR.search(cause) and not is_lookup:
+        return UnreadableInputError(
+            f"model: The network cannot read an image of shape {tuple(shape)}: {cause}",
+            "Resize the image with `transform` or model.preprocessing.input_size, and check "
+            "model.kwargs.",
+        )
+    location = f" in {lines}" if (lines := locate_own_lines(error)) else ""
+    fix = f"It was called in eval mode with only a batch of images {tuple(shape)}."
+    if GRADIENT_ERROR.search(cause):
+        fix = "Its weights run without gradients. Use a tensor's gradient only if it requires_grad."
+    return UnreadableInputError(
+        f"model: The network raised {type(error).__name__}{location}: {cause}", fix
+    )
+
+
+@contextmanager
+def translate_network_errors(shape: Sequence[int]) -> Iterator[None]:
+    """Raise the errors of a block that runs a network as those of `explain_network_error`."""
+    try:
+        yield
+    except (UsageError, RunError):
+        raise
+    except Exception as error:
+        raise explain_network_error(error, shape) from None
 
 
 @torch.inference_mode(False)
@@ -107,6 +144,7 @@ class _NetworkTrial:
     def __init__(self, network: nn.Module, image_CHW: Tensor):
         self._network = network
         self._is_random = False
+        self._needs_gradients = False
         self._weight_dtype = get_module_dtype(network)
         self._input_dtype = self._weight_dtype
         images_ICHW = _make_trial_images(image_CHW)
@@ -133,6 +171,8 @@ class _NetworkTrial:
         The module applies `steps` to the output. It is the network itself if the network needs no
         wrapper. Raises UsageError if the output is random.
         """
+        if self.first_output.requires_grad and not self._needs_gradients:
+            self._needs_gradients = self._fails_without_gradients()
         detach_input = not has_gradient(self.first_output)
         input_dtype = None if self._input_dtype == self._weight_dtype else self._input_dtype
         wrap = partial(
@@ -141,9 +181,10 @@ class _NetworkTrial:
             [self._select_output, *steps],
             detach_input=detach_input,
             input_dtype=input_dtype,
+            needs_gradients=self._needs_gradients,
         )
         needs_wrapper = not self._has_usable_output or steps or detach_input or input_dtype
-        direct = wrap() if needs_wrapper else self._network
+        direct = wrap() if needs_wrapper or self._needs_gradients else self._network
         copying = wrap(copy_input=True)
         one_at_a_time = wrap(copy_input=True, one_at_a_time=True)
 
@@ -183,6 +224,9 @@ class _NetworkTrial:
             except Exception as error:
                 if isinstance(error, UsageError) or is_out_of_memory(error):
                     raise
+                if GRADIENT_ERROR.search(str(error)) and not self._needs_gradients:
+                    self._needs_gradients = True
+                    return self._run_with_first_working_dtype()
                 errors.append(error)
         cause = format_one_line(errors[0])
         try:
@@ -191,21 +235,27 @@ class _NetworkTrial:
             if DEVICE_ERROR_PATTERN.search(cause):
                 device = self._images_ICHW.device
                 raise UsageError(describe_device_error(device, cause)) from None
-            shape = tuple(self._images_ICHW.shape[1:])
-            raise UnreadableInputError(
-                f"model: The network cannot read an image of shape {shape}: {end_sentence(cause)}",
-                "Resize the image with `transform` or model.preprocessing.input_size, and check "
-                "model.kwargs.",
-            ) from None
+            raise explain_network_error(errors[0], self._images_ICHW.shape[1:]) from None
         raise UsageError(
             f"model: The network reads a batch of several images but not a single image ({cause}), "
             "so its outputs may depend on the other images in a batch. Give its batch norms "
             "running statistics, or export it with a dynamic batch size."
         )
 
+    def _fails_without_gradients(self) -> bool:
+        """Check a network that has asked for the gradients of a tensor itself."""
+        try:
+            with torch.inference_mode():
+                self._network(self._images_ICHW[:1].to(self._input_dtype, copy=True))
+        except RuntimeError as error:
+            return not is_out_of_memory(error)
+        return False
+
     def _trace(self, index: int, forced_probability: float | None = None) -> Any:
         """Run one trial image alone under an `OperationTracer`, and return the raw output."""
         x_1CHW = self._images_ICHW[index : index + 1].to(self._input_dtype, copy=True)
+        if self._needs_gradients:
+            x_1CHW = x_1CHW.requires_grad_().clone()
         # TorchScript tests its optimisations with extra operations, which must not be traced.
         with (
             torch.jit.optimized_execution(False),

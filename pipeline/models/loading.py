@@ -14,7 +14,7 @@ from torch.nn.parallel import DataParallel, DistributedDataParallel
 from torch.optim.swa_utils import AveragedModel
 
 from ..core.system.devices import is_out_of_memory
-from ..core.system.error_messages import format_one_line, translate_errors
+from ..core.system.error_messages import format_one_line
 from ..errors import UsageError
 from .classifier_head import compute_logits
 from .cpu_passes.conv_fusion import merge_layers
@@ -22,6 +22,7 @@ from .examination import (
     BATCH_TOLERANCE,
     describe_internal_normalisation,
     examine_network,
+    translate_network_errors,
 )
 from .layers import get_module_device, get_module_dtype, make_example_image
 from .loose_state import describe_device_error, move_loose_state
@@ -201,10 +202,7 @@ def run_trial_forward(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) -
 
     The logits (B, K) must be finite.
     """
-    with translate_errors(
-        f"The model cannot read an image of shape {tuple(x_BCHW.shape[1:])}",
-        "Check model.preprocessing.input_size and model.kwargs.",
-    ):
+    with translate_network_errors(x_BCHW.shape[1:]):
         logits_BK = compute_logits(module, x_BCHW, min_classes)
     if not logits_BK.isfinite().all():
         raise UsageError(NON_FINITE_LOGITS_MESSAGE)

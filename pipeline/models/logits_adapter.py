@@ -5,9 +5,12 @@ from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import tree_leaves, tree_map_only
 
 OutputStep = Callable[[Any], Any]
 """One step from a network's output towards logits, such as selecting a key or taking the log."""
+MAX_IMAGES_WITH_GRAPH = 4
+"""The engine's batches are sized for passes that keep no activations."""
 
 
 class LogitsOf(nn.Module):
@@ -21,6 +24,7 @@ class LogitsOf(nn.Module):
         one_at_a_time: Whether to call the network separately for each image.
         detach_input: Whether to detach the images, for a network that passes no gradient back.
         input_dtype: The dtype of the network's input, if it differs from that of the weights.
+        needs_gradients: Whether the forward pass fails without them, as when it hooks a tensor.
     """
 
     def __init__(
@@ -32,6 +36,7 @@ class LogitsOf(nn.Module):
         one_at_a_time: bool = False,
         detach_input: bool = False,
         input_dtype: torch.dtype | None = None,
+        needs_gradients: bool = False,
     ):
         super().__init__()
         self.network = network
@@ -40,6 +45,7 @@ class LogitsOf(nn.Module):
         self.one_at_a_time = one_at_a_time
         self.detach_input = detach_input
         self.input_dtype = input_dtype
+        self.needs_gradients = needs_gradients
         self.training = getattr(network, "training", False)
 
     def forward(self, x_BCHW: Tensor) -> Tensor:
@@ -49,16 +55,38 @@ class LogitsOf(nn.Module):
         """
         if self.one_at_a_time and len(x_BCHW) > 1:
             return torch.cat([self(x_1CHW) for x_1CHW in x_BCHW.split(1)])
-        if self.detach_input:
+        if self.needs_gradients and not (torch.is_grad_enabled() and x_BCHW.requires_grad):
+            with torch.inference_mode(False), torch.enable_grad():
+                pieces = x_BCHW.split(MAX_IMAGES_WITH_GRAPH)
+                return torch.cat(
+                    [
+                        self.forward(x.detach().clone().requires_grad_().clone()).detach()
+                        for x in pieces
+                    ]
+                )
+        if self.detach_input and not self.needs_gradients:
             x_BCHW = x_BCHW.detach()
         if self.copy_input:
             x_BCHW = x_BCHW.to(copy=True, memory_format=torch.contiguous_format)
         if self.input_dtype is not None:
             x_BCHW = x_BCHW.to(self.input_dtype)
         output = self.network(x_BCHW)
+        if self.needs_gradients:
+            _detach_stored_tensors(self.network)
         for step in self.steps:
             output = step(output)
         if output.ndim == 4 and min(output.shape[2:]) > 1:
             return output
         # Some networks return (B, K, 1, 1), or (K,) for a single image.
         return output.reshape(len(x_BCHW), -1)
+
+
+def _detach_stored_tensors(network: nn.Module) -> None:
+    """Detach the activations that layers keep, which would hold the graph and prevent a copy."""
+    for layer in network.modules():
+        for name, value in vars(layer).items():
+            is_container = isinstance(value, list | tuple | dict) and bool(value)
+            if (is_container or isinstance(value, Tensor)) and any(
+                isinstance(item, Tensor) and not item.is_leaf for item in tree_leaves(value)
+            ):
+                vars(layer)[name] = tree_map_only(Tensor, Tensor.detach, value)

@@ -23,6 +23,7 @@ from ..core.components.metric_settings import UNNAMED, join_row_name, split_row_
 from ..core.components.user_code.functions import copy_functions
 from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
+from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
 from ..curves.comparison.matching import filter_rows, format_first_values
 from ..data.key_lists import format_key_list
@@ -138,7 +139,7 @@ def _follow_pointer(pointer: Baseline, kind: RowKind) -> Baseline:
     except UsageError as error:
         cause = f"No rows of {', '.join(lost)} remain, as after an edit." if lost else str(error)
         raise build_error(cause) from None
-    edited = VersionRecord(run).current
+    edited = {key for key, version in VersionRecord(run).current.items() if version.code}
     for name in lost:
         if name not in found.fingerprints or found.fingerprints[name] in edited:
             raise build_error(f"No rows of {name} remain as they were, as after an edit.")
@@ -266,6 +267,7 @@ def freeze_baseline(
     copy = RunDir(pointers.location(rows), run.kind)
     copy_rows(run, list(baseline.fingerprints.values()), copy)
     copy_functions(list(evaluations), run, copy)
+    copy_trials(run, copy)
     in_use = pointers.read_optional_json(f"{baseline.name}.json", dict).get("rows", "")
     for name in pointers.list_names(folder):
         if f"{folder}/{name}" < min(in_use, rows):

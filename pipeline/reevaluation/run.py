@@ -28,6 +28,7 @@ from ..runtime.config.job_schemas import AUTO, EvaluateConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
 from ..runtime.run.session import RunSession
 from ..runtime.run.stopping import listen_for_stop
+from .baseline_code import check_baseline_code
 from .baseline_settings import list_baseline_evaluations
 from .baselines import (
     Baseline,
@@ -90,6 +91,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     evaluation["model"], notes = match_baseline(
         evaluation, before, config.model, config.label_check
     )
+    notes += check_baseline_code(baseline, config.plugins)
     tests_shortcuts = config.tolerance.shortcuts is not None
     try:
         reference = Reference.load(baseline.run, baseline.weights, config.plugins)

@@ -75,10 +75,10 @@ def test_the_function_itself_runs_in_this_thread_and_prints(without_report, caps
         return images.std(1)
 
     compare(ours)
-    assert threads == [threading.get_ident()] * 3  # The first call is the trial.
+    assert threads == [threading.get_ident()] * 4  # The first two calls are the trial.
     output = capsys.readouterr()
     *printed, warning = output.out.splitlines()
-    assert sorted(printed) == ["class 0", "class 0", "class 1"]
+    assert sorted(printed) == ["class 0"] * 3 + ["class 1"]
     assert warning.startswith("warning: ours has changed values")
     assert output.err == ""
 
@@ -103,10 +103,10 @@ def test_quitting_the_debugger_ends_the_call_without_a_failed_row(
     assert compare(stop_at_the_dog).rows["status"].to_pylist() == ["ok"] * 4
 
 
-@pytest.mark.parametrize(("failing_class", "error_type"), [(0, UsageError), (1, RunError)])
-def test_a_post_mortem_opens_in_the_function(failing_class, error_type, without_report, capsys):
+@pytest.mark.parametrize(("first_failing", "error_type"), [(0, UsageError), (1, RunError)])
+def test_a_post_mortem_opens_in_the_function(first_failing, error_type, without_report, capsys):
     def ours(model, images, targets):
-        side = 5 if targets[0] == failing_class else 32
+        side = 5 if targets[0] >= first_failing else 32
         return images.std(1).view(side, side)
 
     with pytest.raises(error_type, match=r"test_without_ray\.py, line") as caught:
@@ -123,7 +123,7 @@ def test_ctrl_c_reaches_the_caller(without_report):
             signal.raise_signal(signal.SIGINT)
         return images.std(1)
 
-    with pytest.raises(KeyboardInterrupt, match="stopped by Ctrl-C"):
+    with pytest.raises(KeyboardInterrupt, match="Ctrl-C"):
         compare(ours)
 
 

@@ -228,6 +228,17 @@ class DeviceRules(TorchFunctionMode):
             return hook(place(gradient, device))
 
 
+def _tag_storage(storage: Any) -> str | None:
+    return str(storage.stands_for) if hasattr(storage, "stands_for") else None
+
+
+def _restore_storage(storage: Any, location: str) -> Any:
+    if location == "cpu":
+        return None
+    storage.stands_for = parse_device(location)
+    return storage
+
+
 @contextmanager
 def use_computing_gpus() -> Iterator[Gpus]:
     """Make devices such as `cuda:1`, `mps` and `xpu` work in the block, also in new threads."""
@@ -251,8 +262,10 @@ def use_computing_gpus() -> Iterator[Gpus]:
         "torch.cuda.manual_seed": lambda seed: None,
         "torch.xpu._lazy_init": lambda: None,
     }
+    storage_handlers = [(0, _tag_storage, _restore_storage), *torch.serialization._package_registry]
     with ExitStack() as stack:
         for target, replacement in replacements.items():
             stack.enter_context(patch(target, replacement))
+        stack.enter_context(patch("torch.serialization._package_registry", storage_handlers))
         stack.enter_context(DeviceRules(gpus))
         yield gpus

@@ -1,10 +1,9 @@
 """Run a user's function, or an instance of a user's class, as a method."""
 
 import io
-import re
 import zlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, ClassVar
 
@@ -23,7 +22,10 @@ from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
 from .heatmap_files import decode_heatmap_file
 from .heatmaps import HeatMap, HeatmapCoroutine
-from .user_calls import UserCallProgram, call_user_function
+from .user_calls import UserCallProgram, call_user_function, describe_single_logit
+
+LOOKS_LIKE_ORDER = "order"
+"""An entry of `observations`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,43 +54,39 @@ class FunctionMethod(UserFunction, HeatMap):
         """The name of the declared masking."""
         return (self.fill,) if self.fill else ()
 
+    def of_model(self, /, model: Model) -> Mapping[str, Any]:
+        """Set the rows for a single logit apart from those of releases that did not expand it."""
+        return describe_single_logit(model)
+
     def explain(self, game: Game) -> MethodCoroutine:
         """Compute the heatmap, and derive one order that serves both objectives."""
         assert game.view is not None and game.regions_HW is not None
-        seed = int(game.rng(self.seed).integers(2**32))
-        row = partial(
-            self._compute_heatmap, game.view.image_CHW, game.target, seed, game.view.blank
-        )
-        ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
+        heat_hw, n_forwards = game.regions_HW.float(), 0
+        if not game.view.blank:  # A function gets a trial with a real image instead.
+            seed = int(game.rng(self.seed).integers(2**32))
+            row = partial(self._compute_heatmap, game.view.image_CHW, game.target, seed)
+            ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         attribution = self.rank_by_heatmap(heat_hw, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Compute the heatmap of an image without a key, whose pixels then give the seed."""
         seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
-        row = partial(self._compute_heatmap, image_CHW, target, seed, False)
+        row = partial(self._compute_heatmap, image_CHW, target, seed)
         ((heat_hw, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
         return upsample_heatmap(heat_hw, image_CHW.shape[1:])
 
     def _compute_heatmap(
-        self, image_CHW: Tensor, target: int, seed: int, is_trial: bool, model: Model
+        self, image_CHW: Tensor, target: int, seed: int, model: Model
     ) -> tuple[Tensor, int]:
-        def call(function: Any, network: nn.Module) -> Tensor:
+        def call(function: Any, network: nn.Module, targets: Tensor) -> Tensor:
             images_1CHW = image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
-            result = function(network, images_1CHW, torch.tensor([target], device=model.device))
-            heat_hw = _read_heatmap(self.name, result, len(image_CHW))
-            # An empty map of the synthetic image may have been divided by its maximum.
-            return heat_hw.nan_to_num(0, 0, 0) if is_trial else heat_hw
+            result = _convert_to_array(self.name, function(network, images_1CHW, targets))
+            if _looks_like_order(result.squeeze()):
+                self.observations.add(LOOKS_LIKE_ORDER)
+            return _read_heatmap(self.name, result, len(image_CHW))
 
-        try:
-            return call_user_function(self, model, seed, call)
-        except UsageError as error:
-            needs_gpu = model.device.type == "cpu" and re.search(
-                "(?i)cuda|nvidia", str(error.__cause__)
-            )
-            if is_trial and needs_gpu:  # A worker with a GPU repeats the driver's trial.
-                return torch.zeros(model.input_hw), 0
-            raise
+        return call_user_function(self, model, target, seed, call)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -99,16 +97,17 @@ class MethodObject(UserFunction):
 
     # The attributes that reports read, so that they need not load the instance.
     traits: dict[str, Any] = field(default_factory=dict, hash=False)
+    device: str = "cpu"  # Each process sets it to that of its model.
 
     def of_model(self, model: Model) -> Mapping[str, Any]:
         """Add the instance's own entries to the fingerprint."""
-        with self.open() as method:
+        with self.open(self.device) as method:
             return method.of_model(model) if hasattr(method, "of_model") else {}
 
     def __getattr__(self, name: str) -> Any:
         if not name.startswith("_"):
             if self.is_admitted:
-                with self.open() as method:
+                with self.open(self.device) as method:
                     return getattr(method, name)
             if name in (traits := {"searches": False} | self.traits):
                 return traits[name]
@@ -122,17 +121,36 @@ def wrap_function(method: Any) -> Any:
     return FunctionMethod(function=method, name=get_function_name(method))
 
 
-def _read_heatmap(name: str, result: Any, n_channels: int) -> Tensor:
-    """Convert a function's result for one image to a map (h, w) on the host."""
+def place_method(method: Any, device: torch.device) -> Any:
+    """Let an instance of a plugin have the tensors of the caller's GPU on a model's device."""
+    return replace(method, device=str(device)) if isinstance(method, MethodObject) else method
+
+
+def _looks_like_order(result: np.ndarray) -> bool:
+    """Check whether a result holds distinct indices, and is no grid of floats."""
+    is_list, has_integers = result.ndim == 1, result.dtype.kind in "iu"
+    if not (is_list or has_integers) or len(values := np.unique(result)) != result.size:
+        return False
+    return np.array_equal(values, np.arange(result.size)) or (
+        is_list and has_integers and values[0] >= 0
+    )
+
+
+def _convert_to_array(name: str, result: Any) -> np.ndarray:
     if isinstance(result, list | tuple) and len(result) == 1:
         (result,) = result
     if isinstance(result, Tensor):
-        result = result.float().numpy(force=True)
+        result = (result.float() if result.is_floating_point() else result).numpy(force=True)
     if not isinstance(result, np.ndarray):
         raise UsageError(
             f"The function {name} returned {type(result).__name__}. Return only the heatmaps, as "
             "a tensor or an array (B, H, W) or (B, C, H, W)."
         )
+    return result
+
+
+def _read_heatmap(name: str, result: np.ndarray, n_channels: int) -> Tensor:
+    """Convert a function's result for one image to a map (h, w)."""
     np.save(buffer := io.BytesIO(), result)
     try:
         return decode_heatmap_file(f"The result of {name}", buffer.getvalue(), n_channels).heat_HW

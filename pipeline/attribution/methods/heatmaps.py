@@ -1,6 +1,7 @@
 """The base class of methods that compute a heatmap, and the program that batches their images."""
 
 from collections.abc import Generator, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NamedTuple
@@ -10,6 +11,7 @@ from torch import Tensor
 from torch.nn.functional import interpolate
 
 from ...core.components.plugin_errors import is_plugin
+from ...core.system.torch_state import preserve_torch_settings
 from ...inference.engine import ForwardCounter, ObjectRows, Request
 from ...inference.engine.device import to_device, to_host
 from ...inference.game import Game
@@ -148,12 +150,13 @@ class HeatmapProgram(WholeImageProgram):
         rows = [row for piece in pieces for row in piece]
         images = [to_device(row.image_CHW, model.device) for row in rows]
         images_BCHW = torch.stack(images).to(model.dtype)
-        heat_BHW = map_within_limits(
-            partial(self.method.heatmaps, model.unmerged if is_plugin(self.method) else model),
-            find_batch_limits(model.module),
-            images_BCHW,
-            [row.target for row in rows],
-        )
+        with preserve_torch_settings() if is_plugin(self.method) else nullcontext():
+            heat_BHW = map_within_limits(
+                partial(self.method.heatmaps, model.unmerged if is_plugin(self.method) else model),
+                find_batch_limits(model.module),
+                images_BCHW,
+                [row.target for row in rows],
+            )
         count_forwards(len(rows) * self.method.most_forwards(1))
         return to_host(heat_BHW)
 

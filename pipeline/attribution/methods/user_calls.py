@@ -1,16 +1,16 @@
 """Call a user's function so that nothing it leaves behind reaches other methods or later images."""
 
-import copy
-import gc
+import re
 from bdb import BdbQuit
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
-from itertools import islice
-from typing import Any, TypeVar
+from functools import partial, reduce
+from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import tree_map_only
 
 from ...core.components.user_code import UserFunction
 from ...core.components.user_code.debugging import DEBUGGING_HINT, locate_own_lines, notice_error
@@ -21,10 +21,12 @@ from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ObjectRows
 from ...inference.masking import WholeImageProgram
 from ...models import Model
-from ...models.logits_adapter import LogitsOf
-from .network_state import NetworkState
+from ...models.logits_adapter import LogitsOf, OutputStep
+from ...models.outputs import expand_binary_logit
+from .sandbox import Result, Sandbox
 
-Result = TypeVar("Result", Tensor, float)
+RUNS_OWN_NETWORK = "own network"
+"""An entry of a function's `observations`."""
 
 
 @dataclass(frozen=True)
@@ -58,9 +60,13 @@ class UserCallProgram(WholeImageProgram):
 
 
 def call_user_function(
-    component: UserFunction, model: Model, seed: int, call: Callable[[Any, nn.Module], Result]
+    component: UserFunction,
+    model: Model,
+    target: int,
+    seed: int,
+    call: Callable[[Any, nn.Module, Tensor], Result],
 ) -> tuple[Result, int]:
-    """Return `call(function, network)` for a private copy of the network, and its forward passes.
+    """Return `call(function, network, targets)` for a private copy of the network, and its passes.
 
     `call` may run twice, so it must give the function new copies of its inputs. An exception in the
     user's code becomes a UsageError that names its line.
@@ -72,7 +78,7 @@ def call_user_function(
         component.state_by_network[source] = _assign_function(component, source)
     loader, sandbox = component.state_by_network[source]
 
-    def run(network: nn.Module) -> Result:
+    def run(targets: Tensor, network: nn.Module) -> Result:
         with (
             _restore_torch_state(),
             loader.open(model.device) as function,
@@ -80,7 +86,7 @@ def call_user_function(
             seed_global_generators(seed, model.device),
         ):
             try:
-                return call(function, network)
+                return call(function, network, targets.clone())
             except (torch.OutOfMemoryError, UsageError):
                 raise
             except BdbQuit as error:
@@ -96,118 +102,70 @@ def call_user_function(
                 ) from error
 
     with torch.inference_mode(False):
-        return sandbox.call(source, run)
+        if sandbox.expansion is None:
+            sandbox.expansion = _choose_expansion(model, source, sandbox, run)
+        targets = torch.tensor([target], device=model.device)
+        result = sandbox.call(
+            source, partial(_convert_outputs, sandbox.expansion, partial(run, targets))
+        )
+    if sandbox.has_own_network:
+        component.observations.add(RUNS_OWN_NETWORK)
+    return result
 
 
-def _assign_function(component: UserFunction, source: nn.Module) -> "tuple[UserFunction, _Sandbox]":
+def describe_single_logit(model: Model) -> dict[str, Any]:
+    """Return an entry for the fingerprint of a function if the network has a single logit."""
+    has_one_logit = expand_binary_logit in getattr(model.unmerged_module, "steps", ())
+    return {"single_logit": "expanded"} if has_one_logit else {}
+
+
+def _choose_expansion(
+    model: Model, source: nn.Module, sandbox: Sandbox, run: Callable[[Tensor, nn.Module], Any]
+) -> Sequence[OutputStep]:
+    """Return the steps from one logit to two, if the function cannot explain class 1 without them.
+
+    A function that was written for a single logit thus keeps it. The output is indexed on the host,
+    because an index that is out of range would make a GPU unusable.
+    """
+    if not describe_single_logit(model):
+        return ()
+    to_host = partial(tree_map_only, Tensor, Tensor.cpu)
+    try:
+        sandbox.call(source, partial(_convert_outputs, [to_host], partial(run, torch.tensor([1]))))
+    except UsageError as error:
+        if re.search("(?i)index|out of (bounds|range)|target|num_classes", repr(error.__cause__)):
+            return [partial(_expand_output, getattr(model.unmerged_module, "steps", ()))]
+    return ()
+
+
+def _expand_output(steps: Sequence[OutputStep], output: Any) -> Any:
+    logits_B2 = reduce(lambda value, step: step(value), steps, output)
+    if hasattr(output, "logits") and isinstance(output, dict):  # An output of transformers.
+        output["logits"] = logits_B2
+        return output
+    return logits_B2
+
+
+def _convert_outputs(
+    steps: Sequence[OutputStep], run: Callable[[nn.Module], Result], network: nn.Module
+) -> Result:
+    with ExitStack() as hooks:
+        for step in () if isinstance(network, torch.jit.ScriptModule) else steps:
+            hooks.enter_context(
+                network.register_forward_hook(lambda *call, step=step: step(call[2]))
+            )
+        return run(network)
+
+
+def _assign_function(component: UserFunction, source: nn.Module) -> tuple[UserFunction, Sandbox]:
     """Give each network a function of its own, because a function may remember its network.
 
     A function that the caller has lent goes to the first network, and all others get a copy.
     """
     if (lent := component.lent) and lent.state_by_network.keys() <= {source}:
-        sandbox = lent.state_by_network.setdefault(source, _Sandbox())
+        sandbox = lent.state_by_network.setdefault(source, Sandbox())
         return replace(component, function=lent.value), sandbox
-    return replace(component), _Sandbox()
-
-
-class _Sandbox:
-    """Keeps a function's copy of a network for as long as its calls leave the copy unchanged.
-
-    Some functions prepare the network in their first call, and rely on that later. Such a change is
-    kept if a second call gives the same result and changes nothing more.
-    """
-
-    def __init__(self) -> None:
-        self._copy: _NetworkCopy | None = None
-        self._may_be_preparation = True
-
-    def call(self, source: nn.Module, run: Callable[[nn.Module], Result]) -> tuple[Result, int]:
-        """Return the result of `run`, and the number of images that the network has seen."""
-        self._copy = self._copy or _NetworkCopy(source)
-        has_changed = None
-        try:
-            for sizes in self._copy.batch_sizes:
-                sizes.clear()
-            result = run(self._copy.network)
-            n_forwards = next((sum(sizes) for sizes in self._copy.batch_sizes if sizes), 0)
-            has_changed = self._copy.has_changed()
-            if has_changed and self._may_be_preparation:
-                self._may_be_preparation = self._copy.accept_if_repeatable(run, result)
-                has_changed = not self._may_be_preparation
-            return result, n_forwards
-        finally:
-            self._copy.clear_gradients()
-            if has_changed or (has_changed is None and self._copy.has_changed()):
-                self._copy = None
-                gc.collect()  # Hooks usually form cycles, which would keep the weights in memory.
-
-
-class _NetworkCopy:
-    """A network as a script would have it: with contiguous weights that require gradients.
-
-    Attributes:
-        batch_sizes: Those of the network's calls, and then those of its first layer's calls. The
-            latter count for a function that runs only parts, such as `forward_features`.
-    """
-
-    def __init__(self, source: nn.Module):
-        self.network = _copy_network(source)
-        self.batch_sizes: list[list[int]] = []
-        if self.network is not source and not isinstance(source, torch.jit.ScriptModule):
-            layers = (x for x in self.network.modules() if isinstance(x, nn.Conv2d | nn.Linear))
-            self.batch_sizes = list(map(_record_batch_sizes, [self.network, *islice(layers, 1)]))
-        self._state = NetworkState(self.network, source)
-
-    def has_changed(self) -> bool:
-        """Check whether any layer, hook, attribute or weight differs from the accepted state."""
-        return self._state.has_changed()
-
-    def clear_gradients(self) -> None:
-        """Drop the gradients of the weights."""
-        for weight in self._state.weights:
-            weight.grad = None
-
-    def accept_if_repeatable(self, run: Callable[[nn.Module], Result], result: Result) -> bool:
-        """Accept the present state if another call keeps both that state and the result."""
-        state = NetworkState(self.network)
-        self.network.zero_grad()
-        with suppress(UsageError):
-            first, second = torch.as_tensor(result), torch.as_tensor(run(self.network))
-            tolerance = 1e-5 * float(first.abs().nan_to_num().max())  # A GPU sums in any order.
-            is_same = torch.allclose(first, second, rtol=0, atol=tolerance, equal_nan=True)
-            if is_same and not state.has_changed():
-                self._state = state
-                return True
-        return False
-
-
-def _record_batch_sizes(layer: nn.Module) -> list[int]:
-    sizes: list[int] = []
-    layer.register_forward_pre_hook(lambda _, inputs: sizes.append(len(inputs[0]) if inputs else 1))
-    return sizes
-
-
-def _copy_network(source: nn.Module) -> nn.Module:
-    # Pruning and weight norms leave computed tensors, which refuse to be copied.
-    copies = {
-        id(value): value.detach().clone()
-        for layer in source.modules()
-        for value in vars(layer).values()
-        if isinstance(value, Tensor) and not value.is_leaf
-    }
-    try:
-        network = copy.deepcopy(source, copies)
-    except TypeError as error:
-        if not any(weight.numel() for weight in source.parameters()):  # Such as an ONNX session.
-            return source
-        raise UsageError(
-            f"A function gets a copy of the network, but copy.deepcopy fails: {error}. Remove that "
-            "attribute from the network."
-        ) from error
-    for weight in network.parameters():
-        weight.data = weight.data.contiguous()
-        weight.requires_grad_(weight.is_floating_point())
-    return network
+    return replace(component), Sandbox()
 
 
 @contextmanager

@@ -3,7 +3,7 @@
 import inspect
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property, partial
 from typing import Any, ClassVar, Literal, NamedTuple
@@ -27,7 +27,7 @@ from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
 from .protocol import Verdict
-from .quantus_objects import QuantusMetric, list_quantus_classes
+from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
 from .traits import is_measure_over_players
 
 INPUT_NAMES = ("model", "images", "targets", "heatmaps")
@@ -125,18 +125,32 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
         """Return the function's result as `value`, or raise ValueError if it is not finite."""
         heatmap_HW = compute_pixel_importance(attribution, game)
+        annotations, value = self.read_annotations(game), 0.0
         assert game.view is not None
+        if not game.view.blank:  # A function gets a trial with a real image instead.
+            value = yield from self.call(heatmap_HW, game, annotations)
+        if not math.isfinite(value):
+            raise ValueError(f"The metric {self.name} returned {value} instead of a finite number.")
+        return {"measure": self.measure, "value": value}
+
+    def read_annotations(self, game: Game) -> dict[str, Tensor]:
+        """Return the labels and masks that the function takes, by the names of its parameters."""
         annotations: dict[str, Tensor] = {}
         if self.reads_masks:
             annotations["masks"], annotations["ignored"] = self.read_mask(game)
         if self.reads_labels:
             annotations["labels"] = torch.tensor(read_labels(game)[0])
+        return annotations
+
+    def call(
+        self, heatmap_HW: Tensor, game: Game, annotations: Mapping[str, Tensor]
+    ) -> Generator[Request, Any, float]:
+        """Return the function's result for one heatmap."""
+        assert game.view is not None
         seed = int(game.rng(self.seed).integers(2**32))
         row = _MetricCall(self, game.view, game.target, heatmap_HW, annotations, seed)
         ((value, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
-        if not math.isfinite(value) and not game.view.blank:
-            raise ValueError(f"The metric {self.name} returned {value} instead of a finite number.")
-        return {"measure": self.measure, "value": value}
+        return value
 
     @cached_property
     def _declaration(self) -> "_Declaration":
@@ -181,27 +195,22 @@ class _MetricCall(NamedTuple):
     seed: int
 
     def __call__(self, model: Model) -> tuple[float, int]:
-        try:
-            return call_user_function(self.metric, model, self.seed, partial(self._score, model))
-        except UsageError as error:
-            needs_gpu = re.search("(?i)cuda|nvidia", str(error.__cause__))
-            if needs_gpu and self.view.blank and model.device.type == "cpu":
-                return 0.0, 0  # A worker with a GPU repeats the driver's dry run.
-            raise
+        score = partial(self._score, model)
+        return call_user_function(self.metric, model, self.target, self.seed, score)
 
-    def _score(self, model: Model, function: Any, network: nn.Module) -> float:
+    def _score(self, model: Model, function: Any, network: nn.Module, targets: Tensor) -> float:
         def copy_as_batch(values: Tensor, dtype: torch.dtype) -> Tensor:
             return values[None].to(model.device, dtype, copy=True).contiguous()
 
         inputs = {
             "model": network,
             "images": copy_as_batch(self.view.image_CHW, model.dtype),
-            "targets": torch.tensor([self.target], device=model.device),
+            "targets": targets,
             "heatmaps": copy_as_batch(self.heatmap_HW, torch.float32),
         }
         inputs |= {name: copy_as_batch(x, x.dtype) for name, x in self.annotations.items()}
         if list_quantus_classes(function):
-            function = QuantusMetric(function)
+            function, inputs["model"] = QuantusMetric(function), adapt_network(network, model)
         return _read_value(self.metric.name, _call_with_inputs(self.metric.name, function, inputs))
 
 

@@ -1,6 +1,7 @@
 """Call a metric object of Quantus like a user's function, without importing Quantus."""
 
 import copy
+import sys
 from functools import partial
 from typing import Any
 
@@ -8,6 +9,11 @@ import numpy as np
 from torch import Tensor, nn
 
 from ...errors import UsageError
+from ...models import Model
+from ...models.layers import replace_submodule
+from ...models.logits_adapter import LogitsOf
+from ...models.outputs import expand_binary_logit
+from ...models.tasks.segmenters import extract_logit_maps
 
 NEEDS_SEVERAL_IMAGES = {"Sufficiency", "BatchSufficiency", "Consistency", "SensitivityN", "Focus"}
 """The classes whose value for one image alone has no meaning."""
@@ -54,6 +60,7 @@ class QuantusMetric:
             s_batch=None if masks is None else masks[:, None].cpu().numpy(),
             **{"channel_first": True, "device": str(images.device), **self._arguments},
         )
+        _clear_cached_networks()
         if np.size(values) > len(images) and hasattr(type(metric), "get_auc_score"):
             return np.trapezoid(values)  # The same area: that property fails with NumPy 2.4.
         return values
@@ -74,6 +81,32 @@ class QuantusMetric:
                 f"judge: {self._name} of Quantus computes further explanations, but it gets only "
                 "finished heatmaps. Use sanity, max_sensitivity or relative_stability."
             )
+
+
+def adapt_network(network: nn.Module, model: Model) -> nn.Module:
+    """Wrap a copy of a model's network so that it returns a tensor with a column for each class.
+
+    A final softmax stays, because Quantus removes that layer itself where it wants logits.
+    """
+    adapter = model.unmerged.module
+    if not isinstance(adapter, LogitsOf):
+        return network
+    has_one_logit = expand_binary_logit in adapter.steps
+    if adapter.steps[0] is extract_logit_maps and not (has_one_logit or adapter.needs_gradients):
+        return network
+    adapter = replace_submodule(adapter, "network", network)
+    adapter.steps = adapter.steps if has_one_logit else adapter.steps[:1]
+    return adapter
+
+
+def _clear_cached_networks() -> None:
+    """Free the copy of the network that Quantus would otherwise keep from every call."""
+    wrapper = getattr(
+        sys.modules.get("quantus.helpers.model.pytorch_model"), "PyTorchModel", object
+    )
+    for method in vars(wrapper).values():
+        if hasattr(method, "cache_clear"):
+            method.cache_clear()
 
 
 def list_quantus_classes(value: Any) -> list[str]:

@@ -10,7 +10,7 @@ holder of the directory's lock may change anything. Every step can be repeated a
 import hashlib
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -32,12 +32,30 @@ class RowVersion:
         lineage: The fingerprint without the versions, which all versions of these rows share.
         order_code: The version of each function or class on which the orders depend, by its name.
         metric_code: The same for the code that only scores the orders.
+        order_results: The revision of each trial on which the orders depend, by the trial's key.
+        metric_results: The same for the metric.
     """
 
     fingerprint: str
     lineage: str
     order_code: dict[str, str]
     metric_code: dict[str, str]
+    order_results: dict[str, str] = field(default_factory=dict)
+    metric_results: dict[str, str] = field(default_factory=dict)
+
+    @property
+    def results(self) -> dict[str, str]:
+        """The revisions of all trials."""
+        return self.order_results | self.metric_results
+
+    def has_same_source(self, other: "RowVersion") -> bool:
+        """Check whether two versions differ at most in their trials and in the code's names."""
+        own, others = ([x.fingerprint, *sorted(x.code.values())] for x in (self, other))
+        return own == others
+
+    def list_changed_results(self, revisions: Mapping[str, str]) -> list[str]:
+        """Return the keys of the trials that have another revision in `revisions`."""
+        return [key for key, own in self.results.items() if revisions.get(key, own) != own]
 
     @property
     def code(self) -> dict[str, str]:
@@ -47,7 +65,9 @@ class RowVersion:
     @property
     def shelf(self) -> str:
         """The name of the folder that holds the rows while another version is current."""
-        return compute_fingerprint([self.fingerprint, sorted(self.code.values())])
+        return compute_fingerprint(
+            [self.fingerprint, sorted([*self.code.values(), *self.results.values()])]
+        )
 
 
 class VersionRecord:
@@ -56,6 +76,7 @@ class VersionRecord:
     Attributes:
         current: The version of the stored rows, by their fingerprint.
         previous: The latest shelved version that has a successful row, by its lineage.
+        shelved: The version of the rows on each shelf, by its name.
         parts: The `parts` of the description of each version of a function or class.
     """
 
@@ -63,21 +84,30 @@ class VersionRecord:
         self._run = RunDir(run.out, run.kind)
         self._file_name = f"{CODE_FOLDER}/versions-{run.kind.folder}.json"
         stored = run.read_optional_json(self._file_name, dict)
-        self.current, self.previous = (
+        self.current, self.previous, self.shelved = (
             {key: RowVersion(**version) for key, version in stored.get(name, {}).items()}
-            for name in ("current", "previous")
+            for name in ("current", "previous", "shelved")
         )
         self.parts: dict[str, Mapping[str, str]] = stored.get("parts", {})
 
     def save(self) -> None:
         """Write the record."""
-        record = {"current": self.current, "previous": self.previous, "parts": self.parts}
+        record = {name: getattr(self, name) for name in ("current", "previous", "shelved", "parts")}
         content = json.dumps(record, default=asdict, indent=1).encode()
         call_with_retries(lambda: self._run.write(self._run.path(self._file_name), content))
 
     def open_shelf(self, version: RowVersion) -> RunDir:
         """Open the shelved rows of a version, of which there may be none."""
         return RunDir(self._run.location(CODE_FOLDER, "rows", version.shelf), self._run.kind)
+
+    def find_shelved(self, version: RowVersion) -> RowVersion | None:
+        """Return the latest shelved version with the same source that no trial contradicts."""
+        untried = replace(version, order_results={}, metric_results={})
+        for old in (*reversed(self.shelved.values()), untried):
+            is_same = old.has_same_source(version) and not old.list_changed_results(version.results)
+            if is_same and self.open_shelf(old).list_parts():
+                return old
+        return None
 
     def shelve(self, version: RowVersion) -> None:
         """Move all rows of a version out of the results."""
@@ -86,6 +116,7 @@ class VersionRecord:
             _write_part(shelf, rows)
         if shelf.list_parts() and len(shelf.read(["status"], status="ok")):
             self.previous[version.lineage] = version
+        self.shelved[version.shelf] = version
         self.current.pop(version.fingerprint, None)
         self.save()
 

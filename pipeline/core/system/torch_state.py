@@ -110,6 +110,7 @@ def set_float32_precision(device_type: str, *, allow_tf32: bool = False) -> Exit
         backends.cudnn.allow_tf32 = is_tf32
     elif device_type == "cuda":
         _set_older_matmul_switch(undo, "high" if allow_tf32 else "highest")
+        _set_older_cudnn_switch(undo, allow_tf32)
         # `cudnn` is the parent of the other switches. They follow it unless they have been set, and
         # cannot be made to follow it again, so a switch is set only if that is necessary.
         cudnn = backends.cudnn
@@ -179,6 +180,15 @@ def _set_older_matmul_switch(undo: ExitStack, precision: str) -> None:
                 undo.callback(setattr, switch, "fp32_precision", _read_own_value(switch))
             undo.callback(torch.set_float32_matmul_precision, previous)
             torch.set_float32_matmul_precision(precision)
+
+
+def _set_older_cudnn_switch(undo: ExitStack, allow_tf32: bool) -> None:
+    """Do the same for the switch that `cudnn.flags()` reads."""
+    cudnn: Any = torch.backends.cudnn
+    with suppress(RuntimeError):
+        if cudnn.allow_tf32 != allow_tf32:
+            undo.callback(setattr, cudnn, "allow_tf32", cudnn.allow_tf32)
+            cudnn.allow_tf32 = allow_tf32
 
 
 def _set_switch(undo: ExitStack, switch: Any, precision: str) -> None:

@@ -37,6 +37,8 @@ def compare_with_previous_versions(
         previous = version and record.previous.get(version.lineage)
         if not version or not previous or previous.metric_code != version.metric_code:
             continue
+        if previous.list_changed_results(version.metric_results):
+            continue
         if not (shelf := record.open_shelf(previous)).list_parts():
             continue
         new, old = read_new_rows(fingerprint), _read_scored_rows(shelf, previous.fingerprint)

@@ -9,7 +9,7 @@ import numpy as np
 from ...core.system.counts import format_count
 from ...data import Sample
 from ...data.decoding.images import orient_label_map, read_image_size
-from ...data.mask_values import DecodedMask
+from ...data.mask_values import VOID, DecodedMask
 from .object_masks import MaskValues, format_values
 
 IMAGENET_S_VOID = 1000
@@ -21,8 +21,10 @@ WARNINGS = {
         "masks.object=1 masks.ignore=3. To count it, set 'masks.object=[1,3]'."
     ),
     "void": (
-        "the value 255 or 1000 is scored. Pascal VOC and ImageNet-S ignore such unlabelled pixels: "
-        "set masks.ignore=255 or masks.ignore=1000."
+        "the value 255 is scored. Pascal VOC ignores such unlabelled pixels: set masks.ignore=255."
+    ),
+    "colour_void": (
+        "the value 1000 is scored. ImageNet-S ignores such pixels: set masks.ignore=1000."
     ),
     "classes": (
         "several values count as one object. If they are classes, choose the explained one with "
@@ -59,14 +61,15 @@ class MaskSurvey:
         found = set(np.unique(mask.values_HW[object_HW]).tolist())
         is_guessed = not (self.values.of_object or self.class_rule)
         is_soft = is_guessed and mask.encoding == "soft"
-        voids = {IMAGENET_S_VOID, *([255] if mask.encoding == "void" else [])}
-        unnamed_voids = list(voids - {*self.values.of_object, *self.values.ignored})
+        voids = {IMAGENET_S_VOID, *([VOID] if mask.encoding == "void" else [])}
+        unnamed_voids = voids - {*self.values.of_object, *self.values.ignored}
         is_whole = not self.class_rule and (object_HW | ignored_HW).all()
         has_several = is_guessed and not is_soft and not is_whole and len(found - voids) > 1
         frame_P = np.concatenate([*object_HW[[0, -1]], *object_HW.T[[0, -1]]])
         doubts = {
             "trimap" if mask.encoding == "trimap" else "classes": has_several,
-            "void": mask.encoding != "soft" and np.isin(mask.values_HW, unnamed_voids).any(),
+            "void": VOID in unnamed_voids,
+            "colour_void": IMAGENET_S_VOID in unnamed_voids and IMAGENET_S_VOID in mask.values_HW,
             "whole": is_whole,
             "inverted": is_guessed and not is_whole and frame_P.mean() > MIN_INVERTED_FRAME,
             "rotated": _has_hidden_rotation(sample),
@@ -87,8 +90,10 @@ class MaskSurvey:
         if self.values.ignored:
             others = f"pixels of {format_values(self.values.ignored)} are ignored, and {others}"
         inspected = format_count(self.n_masks, "inspected masks")
-        reading = " or ".join(readings) or "no value"
-        lines = [f"masks: In {inspected}, the object has {reading}; {others}."]
+        if self.doubts["void"] and not (self.class_rule or self.values.of_object):
+            others += f", and so is an area of {VOID} that spans most of its image"
+        reading = f"the object has {' or '.join(readings)}; {others}"
+        lines = [f"masks: In {inspected}, {reading if readings else 'no object was found'}."]
         for doubt, count in self.doubts.items():
             if doubt != "inverted" or 2 * count > self.n_masks:  # A close-up fills its frame too.
                 lines.append(f"warning: masks: In {count} of {inspected}, {WARNINGS[doubt]}")

@@ -77,8 +77,14 @@ def read_scored_mask(masks: MaskFolder | str, view: View, values: MaskValues) ->
 
 def format_values(values: Iterable[float]) -> str:
     """List values in ascending order, and shorten a long list."""
-    texts = [f"{value:.10g}" for value in sorted(values)]
+    texts = list(map(_format_value, sorted(values)))
     return ", ".join(texts if len(texts) <= 6 else [*texts[:4], "...", texts[-1]])
+
+
+def _format_value(value: float) -> str:
+    if isinstance(value, int) and 2**16 <= value < 2**24:
+        return f"{value} (RGB {' '.join(map(str, value.to_bytes(3, 'little')))})"
+    return f"{value:.10g}"
 
 
 def _decode_mask(name: str, content: bytes) -> DecodedMask:

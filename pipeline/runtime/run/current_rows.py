@@ -1,9 +1,10 @@
 """Decide which stored rows are current. Runs, sweeps and nights do so only here, under the lock.
 
 A row is current for a run if it has one of the run's fingerprints, comes from the present version
-of the user's code (`edits`), and was computed from its sample as that is now (`staleness`). Before
-the run, all other rows that it could mistake for its own are shelved or removed. After the run, so
-are the rows that its rows replace: those of an older release, incomplete ones, and estimates.
+of the user's code, by its source and its results (`edits`, `trials`), and was computed from its
+sample as that is now (`staleness`). Before the run, all other rows that it could mistake for its
+own are shelved or removed. After the run, so are the rows that its rows replace: those of an older
+release, incomplete ones, and estimates.
 """
 
 import json
@@ -33,6 +34,7 @@ from .worklist import ShardSelection, Worklist
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
+    from .trials import Trials
 
 MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
 """The model settings that are not part of a fingerprint but may decide how the model is loaded."""
@@ -50,6 +52,10 @@ class CurrentRows:
     def has_new_code(self) -> bool:
         """Check whether rows are certainly missing, because the directory has not seen the code."""
         return self._edits.has_new_code()
+
+    def try_code(self, trials: "Trials", settings: Mapping[str, Any], work: "Work") -> None:
+        """Find out what the user's code returns today, or raise UsageError. It needs no lock."""
+        self._edits.try_code(trials, settings, work)
 
     def count_if_complete(
         self, cached: CachedFingerprints, selections: Sequence[ShardSelection]

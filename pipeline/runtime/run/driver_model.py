@@ -8,8 +8,10 @@ from ...core.system.credentials import redact_secrets
 from .worker_cache import build_model_key
 
 if TYPE_CHECKING:
+    from ...core.storage import RunDir
     from ...models import Model
     from ...studies.base.work import Work
+    from .trials import Trials
 
 
 class DriverModel:
@@ -23,26 +25,38 @@ class DriverModel:
     def __init__(self) -> None:
         self.announced_ranking = ""
         self.recomputed_fingerprints: dict[str, dict[str, Mapping[str, str]]] = {}
-        self._model: Model | None = None
+        self._models: dict[str, Model] = {}
+        self._trials: dict[str, Trials] = {}
         self._key = ""
         self._checked_setups: set[str] = set()
         self._weights_by_files: dict[str, set[str]] = {}
         self._announced_matches: set[str] = set()
 
-    def load(self, settings: Mapping[str, Any]) -> "Model":
-        """Return the model of a run, reusing the previous run's if it is equal."""
-        key = build_model_key(settings)
-        if self._model is None or self._key != key:
-            from ...studies.base.work import load_configured_model
+    def load(self, settings: Mapping[str, Any], device: str = "cpu") -> "Model":
+        """Return the model of a run, reusing the previous run's if it is equal.
 
-            if self._model is not None:  # The old model is freed before the new one is loaded.
-                self._model = None
+        Only a run without Ray asks for a GPU, whose copy then serves its trials and its worker.
+        """
+        key = build_model_key(settings)
+        if self._key != key:
+            if self._models:  # The old model is freed before the new one is loaded.
+                self._models.clear()
                 gc.collect()
             self.recomputed_fingerprints = {}
             self.announced_ranking = ""
-            self._model = load_configured_model(settings, "cpu")
+            self._trials = {}
             self._key = key
-        return self._model
+        if device not in self._models:
+            from ...studies.base.work import load_configured_model
+
+            self._models[device] = load_configured_model(settings, device)
+        return self._models[device]
+
+    def open_trials(self, run: "RunDir") -> "Trials":
+        """Return the trials that the runs with this model share in a directory."""
+        from .trials import Trials
+
+        return self._trials.setdefault(run.out, Trials(run))
 
     def check_files(self, work: "Work") -> None:
         """Say how files such as heatmaps match the images, and if another model has used them."""

@@ -15,7 +15,6 @@ import torch
 from ...core.system.allocation import count_usable_cores
 from ...core.system.devices import choose_device, describe_device
 from ...models import Model
-from ...studies.base.work import load_configured_model
 from .placement import ActorGroup, ActorLayout, is_onnx_file
 from .pool import Answer, WorkerPool
 from .worker_core import WorkerCore, WorkerShare
@@ -31,7 +30,7 @@ def choose_local_device(settings: Mapping[str, Any]) -> str:
 
 
 class LocalPool(WorkerPool):
-    """Computes in this process. On a CPU it shares the driver's model, which `load_model` gives.
+    """Computes in this process. It shares the driver's model, which `load_model` gives.
 
     An error of the worker's set-up or of its engine is raised directly, with its traceback.
     """
@@ -39,7 +38,7 @@ class LocalPool(WorkerPool):
     can_replace_hung_workers = False  # An image may also be waiting at a breakpoint.
 
     def __init__(
-        self, settings: Mapping[str, Any], load_model: Callable[[Mapping[str, Any]], Model]
+        self, settings: Mapping[str, Any], load_model: Callable[[Mapping[str, Any], str], Model]
     ):
         self._device = choose_local_device(settings)
         on_cpu = self._device == "cpu"
@@ -63,10 +62,7 @@ class LocalPool(WorkerPool):
     def _start_worker(self, group: ActorGroup) -> WorkerCore:
         if self.layout.threads != torch.get_num_threads():
             torch.set_num_threads(self.layout.threads)
-        if self._device == "cpu":
-            model = self._load_model(self.settings)
-        else:
-            model = load_configured_model(self.settings, self._device)
+        model = self._load_model(self.settings, self._device)
         return WorkerCore(model, self.settings, on_fatal_error=None)
 
     def _call_worker(self, handle: WorkerCore, method: str, *args: Any) -> Future:

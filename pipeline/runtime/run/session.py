@@ -5,7 +5,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import wait
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
@@ -260,6 +260,7 @@ class RunSession(ExitStack):
         selections = select_samples(work, settings["dataset"])
         self.model.check_files(work)
         self.model.check_labels(settings, work)
+        self._try_own_code(run, work)
         self._record_run(
             run, [part.select_settings(run.settings) for part in work.parts], work.data
         )
@@ -367,6 +368,17 @@ class RunSession(ExitStack):
             for out, requests in self.study.requests_by_out.items()
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
+
+    def _try_own_code(self, run: _Run, work: "Work") -> None:
+        """Try the user's code. Without Ray, it sees only the network of the worker."""
+        from .local_pool import choose_local_device
+
+        is_in_process = run.options.is_in_process
+        if is_in_process and (device := choose_local_device(run.settings)) != "cpu":
+            model = self.model.load(run.settings, device)
+            work = registry.build_work(run.study.name, run.settings, model=model)
+        with nullcontext() if is_in_process else skip_breakpoints():
+            run.rows.try_code(self.model.open_trials(run.directory), run.settings, work)
 
     def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
         """Lock the run directory, and store the checked settings and a summary of the dataset."""

@@ -102,6 +102,8 @@ class Worker:
         self._output.is_enabled = bool(settings.get("plugins")) or any(
             iter_function_settings(settings)
         )
+        for warning in self.core.warnings:
+            print(f"warning: {warning}", flush=True)
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
         gc.collect()
         release_freed_memory()

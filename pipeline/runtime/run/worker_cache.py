@@ -26,7 +26,7 @@ class WorkerCache(ExitStack):
     driver's own model, with which a run without actors computes.
     """
 
-    def __init__(self, load_model: "Callable[[Mapping[str, Any]], Model]"):
+    def __init__(self, load_model: "Callable[[Mapping[str, Any], str], Model]"):
         super().__init__()
         self._load_model = load_model
         self._ray_stack = self.enter_context(ExitStack())

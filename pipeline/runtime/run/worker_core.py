@@ -10,6 +10,7 @@ import torch
 from ...core.components.options import read_options
 from ...core.storage import RunDir, Writer
 from ...core.system.devices import read_busy_fraction, release_cached_memory
+from ...core.system.torch_state import set_float32_precision
 from ...inference.engine import Engine
 from ...inference.engine.image_limit import count_fitting_images, measure_usable_memory
 from ...models import Model
@@ -20,6 +21,7 @@ from .image_pipeline import ImagePipeline
 from .placement import ActorLayout
 from .schedule import ActorReport
 from .settings import ClusterSettings
+from .trials import check_worker_results
 
 TENSOR_MEMORY_FRACTION = 0.75
 """The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
@@ -75,8 +77,10 @@ class WorkerCore:
         self.model = model.with_packed_convolutions()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
+        self.warnings: list[str] = []
         self._on_fatal_error = on_fatal_error
         self._has_memory_limit = False
+        self._checked_trials: set[str] = set()
 
     def begin(
         self,
@@ -95,6 +99,10 @@ class WorkerCore:
             self.model.fast_copy.load()
         if not on_cpu:  # The driver can run this check only on a CPU.
             work.check_settings()
+        if not layout.is_in_process:
+            self.warnings = check_worker_results(settings, work, self._checked_trials)
+        # The import of a plugin may have changed it.
+        set_float32_precision(self.model.device.type, allow_tf32=self.model.allows_tf32)
         if share.of_gpu < 1 and self.model.device.type == "cuda":
             self._limit_gpu_memory(share.of_gpu, layout.free_gpu_bytes)
         writer = Writer(

@@ -97,7 +97,7 @@ def test_mask_without_a_background_fails(mask):
         (make_sample(TRIMAP), {}, ["trimap"]),
         (make_sample(TRIMAP), {"object_values": [1, 3]}, []),
         (make_sample(VOC), {}, ["classes", "void"]),
-        (make_sample(IMAGENET_S), {"object_values": 300}, ["void"]),
+        (make_sample(IMAGENET_S), {"object_values": 300}, ["colour_void"]),
         (make_sample(VOC), {"object_values": "label+1", "ignored_values": 255}, []),
         (make_sample(0 * ROWS + 2), {}, ["whole"]),
         (make_sample(255 * ~ANIMAL), {}, ["inverted"]),

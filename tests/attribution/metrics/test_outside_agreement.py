@@ -53,4 +53,7 @@ def test_table_equals_that_of_chefers_scripts(examples, target):
 def test_curves_equal_those_of_tis(examples):
     tis = AUTHORS["tis"]
     curves = protocols.compute_tis_curves(examples, tis["heatmaps"], tis["steps"], examples)
-    assert curves == {name: pytest.approx(x, abs=0.002) for name, x in tis["values"].items()}
+    for name, (*points, mean) in tis["values"].items():
+        assert curves[name][-1] == pytest.approx(mean, abs=0.002)
+        # TiS resizes a tensor of floats, whereas our resized image is rounded to 8 bits.
+        assert curves[name][:-1] == pytest.approx(points, abs=0.01)

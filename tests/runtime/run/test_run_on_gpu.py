@@ -1,6 +1,7 @@
 """The whole default `run` gives the CPU's result on a GPU. `pytest -m gpu` uses a real card."""
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
@@ -9,6 +10,8 @@ import numpy as np
 import pytest
 import torch
 
+from pipeline.attribution.methods import HeatMap
+from pipeline.core.components.user_code.pickling import pickle_by_value, unpickle
 from pipeline.core.storage import RunDir
 from pipeline.curves.rows import CURVES
 from tests.support import plain_curves as plain
@@ -89,17 +92,51 @@ def test_workers_divide_the_free_memory_of_a_card_that_admits_them(mode, demo_sh
         assert (tmp_path / f"limit {0.75 * 0.5 * 0.5}").exists() and "Continuing" not in output
 
 
-def test_a_function_runs_on_a_simulated_card_without_ray(tmp_path, monkeypatch, without_report):
-    def ours(model, images, targets):
-        assert images.is_cuda and next(model.parameters()).is_cuda
-        return torch.autograd.grad(model(images.requires_grad_())[0, targets], images)[0].abs()
+def check_own_code_on_a_card(out: Path, *settings: str) -> None:
+    """Compare a function, a plugin's instance and a metric that all use tensors on the card."""
+    network, inputs = plain.build_cnn(), list(map(plain.TRANSFORM, plain.draw_images()))
+    network.scale = torch.ones(3, 1, 1)  # The forward pass does not use it.
+    weights = torch.ones(3, 1, 1).cuda()
 
-    network = plain.build_cnn()
-    inputs = list(map(plain.TRANSFORM, plain.draw_images()))
+    def ours(model, images, targets):
+        with torch.backends.cudnn.flags(enabled=True, allow_tf32=False):
+            (slope,) = torch.autograd.grad(model(images.requires_grad_())[0, targets], images)
+        return slope.abs() * model.scale * weights
+
+    @dataclass(frozen=True, kw_only=True)
+    class Plugin(HeatMap):
+        def heatmaps(self, model, images_BCHW, targets):
+            return (images_BCHW * weights).sum(1)
+
+    def peak(heatmaps):
+        return (heatmaps.cuda() * weights).max()
+
+    plain.assert_plain_aucs(
+        plain.compare(network, inputs, out, *settings, methods=[ours]), network, inputs
+    )
+    result = plain.compare(network, inputs, out, *settings, methods=[Plugin()], metrics=[peak])
+    for row in result.rows.to_pylist():
+        assert row["value"] == pytest.approx(float(inputs[int(row["key"])].sum(0).max()), abs=1e-4)
+
+
+@needs_gpu
+@pytest.mark.gpu
+@pytest.mark.parametrize("settings", [(), ("cluster.address=null",)])
+def test_own_code_runs_on_a_gpu(settings, tmp_path):
+    check_own_code_on_a_card(tmp_path, *settings)
+
+
+def test_own_code_runs_on_a_simulated_card_without_ray(tmp_path, monkeypatch, without_report):
     card = SimpleNamespace(total_memory=2**34, major=8, minor=0, name="card")
     monkeypatch.setattr("pipeline.runtime.run.local_pool.choose_device", lambda: "cuda")
     monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: card)
     monkeypatch.setattr("torch.cuda.mem_get_info", lambda _: (2**33, 2**34))
     with use_computing_gpus():
-        result = plain.compare(network, inputs, tmp_path, methods=[ours])
-    plain.assert_plain_aucs(result, network, inputs)
+        check_own_code_on_a_card(tmp_path)
+
+
+def test_the_callers_card_becomes_that_of_the_worker():
+    with use_computing_gpus():
+        content = pickle_by_value((torch.device("cuda:1"), torch.ones(2, device="cuda:1")), {})
+        (device, tensor), _ = unpickle(content, "cuda:0")
+        assert device == tensor.device == torch.device("cuda:0")

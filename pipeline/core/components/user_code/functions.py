@@ -107,6 +107,11 @@ class UserFunction(Component):
         return WeakKeyDictionary()
 
     @cached_property
+    def observations(self) -> set[str]:
+        """The peculiarities that its calls have shown, of which a trial warns."""
+        return set()
+
+    @cached_property
     def _loaded(self) -> dict[str, tuple[Any, SourceImporter]]:
         return {}
 

@@ -8,6 +8,7 @@ import sys
 import threading
 from collections.abc import Callable, Collection, Mapping
 from contextlib import ExitStack
+from contextvars import ContextVar
 from functools import lru_cache, partial
 from importlib import import_module
 from types import ModuleType, SimpleNamespace
@@ -19,6 +20,7 @@ import torch
 from .description import is_importable
 
 _MODULE_ATTRIBUTES = ("__package__", "__file__")
+_TARGET_DEVICE = ContextVar("target_device", default="cpu")
 _CACHED_FUNCTION = type(lru_cache(print))
 _LOCK_FACTORIES: dict[type, Any] = {
     type(create()): create for create in (threading.Lock, threading.RLock)
@@ -49,6 +51,8 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
                 return import_module, (obj.__name__,)
             if type(obj) is _CACHED_FUNCTION and obj.__module__ in own_names:
                 return _cache_function, (obj.__wrapped__, obj.cache_parameters())
+            if isinstance(obj, torch.device) and obj.type not in ("cpu", "meta"):
+                return _get_target_device, ()
             if type(obj) in _LOCK_FACTORIES:
                 return _LOCK_FACTORIES[type(obj)], ()
             if _is_importable_layer(obj) and obj not in type(value).__mro__:
@@ -73,12 +77,13 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
 
 
 def unpickle(content: bytes, device: str) -> tuple[Any, dict[str, ModuleType]]:
-    """Return the object and the copies of its modules. Tensors of any GPU move to `device`."""
+    """Return the object and the copies of its modules. `device` replaces every GPU."""
 
     def move(storage: Any, location: str) -> Any:
         target = "cpu" if location == "cpu" else device
         return torch.serialization.default_restore_location(storage, target)
 
+    _TARGET_DEVICE.set(device)
     value, attributes = torch.load(io.BytesIO(content), map_location=move, weights_only=False)
     for module, values in attributes.items():
         vars(module).update(values)
@@ -104,6 +109,11 @@ def _create_module(name: str, attributes: Mapping[str, Any]) -> ModuleType:
     module = ModuleType(name)
     vars(module).update(attributes)
     return module
+
+
+def _get_target_device() -> torch.device:
+    """Stand for the caller's GPU, which a worker may not see. Stored functions refer to this."""
+    return torch.device(_TARGET_DEVICE.get())
 
 
 def _cache_function(function: Callable[..., Any], parameters: Mapping[str, Any]) -> Any:

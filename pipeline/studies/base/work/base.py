@@ -6,9 +6,11 @@ of many images share a batch.
 """
 
 import logging
+import math
 from collections.abc import Container, Generator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import islice
 from typing import Any, ClassVar, Literal, NamedTuple, Self
 
 import numpy as np
@@ -38,6 +40,7 @@ from .donor_pool import DonorPool
 from .forward import ForwardProgram
 from .loading import load_configured_model, open_dataset_for_model, preprocess_sample
 from .missing_labels import check_samples_have_labels
+from .trials import Subject, TrialImage
 
 logger = logging.getLogger(__name__)
 
@@ -221,6 +224,27 @@ class Work:
     def describe_inputs(self) -> list[str]:
         """Return lines and warnings on how the inputs are read. Only the driver calls this."""
         return []
+
+    def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
+        """Yield the user's code behind this part's rows. Try each before asking for the next."""
+        return iter(())
+
+    def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
+        """Return the inputs that a subject would get for a sample, or raise ValueError."""
+        raise NotImplementedError
+
+    def describe_side_effects(self, image: TrialImage) -> list[str]:
+        """Return warnings if the user's code, which has now run, affects the other methods."""
+        return []
+
+    def iter_spread_refs(self, count: int) -> Iterator[SampleRef]:
+        """Yield up to `count` samples, spread evenly over the first shards."""
+        refs = (
+            ref
+            for index, positions in self.data.select_samples()
+            for ref in index.iter_refs(positions[:: max(1, math.ceil(len(positions) / count))])
+        )
+        return islice(refs, count)
 
     def discard_wrong_rows(self, run: RunDir) -> list[str]:
         """Remove rows that an earlier release got wrong under today's fingerprints, and say so."""

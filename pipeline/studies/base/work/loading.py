@@ -11,7 +11,7 @@ from torch import Tensor
 
 from ....core.components import build_component, build_from_settings
 from ....core.system.reference_location import get_reference_location
-from ....core.system.torch_state import set_float32_precision
+from ....core.system.torch_state import preserve_torch_settings, set_float32_precision
 from ....data import Sample, SampleRef, build_dataset
 from ....data.shards import Shards
 from ....errors import UsageError
@@ -62,7 +62,8 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
         )
     set_float32_precision(device.partition(":")[0], allow_tf32=precision == "tf32")
     plugins = settings.get("plugins", ())
-    model = build_model_loader(settings).load(device, precision, plugins)
+    with preserve_torch_settings():  # The user's file may switch to TF32 when it is imported.
+        model = build_model_loader(settings).load(device, precision, plugins)
     # Build the transform now, so that invalid preprocessing fails once and not for every image.
     _ = model.transform
     if location := get_reference_location():

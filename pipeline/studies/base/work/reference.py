@@ -33,7 +33,8 @@ NUDGE_FACTOR = 3
 NETWORK_ADVICE = (
     "Something that changes your network is not part of the module, such as a replaced function of "
     "a library, a global hook, a changed variable of an imported file, or a file that was edited "
-    "after its import. Make it a hook, a method or an attribute of a layer, or restart Python."
+    "after its import. Make it a hook, a method or an attribute of a layer, or restart Python. "
+    "If only one attribution method needs a patch, apply it inside that method's function."
 )
 
 
@@ -97,7 +98,7 @@ class Reference:
         errors = measure_errors(outputs, self.outputs)
         tolerances = torch.tensor(TOLERANCES[bits])
         if (errors > tolerances).any():  # Quantised or very deep networks amplify rounding.
-            nudge_BCHW = 1 + max(2.0**-bits, MIN_NUDGE) * _make_noise(self.inputs_BCHW.shape)
+            nudge_BCHW = 1 + max(2.0**-bits, MIN_NUDGE) * make_noise(self.inputs_BCHW.shape)
             noise = measure_errors(run(self.inputs_BCHW * nudge_BCHW), outputs)
             tolerances = tolerances.maximum(NUDGE_FACTOR * noise)
         for index, (step, values) in enumerate([("forward", "logits"), ("backward", "gradients")]):
@@ -124,12 +125,12 @@ def compute_outputs(
         logits_BK = network(inputs_BCHW.clone()).clamp(-max_logit, max_logit).cpu()
     # For a batch of one image, PyTorch's batch norm can give a wrong gradient on a CPU.
     pair_BCHW = inputs_BCHW[[0, -1]]
-    dither_BCHW = DITHER * pair_BCHW.std() * _make_noise(pair_BCHW.shape).to(pair_BCHW)
+    dither_BCHW = DITHER * pair_BCHW.std() * make_noise(pair_BCHW.shape).to(pair_BCHW)
     x_BCHW = (pair_BCHW + dither_BCHW).requires_grad_()
     try:
         with torch.enable_grad():
             traced_BK = network(x_BCHW.clone()).clamp(-max_logit, max_logit)
-            weights_BK = _make_noise(traced_BK.shape).to(traced_BK)
+            weights_BK = make_noise(traced_BK.shape).to(traced_BK)
             (gradients_BCHW,) = torch.autograd.grad((traced_BK * weights_BK).sum(), x_BCHW)
     except RuntimeError as error:
         if is_out_of_memory(error):
@@ -143,23 +144,24 @@ def measure_errors(actual: Outputs, expected: Outputs) -> Tensor:
 
     The better of the gradients counts, because rounding can switch a ReLU for a single image.
     """
-    logit_error = _measure_error(actual.logits_BK, expected.logits_BK)
+    logit_error = measure_error(actual.logits_BK, expected.logits_BK)
     if expected.gradients_BCHW is None:
         return torch.tensor([logit_error, 0.0])
     if actual.gradients_BCHW is None:
         return torch.tensor([logit_error, math.inf])
-    gradient_errors = map(_measure_error, actual.gradients_BCHW, expected.gradients_BCHW)
+    gradient_errors = map(measure_error, actual.gradients_BCHW, expected.gradients_BCHW)
     return torch.tensor([logit_error, min(gradient_errors)])
 
 
-def _measure_error(actual: Tensor, expected: Tensor) -> float:
+def measure_error(actual: Tensor, expected: Tensor) -> float:
+    """Return the relative Euclidean distance, which is infinite for different shapes."""
     if actual.shape != expected.shape:
         return math.inf
     actual, expected = (values.double().nan_to_num(0, 0, 0) for values in (actual, expected))
     return float((actual - expected).norm() / expected.norm().clamp_min(1e-30))
 
 
-def _make_noise(shape: torch.Size) -> Tensor:
+def make_noise(shape: torch.Size) -> Tensor:
     """Return uniform noise from -1 to 1, which unlike Gaussian noise is equal on all processors."""
     generator = torch.Generator().manual_seed(0)
     return 2 * torch.rand(shape, generator=generator, dtype=torch.float32) - 1

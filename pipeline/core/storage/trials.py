@@ -1,0 +1,80 @@
+"""Keep what the user's code has returned for one real image.
+
+<out>/code/trials.json         the latest trial of each function and network, by its key
+<out>/code/trials/<image>.pt   the input of some trials
+"""
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from functools import partial
+from typing import Any
+
+from ..components.user_code.functions import CODE_FOLDER
+from ..system.retry import call_with_retries
+from .files import Storage
+
+RECORD = f"{CODE_FOLDER}/trials.json"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Trial:
+    """One result of some code.
+
+    Attributes:
+        revision: It stays the same for as long as later commands reproduce the result.
+        image: The name of the stored input.
+        values: A sketch of the result, whose distances approximate those between whole results.
+        environment: The device, and the versions of the libraries that compute on it.
+        threads: A repetition uses as many, so that it rounds in the same way.
+        is_repeatable: False if a second call has given another result.
+        ignores_model: Whether a function runs a network of its own, whatever its `model` is.
+    """
+
+    revision: str
+    image: str
+    values: list[float]
+    environment: dict[str, str]
+    threads: int
+    is_repeatable: bool = True
+    ignores_model: bool = False
+
+
+def read_trials(directory: Storage) -> dict[str, Trial]:
+    """Return the trials by their keys."""
+    return {
+        key: Trial(**trial) for key, trial in directory.read_optional_json(RECORD, dict).items()
+    }
+
+
+def read_trial_image(directory: Storage, image: str) -> bytes | None:
+    """Return a stored input, or None if it has been deleted."""
+    path = directory.path(CODE_FOLDER, "trials", f"{image}.pt")
+    try:
+        content: Any = call_with_retries(lambda: directory.fs.cat_file(path))
+    except FileNotFoundError:
+        return None
+    return content
+
+
+def save_trials(
+    directory: Storage, trials: Mapping[str, Trial], images: Mapping[str, bytes]
+) -> None:
+    """Add trials to the record, with those of their inputs that the directory lacks."""
+    stored_files, stored = directory.list_names(CODE_FOLDER, "trials"), read_trials(directory)
+    files = {
+        f"{CODE_FOLDER}/trials/{trial.image}.pt": images[trial.image]
+        for trial in trials.values()
+        if f"{trial.image}.pt" not in stored_files and trial.image in images
+    }
+    if (record := {**stored, **trials}) != stored:
+        files[RECORD] = json.dumps(record, default=asdict).encode()
+    for name, content in files.items():
+        call_with_retries(partial(directory.write, directory.path(name), content))
+
+
+def copy_trials(source: Storage, destination: Storage) -> None:
+    """Copy the record and its inputs."""
+    trials = read_trials(source)
+    images = {name: read_trial_image(source, name) for name in {x.image for x in trials.values()}}
+    save_trials(destination, trials, {name: file for name, file in images.items() if file})

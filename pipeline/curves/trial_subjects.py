@@ -1,0 +1,272 @@
+"""The user's methods, metrics and network, as the subjects of trials."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from ..attribution.methods import Attribution, HeatMap
+from ..attribution.methods.base import count_usual_forwards
+from ..attribution.methods.captum import Captum
+from ..attribution.methods.function import LOOKS_LIKE_ORDER, FunctionMethod
+from ..attribution.methods.user_calls import RUNS_OWN_NETWORK
+from ..attribution.metrics import compute_player_importance
+from ..attribution.metrics.function import FunctionMetric
+from ..attribution.metrics.sanity import Sanity, shuffle_model_weights
+from ..core.components import (
+    build_component,
+    build_from_settings,
+    compute_fingerprint,
+    describe_component,
+)
+from ..core.components.metric_settings import format_metric_key, read_metrics
+from ..core.components.plugin_errors import is_plugin
+from ..core.components.user_code import UserFunction
+from ..core.components.user_code.functions import is_stored_reference
+from ..core.components.user_code.versions import find_code_versions
+from ..core.storage.trials import Trial
+from ..errors import UsageError
+from ..inference.engine import Engine
+from ..inference.game import Game
+from ..inference.game.session import EngineCoroutine, ImageSession
+from ..inference.masking import Masking
+from ..inference.masking.zero import Zero
+from ..inference.players import View
+from ..models import Model
+from ..models.library_patches import has_true_gradient, list_library_patches
+from ..studies.base.work import build_methods
+from ..studies.base.work.fingerprints import get_architecture_name, select_model_identity
+from ..studies.base.work.reference import TOLERANCES, compute_outputs
+from ..studies.base.work.trials import Subject, TrialImage, TrialResult, sketch_values
+from .dry_run import Result, run_for_setting
+from .explainer import restore_order
+
+OWN_NETWORKS = ("pipeline.models.own_network.OwnNetwork", "pipeline.models.functions.FunctionModel")
+MAX_PLUGIN_FORWARDS = 256
+"""A plugin that needs more passes for an image, such as a search, is judged only by its source."""
+ORDER_WARNING = (
+    "Its result looks like an order of patches, but it is read as a heatmap. Return a grid of "
+    "floats in which the best patch has the highest value, such as "
+    "-order.argsort().float().view(7, 7)."
+)
+OWN_NETWORK_PROBLEM = "It ignores its argument `model`, and runs a network of its own"
+
+
+def iter_subjects(
+    settings: Mapping[str, Any],
+    model: Model,
+    methods: Mapping[str, Any],
+    metrics: Mapping[str, Any],
+) -> Iterator[Subject]:
+    """Yield the user's code among some components. The network comes last, after any patch."""
+    architecture = get_architecture_name(model, settings["model"])
+    network = [model.weights_hash, architecture, select_model_identity(settings["model"])]
+    network += [model.preprocessing, settings["engine"]["precision"]]
+
+    def describe(component: Any, node: Any, *others: Any) -> dict[str, Any]:
+        code = find_code_versions(node, settings.get("plugins", ())).values()
+        is_declared = getattr(component, "code_version", None) is not None
+        identity = [describe_component(component), [x.version for x in code], is_declared, *others]
+        return {
+            "key": compute_fingerprint([network, identity]),
+            "model": model,
+            "has_declared_version": is_declared,
+            "must_succeed": isinstance(component, FunctionMethod | FunctionMetric),
+            "is_from_caller": is_stored_reference(str(node.get("function"))),
+        }
+
+    for name, method in methods.items():
+        if _is_users(method):
+            is_function = isinstance(method, FunctionMethod)
+            masking = Zero() if is_function else build_from_settings(settings, "masking")
+            yield MethodSubject(
+                setting=f"methods.{name}",
+                method=method,
+                masking=masking,
+                faces_sanity=any(isinstance(metric, Sanity) for metric in metrics.values()),
+                **describe(method, settings["methods"][name], describe_component(masking)),
+            )
+    for name, metric in metrics.items():
+        if isinstance(metric, FunctionMetric):
+            identity = describe(metric, read_metrics(settings)[name])
+            yield MetricSubject(setting=format_metric_key(name), metric=metric, **identity)
+    if settings["model"]["_target_"] in OWN_NETWORKS and not settings.get("answer"):
+        yield NetworkSubject(setting="model", key=compute_fingerprint(network), model=model)
+        if not list_library_patches(model.unmerged_module):
+            key = compute_fingerprint([network, "gradient"])
+            yield GradientSubject(setting="model", key=key, model=model)
+
+
+def build_subjects(settings: Mapping[str, Any], model: Model) -> Iterator[Subject]:
+    """Yield the subjects of a whole run, without opening its data set."""
+    metrics = {
+        name: build_component(node, allowed=settings.get("plugins", ()))
+        for name, node in read_metrics(settings).items()
+    }
+    return iter_subjects(settings, model, build_methods(settings), metrics)
+
+
+def describe_patched_gradients(
+    model: Model, methods: Mapping[str, Any], image: TrialImage
+) -> list[str]:
+    """Return a warning if built-in methods run beside the user's, and get a false gradient."""
+    baselines = [
+        name
+        for name, method in methods.items()
+        if not _is_users(method) and isinstance(method, HeatMap | Captum) and method.forwards
+    ]
+    if not baselines or not any(map(_is_users, methods.values())):
+        return []
+    patches = list_library_patches(model.unmerged_module)
+    if not patches or has_true_gradient(model, image.image_CHW, image.target):
+        return []
+    return [
+        f"A patch of {', '.join(patches)} changes the network's gradients in the whole process, "
+        f"also for {', '.join(baselines)}. Compute these first in a new run directory, in a "
+        "process without the patch, and then add your method."
+    ]
+
+
+@dataclass(frozen=True, kw_only=True)
+class MethodSubject(Subject):
+    """A function or a plugin. `faces_sanity` says that it must also explain shuffled weights."""
+
+    role = "method"
+    method: Any
+    masking: Masking
+    faces_sanity: bool
+
+    def compute(self, image: TrialImage) -> TrialResult:
+        """Return the heatmap, or else the importance of the players."""
+        n_players = int(image.regions_HW.max()) + 1
+        if count_usual_forwards(self.method, n_players) > MAX_PLUGIN_FORWARDS:
+            raise UsageError(f"{self.setting}: A trial would take too long.")
+
+        def explain() -> EngineCoroutine[Attribution]:
+            session, game = yield from _open_game(self.model, image, self.masking)
+            explanation, _ = yield from session.play(self.method.explain(game), self.masking)
+            return explanation[self.method.objectives[0]]
+
+        attribution = _run(self, explain())
+        scores_N, heat_HW = (
+            compute_player_importance(attribution, n_players),
+            attribution.full_heat_HW,
+        )
+        return TrialResult(sketch_values(scores_N if heat_HW is None else heat_HW), scores_N)
+
+    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
+        """Return the importance of the players in the row of the first objective."""
+        if row["objective"] != self.method.objectives[0]:
+            return None
+        return compute_player_importance(restore_order(row).attribution, row["n_players"])
+
+    def ignores_model(self, image: TrialImage, trial: Trial) -> bool:
+        """Check whether a function with its own network gives the same for shuffled weights."""
+        if RUNS_OWN_NETWORK in self._observations:
+            with suppress(UsageError):
+                shuffled = replace(self, model=shuffle_model_weights(self.model, 0))
+                values = shuffled.run(image, trial.threads).values
+                return self.agrees(values, trial) or not trial.is_repeatable
+        return False
+
+    def list_warnings(self, trial: Trial) -> list[str]:
+        """Warn of an order in place of a heatmap, and of a network in place of the model."""
+        if trial.ignores_model and self.faces_sanity:
+            raise UsageError(
+                f"{self.setting}: {OWN_NETWORK_PROBLEM}, so the shuffled weights of sanity cannot "
+                "reach it. Build the explainer from `model` inside the function, or compute "
+                "sanity in a command without this method."
+            )
+        warnings = [ORDER_WARNING] if LOOKS_LIKE_ORDER in self._observations else []
+        if trial.ignores_model:
+            warnings.append(
+                f"{OWN_NETWORK_PROBLEM}, whose passes are counted as its cost. It will not follow "
+                "another model or checkpoint."
+            )
+        return warnings
+
+    @property
+    def _observations(self) -> set[str]:
+        return self.method.observations if isinstance(self.method, FunctionMethod) else set()
+
+
+@dataclass(frozen=True, kw_only=True)
+class MetricSubject(Subject):
+    """A metric's function, which scores a fixed spot that follows the image's brightness."""
+
+    role = "metric"
+    metric: FunctionMetric
+
+    def compute(self, image: TrialImage) -> TrialResult:
+        """Return the metric's value."""
+        profiles = (
+            torch.linspace(-1.3, 1.7, side).square().neg().exp() for side in image.regions_HW.shape
+        )
+        heatmap_HW = torch.outer(*profiles) * image.image_CHW.mean(0).sigmoid()
+
+        def score() -> EngineCoroutine[float]:
+            session, game = yield from _open_game(self.model, image, Zero())
+            call = self.metric.call(heatmap_HW, game, image.annotations)
+            value, _ = yield from session.play(call, Zero())
+            return value
+
+        return TrialResult(sketch_values(torch.tensor(_run(self, score()))))
+
+
+@dataclass(frozen=True, kw_only=True)
+class NetworkSubject(Subject):
+    """The forward pass of a network that the user's code builds."""
+
+    role = "network"
+
+    def compute(self, image: TrialImage) -> TrialResult:
+        """Return the logits of the image, and of a copy with every second player hidden."""
+        _, game = _run(self, _open_game(self.model, image, Zero()))
+        pair_BCHW = torch.stack([image.image_CHW, image.image_CHW * (image.regions_HW % 2)])
+        with torch.inference_mode():
+            logits_BK = self.model.logits(pair_BCHW.to(self.model.device, self.model.dtype))
+        return TrialResult(sketch_values(logits_BK), _with_unit(float(game.ends.value_C[1])))
+
+    def read_row(self, row: Mapping[str, Any]) -> Tensor | None:
+        """Return the log-odds of the whole image, with which a deletion curve starts."""
+        has_curve = row["objective"] == "deletion" and row["log_odds"]
+        return _with_unit(row["log_odds"][0]) if has_curve else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class GradientSubject(Subject):
+    """The backward pass of such a network."""
+
+    role = "network"
+    tolerance = TOLERANCES[23][1]
+
+    def compute(self, image: TrialImage) -> TrialResult:
+        """Return the gradient of the input, which is 0 if the network passes none back."""
+        image_1CHW = image.image_CHW[None].to(self.model.device, self.model.dtype)
+        gradients = compute_outputs(self.model.logits, image_1CHW).gradients_BCHW
+        return TrialResult(sketch_values(torch.zeros(1) if gradients is None else gradients))
+
+
+def _is_users(method: Any) -> bool:
+    return isinstance(method, UserFunction) or is_plugin(method)
+
+
+def _open_game(
+    model: Model, image: TrialImage, masking: Masking
+) -> EngineCoroutine[tuple[ImageSession, Game]]:
+    view = View(image.image_CHW, model.preprocessing)
+    session = ImageSession(model.with_fast_copy(None), view, image.regions_HW, image.key)
+    yield from session.evaluate_full_image(masking, image.target)
+    return session, (yield from session.open_game(masking))
+
+
+def _run(subject: Subject, coroutine: EngineCoroutine[Result]) -> Result:
+    return run_for_setting(subject.setting, Engine(subject.model, counts_flops=False), coroutine)
+
+
+def _with_unit(log_odds: float) -> Tensor:
+    """Append 1, so that the relative error of log-odds near 0 does not explode."""
+    return torch.tensor([log_odds, 1.0])

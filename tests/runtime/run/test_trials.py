@@ -1,0 +1,305 @@
+"""The user's code is judged by what it returns for a real image."""
+
+import json
+import shutil
+import sys
+from pathlib import Path
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+import torch
+from torch import nn
+
+from pipeline.api.references import compute_reference
+from pipeline.errors import UsageError
+from pixel_quorum import compare_methods, load_comparison
+from tests.support import paper
+from tests.support import plain_curves as plain
+from tests.support.processes import RAY_ENVIRONMENT
+
+pytestmark = pytest.mark.usefixtures("one_thread", "without_report")
+CODE = """
+import random
+import numpy as np
+import torch
+from torch import nn
+
+def read(name):
+    return float(open(name).read())
+
+def learned(model, images, targets):
+    return read("method.txt") * images.std(1) * model(images).softmax(1).max()
+
+def scored(heatmaps):
+    return read("metric.txt") * heatmaps.max()
+
+def network():
+    activation = nn.Tanh() if read("network.txt") > 0 else nn.Softsign()
+    return nn.Sequential(nn.Conv2d(3, 32, 8, 8), activation, nn.Flatten(), nn.Linear(512, 3))
+
+def gradient(model, images, targets):
+    return torch.autograd.grad(model(images.requires_grad_())[0, targets], images)[0]
+
+def smooth(model, images, targets):
+    return sum(gradient(model, images + torch.randn_like(images), targets) for _ in range(3))
+
+def numpy_noise(model, images, targets):
+    return np.random.rand(8, 8)
+
+def python_noise(model, images, targets):
+    return torch.tensor([random.random() for _ in range(16)])
+
+def unseeded(model, images, targets):
+    return np.random.default_rng().random((8, 8))
+
+GENERATOR = np.random.default_rng(0)
+
+def stateful(model, images, targets):
+    return GENERATOR.random((8, 8))
+
+def optimised(model, images, targets):
+    mask = torch.rand(16, 1, 32, 32, requires_grad=True)
+    optimiser = torch.optim.Adam([mask], 0.5)
+    for _ in range(20):
+        optimiser.zero_grad()
+        model(images * mask.sin()).softmax(1)[:, targets].sum().backward()
+        optimiser.step()
+    return mask.mean(0) > 0.5
+
+def sampled(model, images, targets):
+    masks = torch.rand(64, 1, 32, 32) > 0.5
+    return (model(images * masks)[:, targets, None, None] * masks).sum(0)
+
+def projected(model, images, targets):
+    return torch.linalg.svd(model[0](images)[0].flatten(1))[2][0]
+
+def empty(model, images, targets):
+    return torch.zeros(4, 4)
+"""
+OWN_NETWORK = ("model.name=trial_code.network", "model.weights=null")
+LEARNED = ("methods=[trial_code.py:learned,saliency]", "metrics=[regions,trial_code.py:scored]")
+INPUTS = list(map(plain.TRANSFORM, plain.draw_images()))
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    paper.create_project(2)
+    Path("trial_code.py").write_text(CODE)
+    for name in ("method", "metric", "network"):
+        Path(f"{name}.txt").write_text("1")
+    yield
+    sys.modules.pop("trial_code", None)
+
+
+def run(*arguments, out="run"):
+    """Return the value and the time of each row. A method that has run again has another time."""
+    paper.run(*arguments, f"out={out}")
+    sys.modules.pop("trial_code", None)  # A new process would import it again.
+    rows = pq.read_table(f"{out}/results").to_pylist()
+    keys = [(row["method"], row["judge"], row["key"], row["objective"]) for row in rows]
+    assert len(set(keys)) == len(rows)
+    return tuple(
+        dict(zip(keys, [row[x] for row in rows], strict=True)) for x in ("value", "seconds")
+    )
+
+
+def straight_through(self, x):
+    return x + (x.tanh() - x).detach()
+
+
+def build_smooth_network():
+    network = nn.Sequential(nn.Conv2d(3, 8, 4, 4), nn.Tanh(), nn.Flatten(), nn.Linear(512, 3))
+    network[0].weight.data *= 20
+    return network
+
+
+def gradient(model, images, targets):
+    output = model(images.requires_grad_()).gather(1, targets[:, None])
+    return torch.autograd.grad(output, images)[0]
+
+
+@pytest.mark.parametrize(
+    ("changed", "n_recomputed"),
+    [
+        ("method", 8),
+        pytest.param("metric", 8, marks=pytest.mark.thorough),
+        pytest.param("network", 16, marks=pytest.mark.thorough),
+    ],
+)
+def test_changed_file_replaces_only_its_rows_until_it_is_restored(changed, n_recomputed):
+    before = run(*OWN_NETWORK, *LEARNED)
+    Path(f"{changed}.txt").write_text("-1")
+    values, times = run(*OWN_NETWORK, *LEARNED)
+    assert values == pytest.approx(run(*OWN_NETWORK, *LEARNED, out="fresh")[0], abs=1e-6)
+    assert sum(times[key] != before[1][key] for key in times) == n_recomputed
+    assert bool(load_comparison("run").edits) == (changed != "metric")
+    Path(f"{changed}.txt").write_text("1")
+    assert run(*OWN_NETWORK, *LEARNED) == before
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("changed", ["method", "network"])
+def test_rows_without_a_trial_are_compared_with_the_code(changed):
+    before = run(*OWN_NETWORK, LEARNED[0])
+    shutil.rmtree("run/code")
+    assert run(*OWN_NETWORK, LEARNED[0]) == before
+    shutil.rmtree("run/code")
+    Path(f"{changed}.txt").write_text("-1")
+    fresh = run(*OWN_NETWORK, LEARNED[0], out="fresh")[0]
+    assert run(*OWN_NETWORK, LEARNED[0])[0] == pytest.approx(fresh, abs=1e-6)
+
+
+@pytest.mark.thorough
+def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads(capsys):
+    names = "gradient smooth numpy_noise python_noise unseeded stateful optimised sampled projected"
+    methods = f"methods=[{','.join(f'trial_code.py:{x}' for x in [*names.split(), 'empty'])}]"
+    first = run(*OWN_NETWORK, methods)
+    warned = [x.split()[1] for x in capsys.readouterr().out.splitlines() if "warning: meth" in x]
+    assert warned == ["methods.unseeded:", "methods.stateful:"]
+    for threads in (2, 3, 1):
+        torch.set_num_threads(threads)
+        assert run(*OWN_NETWORK, methods) == first
+
+
+@pytest.mark.thorough
+def test_declared_version_keeps_the_rows():
+    before = run(*LEARNED, "methods.learned.code_version=1")
+    Path("method.txt").write_text("-1")
+    assert run(*LEARNED, "methods.learned.code_version=1") == before
+
+
+@pytest.mark.thorough
+def test_other_result_under_another_pytorch_only_gives_a_warning(capsys):
+    before, record = run(*LEARNED), Path("run/code/trials.json")
+    trials = json.loads(record.read_text())
+    for trial in trials.values():
+        trial["environment"]["torch"] = "2.0"
+    record.write_text(json.dumps(trials))
+    Path("method.txt").write_text("-1")
+    assert run(*LEARNED) == before
+    assert "warning: methods.learned" in capsys.readouterr().out
+
+
+@pytest.mark.thorough
+def test_night_stops_if_the_method_has_changed():
+    run(*LEARNED)
+    paper.promote()
+    assert paper.check("first.pth")[0] == 0
+    Path("method.txt").write_text("-1")
+    with pytest.raises(UsageError, match=r"methods\.learned.*has changed"):
+        paper.check("second.pth")
+
+
+def test_function_sees_only_real_targets_and_an_order_gets_a_warning(capsys):
+    network = plain.build_cnn()
+    network[-1].bias.data[0] = -30
+
+    def search(model, images, targets):
+        assert targets[0] != 0
+        return torch.randperm(16)
+
+    plain.compare(network, INPUTS, "run", methods=[search])
+    assert capsys.readouterr().out.count("looks like an order") == 1
+
+
+@pytest.mark.thorough
+def test_own_network_has_its_true_cost_and_no_sanity():
+    network = plain.build_cnn()
+
+    def built_once(model, images, targets):
+        return gradient(network, images, targets)
+
+    def rebuilt(model, images, targets):
+        (twin := plain.build_cnn()).load_state_dict(model.state_dict())
+        return gradient(twin, images, targets)
+
+    rows = plain.compare(network, INPUTS, "run", methods=[built_once, rebuilt]).rows
+    assert set(rows["evaluations"].to_pylist()) == {1}
+    with pytest.raises(UsageError, match=r"built_once.*sanity"):
+        plain.compare(network, INPUTS, "run", methods=[rebuilt, built_once], metrics=["sanity"])
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("asks_itself", [False, True])
+def test_network_that_hooks_a_tensor_is_scored(asks_itself):
+    class Recording(nn.Sequential):
+        def forward(self, x):
+            self.features = [self[0](x.requires_grad_() if asks_itself else x)]
+            self.features[0].register_hook(lambda slope: None)
+            return nn.Sequential(*list(self)[1:])(self.features[0])
+
+    network = Recording(*plain.build_cnn())
+    result = plain.compare(network, INPUTS, "run", methods=[gradient])
+    plain.assert_plain_aucs(result, plain.build_cnn(), INPUTS)
+    plain.compare(network, INPUTS, "run", methods=["gradcam", "moxi_fast"], metrics=["sanity"])
+
+
+def test_other_error_of_a_network_is_not_blamed_on_the_image():
+    class Broken(nn.Sequential):
+        def forward(self, x):
+            return self.original_forward(x)
+
+    with pytest.raises(UsageError, match=r"raised AttributeError in .*test_trials"):
+        plain.compare(Broken(*plain.build_cnn()), INPUTS, "run")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("changes_gradient", [False, True])
+def test_patch_that_changes_the_baselines_gets_a_warning(changes_gradient, monkeypatch, capsys):
+    patch = straight_through if changes_gradient else lambda _, x: x.tanh()
+    monkeypatch.setattr(nn.Tanh, "forward", patch)
+    network = (f"model.name={__name__}.build_smooth_network", "model.weights=null")
+    run(*network, "methods=[trial_code.py:gradient,input_x_gradient]")
+    assert ("A patch of Tanh" in capsys.readouterr().out) == changes_gradient
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("forked_processes")
+def test_patch_of_the_caller_is_refused_until_the_function_applies_it(monkeypatch):
+    def patching(model, images, targets):
+        nn.Tanh.forward = straight_through
+        return gradient(model, images, targets)
+
+    def compare(method, **options):
+        settings = [*paper.pets.SETTINGS[2:], *OWN_NETWORK, "tracking=disabled"]
+        result = compare_methods("module", "photos", methods=[method], settings=settings, **options)
+        return np.array(result.rows.sort_by("key")["scores"].to_pylist())
+
+    for name, value in RAY_ENVIRONMENT.items():
+        monkeypatch.setenv(name, value)
+    with monkeypatch.context() as patches:
+        patches.setattr(nn.Tanh, "forward", straight_through)
+        expected = compare(gradient, out="local", workers=0)
+        with pytest.raises(UsageError, match=r"patch of Tanh.*inside the function"):
+            compare(gradient, out="run", workers=1)
+    original = nn.Tanh.forward
+    assert compare(patching, out="run", workers=1) == pytest.approx(expected, abs=1e-6)
+    assert nn.Tanh.forward is original
+
+
+@pytest.mark.thorough
+def test_single_logit_is_expanded_only_for_a_function_that_indexes_it():
+    def signed(model, images, targets):
+        output = model(images.requires_grad_()).view(1) * (targets - 0.5)
+        return torch.autograd.grad(output, images)[0]
+
+    network = nn.Sequential(plain.build_cnn(), nn.Linear(3, 1))
+    network[1].bias.data -= network(torch.stack(INPUTS)).mean().detach()
+    rows = plain.compare(network, INPUTS, "run", "model.output=sigmoid", methods=[gradient, signed])
+    rows = rows.rows.sort_by([("method", "ascending"), ("key", "ascending")])
+    assert set(rows["target"].to_pylist()) == {0, 1}
+    np.testing.assert_allclose(*np.split(np.array(rows["scores"].to_pylist()), 2), atol=1e-6)
+
+
+def test_autocast_inside_a_network_widens_the_tolerance_of_its_reference():
+    class Mixed(nn.Sequential):
+        def forward(self, x):
+            with torch.autocast("cpu", torch.bfloat16):
+                features = self[0](x)
+            return self[1](features.float())
+
+    network = Mixed(plain.build_cnn(), nn.Linear(3, 3))
+    assert compute_reference(network, network, [], torch.stack(INPUTS)).mantissa_bits == 7
