@@ -41,7 +41,8 @@ class MethodComparison:
         out: The run directory.
         report: The path at which `run` and `aggregate` write the HTML report.
         table: One row for each method and one column for each metric, as in `tables/results.csv`. A
-            column such as `pointing` has its interval in `pointing/low` and `pointing/high`.
+            column such as `pointing` has its interval in `pointing/low` and `pointing/high`. With
+            `controls`, there are also `pointing/beats_controls` and `pointing/best_control`.
         protocol: A paragraph on how the table was measured.
         aucs: One row for each method and objective, as in `summary.csv`. The mean AUC is
             `auc_probability`, between `auc_probability_low` and `auc_probability_high`. With
@@ -60,7 +61,7 @@ class MethodComparison:
         self.report: str = run.location("report", "index.html")
         self.table: pa.Table = build_typed_table(collect_metric_records(aggregate))
         self.protocol: str = "\n\n".join(
-            describe_protocol(grid, aggregate.confidence) for grid in aggregate.metric_grids
+            describe_protocol(aggregate, grid) for grid in aggregate.metric_grids
         )
         self.aucs: pa.Table = build_typed_table(add_sweep_columns(summaries, options.cells))
         self.curves: pa.Table = build_curves_table(aggregate)
@@ -108,7 +109,8 @@ def compare_methods(
             Hugging Face data set, or a loader. Labels are optional.
         methods: The names that the command takes, such as `["moxi_fast", "captum.DeepLift"]`,
             functions `(model, images, targets) -> heatmaps`, or instances of plugins. The keys of a
-            dictionary name them. The default is MoXI, Grad-CAM and a random order.
+            dictionary name them. `controls` adds four that never ask the model. The default is
+            MoXI, Grad-CAM and a random order.
         metrics: Names such as `["regions", "pointing"]`, functions or metrics of Quantus, as a list
             or a dictionary. The default is insertion and deletion over patches.
         out: The run directory. It must be local if a module or a data set object is passed.

@@ -39,6 +39,8 @@ def build_preset(group: str, name: str) -> Any:
     if preset not in list_presets(group) or (name != preset and not alias.isidentifier()):
         return None
     settings = load_preset_settings(group, name)
+    if "_target_" not in settings and len(settings) > 1:
+        raise UsageError(f"method={name!r}: These are several methods. Use compare_methods.")
     return build_component(settings if "_target_" in settings else settings[alias or preset])
 
 

@@ -68,7 +68,7 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
 
     def report_preview() -> None:
         if session and announcer.estimated_s > PREVIEW_THRESHOLD_S:
-            write_report(settings, PARTIAL_REPORT_PREFIX, session.scope, is_tracked=False)
+            write_report(settings, PARTIAL_REPORT_PREFIX, session.scope, is_preview=True)
 
     preview_settings = build_preview_settings(evaluation, n_images) if is_new else None
     preview = Preview(preview_settings, n_images, report_preview) if preview_settings else None
@@ -114,7 +114,7 @@ def write_report(
     prefix: str = "",
     scope: RowScope | None = None,
     *,
-    is_tracked: bool = True,
+    is_preview: bool = False,
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
     after_table: Callable[[], None] = lambda: None,
@@ -122,18 +122,22 @@ def write_report(
     """Print the main result of a run, call `after_table`, and then write and track the report.
 
     Without a `scope`, the report covers all current curves. `cells` and `notes` describe a sweep.
+    A preview prints no table, and is not tracked.
     """
     from ..runtime import aggregation
     from ..runtime.report_record import ReportRecord
 
-    request = [settings, prefix, cells, notes]
-    settings = aggregation.build_report_settings(settings, is_tracked=is_tracked)
+    request = [settings, prefix, is_preview, cells, notes]
+    settings = aggregation.build_report_settings(settings, is_tracked=not is_preview)
     record = ReportRecord(settings, CURVES, scope, request)
 
     def format_answer(summaries: Sequence[StudySummary]) -> str:
         (summary,) = summaries
         headline = "" if len(cells) > 1 else summary.texts.get("answer", "")  # It is for one cell.
-        return "\n".join(filter(None, [f"\n{summary.main_result}\n", prefix + headline]))
+        if prefix:
+            headline = prefix + (headline or "The report covers the images that are finished.")
+        table = "" if is_preview else f"\n{summary.main_result}\n"
+        return "\n".join(filter(None, [table, headline]))
 
     def show(answer: str) -> None:
         print(answer, flush=True)

@@ -89,8 +89,10 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     sweep_tables = {name: view.table for name, view in views.items() if view.table.rows}
     metric_tables = build_metric_tables(aggregate)
     for name, table in metric_tables.items():
-        texts[f"{name}/protocol"] = describe_protocol(table.grid, aggregate.confidence)
-        texts[f"{name}/legend"] = table.build_files().title
+        texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
+        texts[f"{name}/legend"] = table.describe_display_records()
+        if finding := table.describe_controls():
+            texts[f"{name}/controls"] = finding
     main_tables = {name: table.build_files() for name, table in metric_tables.items()}
     return StudySummary(
         run=run,

@@ -36,6 +36,8 @@ def fingerprint_preset(preset: str) -> str:
     """Fingerprint a file of conf/, given as `<group>/<name>`."""
     group, name = preset.split("/")
     settings = load_preset_settings(group, name)
+    if group == "methods" and len(settings) > 1:
+        return fingerprint_experiment({group: settings})
     return fingerprint_component(group, settings[name] if group == "methods" else settings)
 
 

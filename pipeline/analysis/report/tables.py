@@ -106,6 +106,7 @@ class Table:
         for_paper: Another layout of the same results, which Markdown and LaTeX use instead.
         underlined_cells: The cells that Markdown and LaTeX underline.
         is_wide: Whether LaTeX sets the table in small type, across both columns of a page.
+        ruled_rows: The rows above which LaTeX draws a rule.
     """
 
     heads: Sequence[str]
@@ -116,6 +117,7 @@ class Table:
     for_paper: "Table | None" = None
     underlined_cells: Collection[tuple[int, int]] = ()
     is_wide: bool = False
+    ruled_rows: Collection[int] = ()
 
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
@@ -155,7 +157,10 @@ class Table:
             r"\toprule",
             _format_latex_row(list(map(_escape_latex, self.heads))),
             r"\midrule",
-            *map(_format_latex_row, rows),
+            *(
+                "\\midrule\n" * (number in self.ruled_rows) + _format_latex_row(row)
+                for number, row in enumerate(rows)
+            ),
             r"\bottomrule",
             r"\end{tabular}",
             rf"\end{{{environment}}}",

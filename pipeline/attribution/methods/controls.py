@@ -32,6 +32,7 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
     sigma: float = setting(0.25, above(0))
 
     forwards = 0
+    is_control = True
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return a Gaussian heatmap (H, W) around the image's centre, without running the model."""
@@ -60,6 +61,7 @@ class BlurredRandom(ScoringMethod, place="blurred_random"):
     seed: int = 0  # The seed of the noise.
 
     forwards = 0
+    is_control = True
     has_pooled_heatmap = True
 
     def explain(self, game: Game) -> MethodCoroutine:
@@ -74,3 +76,44 @@ class BlurredRandom(ScoringMethod, place="blurred_random"):
         """Apply a Gaussian blur that ends at three standard deviations and mirrors the border."""
         sigmas = [self.sigma * side for side in noise_HW.shape]
         return torch.from_numpy(gaussian_filter(noise_HW, sigmas, mode="mirror", truncate=3.0))
+
+
+@dataclass(frozen=True, kw_only=True)
+class PixelNoise(ScoringMethod, place="pixel_noise"):
+    """A control with uniform noise in each pixel.
+
+    Deleting scattered pixels destroys a prediction quickly, wherever they are.
+    """
+
+    component_id: ClassVar[str] = "pipeline.methods.controls.PixelNoise"
+
+    seed: int = 0  # The seed of the noise.
+
+    forwards = 0
+    is_control = True
+    has_pooled_heatmap = True
+
+    def explain(self, game: Game) -> MethodCoroutine:
+        """Draw one random number per pixel, and rank the players by their means."""
+        yield from ()
+        assert game.regions_HW is not None
+        noise_HW = game.rng(self.seed).random(tuple(game.regions_HW.shape), np.float32)
+        attribution = rank_players_by_heatmap(torch.from_numpy(noise_HW), game.regions_HW, 0)
+        return use_for_all_objectives(attribution, self.objectives)
+
+
+@dataclass(frozen=True, kw_only=True)
+class AlmostFlat(HeatMap, place="almost_flat"):
+    """A control that is 1 except in one corner pixel, so that multiplying by it hides nothing."""
+
+    component_id: ClassVar[str] = "pipeline.methods.controls.AlmostFlat"
+
+    forwards = 0
+    is_control = True
+
+    def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
+        """Return the heatmap (H, W), without running the model."""
+        yield from ()
+        heat_HW = torch.ones(image_CHW.shape[1:])
+        heat_HW[0, 0] = 0
+        return heat_HW

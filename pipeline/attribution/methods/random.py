@@ -22,6 +22,7 @@ class Random(ScoringMethod):
     seed: int = 0  # The seed of the order.
 
     forwards = 0
+    is_control = True
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Shuffle the players without running the model."""

@@ -241,6 +241,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         [group.summary for group in groups.values()],
         [group.summary for pool in pools.values() for group in pool],
         comparisons,
+        options.confidence,
     )
     styles = MethodStyles.load(run, methods, options.display_names)
     return CurvesAggregate(

@@ -10,12 +10,15 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import cache, partial
+from itertools import compress
 from typing import Any, Literal, NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
 
 from ...attribution.methods.base import MethodTraits, list_used_maskings
+from ...attribution.methods.controls import AlmostFlat, PixelNoise
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
 from ...attribution.metrics.direction import (
     ESTIMATE_PREFIX,
@@ -34,6 +37,7 @@ from .comparison_groups import (
     build_stored_method,
 )
 from .comparisons import Comparisons
+from .control_tests import compare_with_controls
 from .curve_sums import DEFAULT_MEASURE
 
 SETUP_LABELS = ("dataset", "model", "weights", "players", "question")
@@ -52,6 +56,7 @@ class GridCell:
         mark: `best` for the best mean on the images that all methods have, and `tie` for a method
             that is not significantly worse.
         is_optimised: Whether the method has searched on this curve, under the same masking.
+        beats_controls: Whether it is significantly better than all controls, or None if untested.
         reason: Why there is no value, or the most frequent error of the failed rows.
     """
 
@@ -63,6 +68,7 @@ class GridCell:
     n_failed: int = 0
     mark: Literal["best", "tie"] | None = None
     is_optimised: bool = False
+    beats_controls: bool | None = None
     reason: str | None = None
 
 
@@ -72,7 +78,7 @@ class GridColumn:
 
     Attributes:
         metric: The metric's name in the setting `metrics`, or else its measure.
-        heading: A name that no other column of the grid has.
+        heading: Its unique name in files for programs. Tables for people derive their own.
         objective: The curve, or None for a metric without curves.
         sign: +1 if more is better, -1 if less is, and 0 if no method has a value.
         over: `patches` or `regions` if the metric scores these instead of pixels.
@@ -97,12 +103,19 @@ class GridMethod(NamedTuple):
         forwards: The mean forward passes of all its orders of an image.
         n_empty: The number of images whose heatmap is constant.
         cells: Its result in each column.
+        component: The method, if it can be built from the stored settings.
     """
 
     title: str
     forwards: float
     n_empty: int
     cells: Sequence[GridCell]
+    component: Any = None
+
+    @property
+    def is_control(self) -> bool:
+        """Whether the method never asks the model."""
+        return MethodTraits(self.component).is_control
 
 
 class MetricGrid(NamedTuple):
@@ -116,6 +129,25 @@ class MetricGrid(NamedTuple):
     def has_several_metrics(self) -> bool:
         """Whether the columns are more than the curves of one metric."""
         return len({(column.metric, column.labels.get("judge")) for column in self.columns}) > 1
+
+    @property
+    def controls(self) -> list[GridMethod]:
+        """All controls of a run with the preset `controls`. A random order alone is too weak."""
+        controls = [method for method in self.methods if method.is_control]
+        has_preset = any(isinstance(method.component, AlmostFlat) for method in controls)
+        return controls if has_preset and len(controls) < len(self.methods) else []
+
+    @property
+    def listed_methods(self) -> list[GridMethod]:
+        """The methods that have a line of their own in a table for people."""
+        is_folded = bool(self.controls)
+        return [method for method in self.methods if not (is_folded and method.is_control)]
+
+    def find_best_control(self, column: int) -> GridMethod | None:
+        """Return the one of `controls` with the best mean in a column, if any has a mean."""
+        scored = [method for method in self.controls if not math.isnan(method.cells[column].mean)]
+        sign = self.columns[column].sign
+        return max(scored, key=lambda method: sign * method.cells[column].mean, default=None)
 
     @property
     def curve_points(self) -> list[int]:
@@ -148,9 +180,10 @@ def build_metric_grids(
     summaries: Sequence[Summary],
     pooled_summaries: Sequence[Summary],
     comparisons: Comparisons,
+    confidence: float,
 ) -> list[MetricGrid]:
     """Build the grids from the summary of each of `scored_rows.keys`, and of each pool of seeds."""
-    builder = _GridBuilder(scored_rows, summaries, pooled_summaries, comparisons)
+    builder = _GridBuilder(scored_rows, summaries, pooled_summaries, comparisons, confidence)
     columns = [builder.build_column(group) for group in build_comparison_groups(scored_rows)]
     columns.sort(key=lambda column: column.labels["objective"] != "insertion")
     families = _group_related_columns(_join_objectives(columns))
@@ -192,7 +225,12 @@ class _GridBuilder:
         summaries: Sequence[Summary],
         pooled_summaries: Sequence[Summary],
         comparisons: Comparisons,
+        confidence: float,
     ):
+        self._confidence = confidence
+        self._build_component = cache(
+            partial(build_stored_method, scored_rows.provenance, plugins=scored_rows.plugins)
+        )
         self._rows = scored_rows
         self._summaries = {_identify(summary): summary for summary in summaries}
         self._pooled = {_identify(summary): summary for summary in pooled_summaries}
@@ -207,14 +245,15 @@ class _GridBuilder:
     def build_column(self, group: ComparisonGroup) -> GridColumn:
         """Build the column of some comparable methods, including those that have always failed."""
         labels, objective = group.labels, group.labels["objective"]
-        marks = self._mark_methods(group)
+        marks, wins = self._mark_methods(group), self._test_against_controls(group)
         cells = {}
         for summary in self._summaries.values():
             if all(summary.get(label) == labels[label] for label in GROUP_LABELS):
                 seeds = self._list_seeds(summary["fingerprint"])
                 row_ids = [(seed, objective) for seed in seeds if (seed, objective) in self._facts]
                 orders = (self._facts[row_id].order_fingerprint or row_id[0] for row_id in row_ids)
-                cells[frozenset(orders)] = self._build_cell(row_ids, marks.get(seeds[0]))
+                cell = self._build_cell(row_ids, marks.get(seeds[0]))
+                cells[frozenset(orders)] = replace(cell, beats_controls=wins.get(seeds[0]))
         summary = self._summaries[group.members[0].fingerprints[0], objective]
         provenance = self._provenance.get(summary["fingerprint"], {})
         measure = labels["measure"] if self._rows.quantity == "value" else self._rows.quantity
@@ -257,7 +296,7 @@ class _GridBuilder:
             if name not in names:  # No metric applies to it.
                 cells = [_explain_gap(column, name, inapplicable) for column in columns]
                 methods.append(GridMethod(name, math.nan, 0, cells))
-        titles = _number_twins([method.title for method in methods])
+        titles = number_twins([method.title for method in methods])
         methods = [method._replace(title=titles[i]) for i, method in enumerate(methods)]
         methods.sort(
             key=lambda method: [
@@ -278,6 +317,7 @@ class _GridBuilder:
         return GridMethod(
             title=max(map(self._shorten_title, summaries), key=len),
             forwards=fullest["evaluations_total"],
+            component=self._build_component(fullest["fingerprint"]),
             n_empty=self._facts[_identify(fullest)].n_empty,
             cells=[
                 column.cells.get(method) or _explain_gap(column, fullest["method"], inapplicable)
@@ -315,6 +355,19 @@ class _GridBuilder:
             if (member.fingerprints[0], group.labels["objective"]) not in self._beaten
         }
 
+    def _test_against_controls(self, group: ComparisonGroup) -> dict[str, bool | None]:
+        """Return `beats_controls` for the first fingerprint of each other method."""
+        fingerprints = [member.fingerprints[0] for member in group.members]
+        components = list(map(self._build_component, fingerprints))
+        is_control_M = np.array([MethodTraits(method).is_control for method in components])
+        if not any(isinstance(method, AlmostFlat | PixelNoise) for method in components):
+            return {}  # The column comes from a command without the preset.
+        value_nM = group.sign * group.value_nM
+        wins = compare_with_controls(
+            value_nM[:, ~is_control_M], value_nM[:, is_control_M], group.cluster_n, self._confidence
+        )
+        return dict(zip(compress(fingerprints, ~is_control_M), wins, strict=True))
+
     def _list_seeds(self, fingerprint: str) -> tuple[str, ...]:
         pools = (pool.fingerprints for pool in self._rows.pools)
         return next((seeds for seeds in pools if fingerprint in seeds), (fingerprint,))
@@ -332,7 +385,7 @@ class _GridBuilder:
         rows, fingerprint = self._rows, summary["fingerprint"]
         if not self._has_curve(summary) or summary.get("order_model"):
             return False
-        method = build_stored_method(rows.provenance, fingerprint, rows.plugins)
+        method = self._build_component(fingerprint)
         if not MethodTraits(method).searches:
             return False
         used = map(get_component_name, list_used_maskings(method, summary["masking"]))
@@ -441,10 +494,11 @@ def _name_distinctly(columns: Sequence[GridColumn]) -> list[GridColumn]:
         ]
         is_repeated = bool(differences) and differences[0].partition("(")[0] == column.heading
         headings.append(", ".join(differences if is_repeated else [column.heading, *differences]))
-    return [replace(columns[i], heading=name) for i, name in enumerate(_number_twins(headings))]
+    return [replace(columns[i], heading=name) for i, name in enumerate(number_twins(headings))]
 
 
-def _number_twins(names: Sequence[str]) -> list[str]:
+def number_twins(names: Sequence[str]) -> list[str]:
+    """Make equal names distinct."""
     return [
         name if names.count(name) == 1 else f"{name}, variant {names[: index + 1].count(name)}"
         for index, name in enumerate(names)

@@ -36,7 +36,7 @@ def draw_images_by_methods(
     """Draw images at equal distances in the dataset, so that no result decides which are shown."""
     row_ids = [
         [(cell.summary["fingerprint"], cell.summary["objective"]) for cell in cells if cell.n]
-        for cells in (method.cells for method in grid.methods)
+        for cells in (method.cells for method in grid.listed_methods)
     ]
     fingerprints = pa.array({fingerprint for ids in row_ids for fingerprint, _ in ids}, pa.string())
     is_own_N = np.asarray(pc.is_in(stored_rows.rows["fingerprint"], fingerprints))

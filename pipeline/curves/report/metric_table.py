@@ -1,89 +1,153 @@
 """Present the methods by metrics in the terminal, in the report, in LaTeX and as records."""
 
 import math
+import re
 import textwrap
-from collections.abc import Iterator
-from dataclasses import replace
-from typing import Any, NamedTuple
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+from itertools import zip_longest
+from typing import Any, Literal
 
 from ...analysis.report.tables import Table, choose_number_format, format_interval, format_number
 from ...core.system.counts import format_count
 from ...core.system.error_messages import end_sentence
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.best_method import BestMethod
-from ..analysis.metric_grid import GridCell, GridColumn, GridMethod, MetricGrid
+from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from .cells import TEXT_WIDTH, format_wide_table, wrap_text
+from .column_titles import build_column_titles, is_curve_over_pixels
+from .protocol import name_dataset
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
 OPTIMISED_MARK = "†"
 ARROWS = {1: " ↑", -1: " ↓", 0: ""}
-NARROW_HEADING_WIDTH = 9
+MIN_HEADING_WIDTH = 7
 MAX_WIDE_COLUMNS = 2
 """With more columns, a paper's table has each interval below its mean."""
+CONTROL_ROW = "best control"
+GAMEABLE_MEASURE = re.compile(
+    r"pointing|energy|(pooled_)?mask_\w+|average_drop|confidence_increase|sparseness|entropy"
+    r"|max_sensitivity|relative_stability"
+)
+"""Matches the measures in which a heatmap that never asks the model can beat real methods."""
+Intervals = Literal["brackets", "beside", "below", "footer"]
+"""Where a layout puts the intervals. A footer has only the widest of each column."""
 
 
-class MetricTable(NamedTuple):
+@dataclass(frozen=True)
+class MetricTable:
     """A grid with the names and the confidence level of its run."""
 
     aggregate: CurvesAggregate
     grid: MetricGrid
 
+    @cached_property
+    def titles(self) -> list[str]:
+        """The heading of each column."""
+        return build_column_titles(self.grid.columns)
+
     def format_text(self) -> str:
         """Lay out the table in `TEXT_WIDTH` columns, with its legend and its notes below it."""
         table = self._build_text_table()
         body = format_wide_table(replace(table, title=self.grid.label))
-        return "\n".join([body, *map(wrap_text, [table.title, *self.list_notes()])])
+        paragraphs = filter(None, [self.describe_controls(), table.title, *self.list_notes()])
+        return "\n".join([body, *map(wrap_text, paragraphs)])
+
+    def describe_controls(self) -> str:
+        """Name the columns in which no method beats all controls. It is empty without controls."""
+        if not self.grid.controls:
+            return ""
+        lost, untested = [], []
+        for index, title in enumerate(self.titles):
+            wins = {method.cells[index].beats_controls for method in self.grid.listed_methods}
+            if True not in wins and self.grid.columns[index].cells:
+                (lost if False in wins else untested).append(title)
+        sentences = []
+        if lost:
+            sentences.append(f"No method beats all controls in {self._name_columns(lost)}.")
+        if untested:
+            columns = self._name_columns(untested)
+            sentences.append(
+                f"There are too few images for a test against the controls in {columns}."
+            )
+        return " ".join(sentences) or "In every column, at least one method beats all controls."
+
+    def _name_columns(self, titles: Sequence[str]) -> str:
+        if len(titles) == len(self.titles) > 1:
+            return "any column"
+        return f"{'these columns' if len(titles) > 1 else 'this column'}: {'; '.join(titles)}"
 
     def build_files(self) -> Table:
         """Build the table that is written as text, CSV, Markdown and LaTeX."""
         text, paper = self._build_text_table(), self.build_for_paper()
-        text = replace(text, title=" ".join([text.title, *self.list_notes()]))
-        paper = replace(paper, title=" ".join([paper.title, *self.list_notes(with_errors=False)]))
+        finding = self.describe_controls()
+        text = replace(text, title=_join(text.title, finding, *self.list_notes()))
+        paper = replace(
+            paper, title=_join(paper.title, finding, *self.list_notes(with_errors=False))
+        )
         return replace(text, records=self.list_records(), for_paper=paper)
 
     def build_for_paper(self, *, wraps_headings: bool = True) -> Table:
         """Build the table in which the best means are bold, and their rivals are underlined."""
-        is_narrow = len(self.grid.columns) > MAX_WIDE_COLUMNS
-        table = self._lay_out(is_narrow=is_narrow, is_text=False, wraps_headings=wraps_headings)
+        intervals = "below" if len(self.grid.columns) > MAX_WIDE_COLUMNS else "brackets"
+        table = self._lay_out(intervals, is_text=False, wraps_headings=wraps_headings)
         labels = next(column.labels for column in self.grid.columns if column.labels)
-        setup = self.grid.label or f"{labels['model']} on {labels['dataset']}"
+        setup = self.grid.label or labels["model"] + name_dataset(" on ", labels["dataset"])
         return replace(table, title=f"Results for {setup}. {table.title}")
 
     def list_records(self) -> list[dict[str, Any]]:
-        """Return the unformatted values, with one record for each method."""
+        """Return the unformatted values, with one record for each method and each control."""
         records = []
         for method in self.grid.methods:
             record: dict[str, Any] = {"setup": self.grid.label} if self.grid.label else {}
             record["method"] = method.title
-            details = {}
-            for column, cell in zip(self.grid.columns, method.cells, strict=True):
+            details: dict[str, Any] = (
+                {"is_control": method.is_control} if self.grid.controls else {}
+            )
+            for index, column in enumerate(self.grid.columns):
+                cell = method.cells[index]
                 name = column.heading + (f" over {column.over}" if column.over else "")
                 record[name] = cell.mean
                 values = {"low": cell.low, "high": cell.high, "n": cell.n, "mark": cell.mark}
                 values |= {"optimised": cell.is_optimised, "reason": cell.reason}
                 values["more_is_better"] = column.sign > 0 if column.sign else None
+                if self.grid.controls:
+                    best = self.grid.find_best_control(index)
+                    values["beats_controls"] = cell.beats_controls
+                    values["best_control"] = best and best.title
                 details |= {f"{name}/{key}": value for key, value in values.items()}
             records.append(record | {"forwards": method.forwards} | details)
         return records
 
     def list_display_records(self) -> list[dict[str, str]]:
         """Return the formatted cells by their headings, for a tracker's table."""
-        table = self._lay_out(is_narrow=False, is_text=True)
-        headings = [heading.replace("\n", " ") for heading in table.heads]
-        return [dict(zip(headings, row, strict=True)) for row in table.rows]
+        table = self._lay_out("brackets", is_text=True, wraps_headings=False)
+        rows = [[cell.replace("\n", " ") for cell in row] for row in table.rows]
+        return [dict(zip(table.heads, row, strict=True)) for row in rows]
+
+    def describe_display_records(self) -> str:
+        """Return the legend and the notes of that table."""
+        legend = self._lay_out("brackets", is_text=True).title
+        return _join(legend, self.describe_controls(), *self.list_notes())
 
     def list_notes(self, *, with_errors: bool = True) -> list[str]:
         """Explain each dash and each mean over fewer images, and count the empty heatmaps."""
         names_by_note: dict[tuple[str, str], list[str]] = {}
-        for index, column in enumerate(self.grid.columns):
+        for index, title in enumerate(self.titles):
             for method in self.grid.methods:
-                if note := self._describe_gap(method.cells[index], with_errors=with_errors):
-                    names_by_note.setdefault((column.heading, note), []).append(self._name(method))
-        headings_by_note: dict[str, list[str]] = {}
+                cell = method.cells[index]
+                is_hidden = method.is_control and self.grid.controls and not cell.summary
+                if not is_hidden and (note := self._describe_gap(cell, with_errors=with_errors)):
+                    names_by_note.setdefault((title, note), []).append(self._name(method))
+        headings_by_note: dict[tuple[str, str], list[str]] = {}
         for (heading, note), names in names_by_note.items():
-            subject = "all methods" if len(names) == len(self.grid.methods) else ", ".join(names)
-            headings_by_note.setdefault(f"{subject}: {note}", []).append(heading)
-        notes = [f"{', '.join(heads)} of {note}" for note, heads in headings_by_note.items()]
+            subject = "All methods" if len(names) == len(self.grid.methods) else ", ".join(names)
+            headings_by_note.setdefault((subject, note), []).append(heading)
+        notes = [
+            f"{subject} in {'; '.join(heads)}: {note}"
+            for (subject, note), heads in headings_by_note.items()
+        ]
         return notes + [
             f"{self._name(method)}: The heatmap is empty for "
             f"{format_count(method.n_empty, 'images')}, which the means include."
@@ -103,61 +167,100 @@ class MetricTable(NamedTuple):
         return ""
 
     def _build_text_table(self) -> Table:
-        """Save width until the table fits: first the intervals go below, and then the passes."""
-        for is_narrow in (False, True):
-            table = self._lay_out(is_narrow=is_narrow, is_text=True)
+        """Give each method one line, with as much of its intervals as fits."""
+        for intervals in ("brackets", "beside", "footer"):
+            table = self._lay_out(intervals, is_text=True)
             if max(map(len, replace(table, title="").to_text().splitlines())) <= TEXT_WIDTH:
                 return table
-        rows = [[f"{name}\n  passes: {passes}", *cells] for name, *cells, passes in table.rows]
-        return replace(table, heads=table.heads[:-1], rows=rows)
+        passes = ", ".join(
+            f"{row[0]} {row[-1]}" for row in table.rows[: len(self.grid.listed_methods)]
+        )
+        legend = f"{table.title} The forward passes per image are: {passes}."
+        return Table(table.heads[:-1], [row[:-1] for row in table.rows], legend)
 
-    def _lay_out(self, *, is_narrow: bool, is_text: bool, wraps_headings: bool = True) -> Table:
+    def _lay_out(
+        self, intervals: Intervals, *, is_text: bool, wraps_headings: bool = True
+    ) -> Table:
         """Format all cells. Plain text has signs for the marks that other formats set in type."""
-        headings = ["method"]
-        rows = [[self._name(method)] for method in self.grid.methods]
+        methods, has_controls = self.grid.listed_methods, bool(self.grid.controls)
+        names = [*map(self._name, methods), *[CONTROL_ROW] * has_controls]
+        columns = [("method", names + ["widest interval"] * (intervals == "footer"))]
         marked: dict[str | None, set[tuple[int, int]]] = {mark: set() for mark in TEXT_MARKS}
         for index, column in enumerate(self.grid.columns):
-            cells = [method.cells[index] for method in self.grid.methods]
+            cells = [method.cells[index] for method in methods]
             for number, cell in enumerate(cells):
-                marked[cell.mark].add((number, len(headings)))
-                rows[number].append(_format_cell(cell, is_narrow=is_narrow, is_text=is_text))
-            headings.append(_format_heading(column, is_narrow=is_narrow and wraps_headings))
+                marked[self._choose_mark(cell)].add((number, len(columns)))
+            texts = self._format_column(index, intervals, is_text=is_text)
+            columns.append((self.titles[index] + ARROWS[column.sign], texts))
             published = [cell.summary.get("published_auc_probability", math.nan) for cell in cells]
             if column.objective and not all(map(math.isnan, published)):
-                headings.append(f"published\n{column.objective}")
-                for row, value in zip(rows, published, strict=True):
-                    row.append(format_number(value, ".4f"))
-        headings += ["passes"] if is_narrow else ["forwards/image", "images"]
-        for row, method in zip(rows, self.grid.methods, strict=True):
-            row.append(format_number(method.forwards, ",.0f"))
-            row += [] if is_narrow else [str(max(cell.n for cell in method.cells))]
-        legend = " ".join(self._iter_legend(is_narrow=is_narrow, is_text=is_text))
+                texts = [format_number(value, ".4f") for value in published]
+                columns.append((f"published {column.objective}", texts))
+        passes = [format_number(method.forwards, ",.0f") for method in methods] + [
+            "0"
+        ] * has_controls
+        if intervals == "brackets":
+            counts = [str(max(cell.n for cell in method.cells)) for method in methods]
+            columns += [("forwards/image", passes), ("images", counts)]
+        else:
+            columns.append(("passes per image", passes))
         return Table(
-            headings,
-            rows,
-            legend,
+            [_wrap_heading(*column) if wraps_headings else column[0] for column in columns],
+            [list(row) for row in zip_longest(*(texts for _, texts in columns), fillvalue="")],
+            " ".join(self._iter_legend(intervals, is_text=is_text)),
             bold_cells=marked["best"],
             underlined_cells=marked["tie"],
-            is_wide=is_narrow,
+            is_wide=intervals != "brackets",
+            ruled_rows=[len(methods)] * has_controls,
         )
 
-    def _iter_legend(self, *, is_narrow: bool, is_text: bool) -> Iterator[str]:
-        cells = [cell for method in self.grid.methods for cell in method.cells]
+    def _format_column(self, index: int, intervals: Intervals, *, is_text: bool) -> list[str]:
+        """Return the cells of the methods, of the best control, and of any footer."""
+        cells = [method.cells[index] for method in self.grid.listed_methods]
+        texts = []
+        for cell in cells:
+            marks = (
+                TEXT_MARKS[self._choose_mark(cell)] * is_text + OPTIMISED_MARK * cell.is_optimised
+            )
+            texts.append(_format_cell(cell, intervals, marks, is_weak=self._is_weak(cell)))
+        if best := self.grid.find_best_control(index):
+            cells.append(best.cells[index])
+            texts.append(f"{_format_cell(cells[-1], intervals)}\n{self._name(best)}")
+        elif self.grid.controls:
+            texts.append("-")
+        if intervals == "footer":
+            texts.append(_format_radius(max(cells, key=_measure_radius)))
+        return texts
+
+    def _is_weak(self, cell: GridCell) -> bool:
+        return bool(self.grid.controls) and not cell.beats_controls
+
+    def _choose_mark(self, cell: GridCell) -> str | None:
+        """Return a cell's mark, unless it would celebrate what a control achieves too."""
+        return None if self._is_weak(cell) else cell.mark
+
+    def _iter_legend(self, intervals: Intervals, *, is_text: bool) -> Iterator[str]:
+        cells = [cell for method in self.grid.listed_methods for cell in method.cells]
         images = format_count(self.grid.n_images, "images")
         level = f"{100 * self.aggregate.confidence:g}%"
-        if is_narrow:
-            yield f"Means of {images} ± the longer side of their {level} intervals, and each"
-            yield "method's forward passes per image."
-        else:
+        if intervals == "brackets":
             yield f"Means of {images} with {level} intervals."
+        else:
+            yield f"Means of {images} ± the longer side of their {level} intervals."
         if points := " or ".join(map(str, self.grid.curve_points)):
             yield f"The estimates use about {points} points of each curve."
-        if any(cell.mark for cell in cells):
+        if self.grid.controls:
+            yield "Controls never ask the model. A method significantly beats all of them, unless"
+            yield "its mean is in parentheses."
+        marks = set(map(self._choose_mark, cells))
+        if "tie" in marks:
             yield (
                 "* is the best, and ~ cannot be told from it."
                 if is_text
                 else "The best is bold, and underlined methods cannot be told from it."
             )
+        elif "best" in marks:
+            yield "* is the best." if is_text else "The best is bold."
         if any(cell.is_optimised for cell in cells):
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
 
@@ -180,11 +283,11 @@ def collect_metric_records(aggregate: CurvesAggregate) -> list[dict[str, Any]]:
 
 
 def list_stated_verdicts(aggregate: CurvesAggregate) -> list[BestMethod]:
-    """Return the best methods that get a sentence. For several metrics, the marks are enough."""
+    """Return the best methods that get a sentence. Otherwise, the marks say it better."""
     shown = {
         (cell.summary["fingerprint"], column.labels["objective"])
         for grid in aggregate.metric_grids
-        if not grid.has_several_metrics
+        if not grid.has_several_metrics and not grid.controls
         for column in grid.columns
         for cell in column.cells.values()
     }
@@ -195,24 +298,55 @@ def list_stated_verdicts(aggregate: CurvesAggregate) -> list[BestMethod]:
     ]
 
 
-def _format_heading(column: GridColumn, *, is_narrow: bool) -> str:
-    lines = [column.heading + ARROWS[column.sign], *([f"over {column.over}"] * bool(column.over))]
-    if is_narrow:
-        wrapper = textwrap.TextWrapper(NARROW_HEADING_WIDTH, break_long_words=False)
-        if column.metric.isidentifier() and column.metric.islower():  # It is no written heading.
-            lines = [line.replace("_", " ") for line in lines]
-        lines = list(map(wrapper.fill, lines))
-    return "\n".join(lines)
+def suggest_controls(aggregate: CurvesAggregate) -> str:
+    """Return one line if a table without the controls has a metric that they are known to win."""
+    for table in build_metric_tables(aggregate).values():
+        if table.grid.controls or all(method.is_control for method in table.grid.methods):
+            continue
+        for column, title in zip(table.grid.columns, table.titles, strict=True):
+            is_deletion = is_curve_over_pixels(column) and column.objective == "deletion"
+            if GAMEABLE_MEASURE.fullmatch(column.labels.get("measure", "")) or (
+                is_deletion and column.sign < 0
+            ):
+                return f'Add `controls` to methods: a map that ignores the model may win "{title}".'
+    return ""
 
 
-def _format_cell(cell: GridCell, *, is_narrow: bool, is_text: bool) -> str:
+def _join(*sentences: str) -> str:
+    return " ".join(filter(None, sentences))
+
+
+def _wrap_heading(heading: str, cells: Sequence[str]) -> str:
+    """Break a heading so that it is hardly wider than its cells."""
+    heading = re.sub("^estimated ", "estim. ", heading)
+    words = [*"\n".join(cells).splitlines(), *heading.replace(",", "").split()]
+    width = max(MIN_HEADING_WIDTH, *map(len, words))
+    lines = textwrap.wrap(heading, width, break_long_words=False, break_on_hyphens=False)
+    return "\n".join(line.removesuffix(",") if len(line) > width else line for line in lines)
+
+
+def _format_cell(
+    cell: GridCell, intervals: Intervals, marks: str = "", *, is_weak: bool = False
+) -> str:
     if math.isnan(cell.mean):
         return "-"
-    marks = TEXT_MARKS[cell.mark] * is_text + OPTIMISED_MARK * cell.is_optimised
-    if not is_narrow:
+    if intervals == "brackets":
         values = {"mean": cell.mean, "mean_low": cell.low, "mean_high": cell.high}
-        return format_interval(values, "mean") + marks
-    spec = choose_number_format([cell.mean], ".3f")
-    # A bootstrap of equal values has no width, which does not make the mean certain.
+        mean, space, interval = format_interval(values, "mean").partition(" ")
+        return (f"({mean})" if is_weak else mean) + space + interval + marks
+    mean = format(cell.mean, choose_number_format([cell.mean], ".3f"))
+    text = (f"({mean})" if is_weak else mean) + marks
+    if intervals == "footer" or not (radius := _format_radius(cell)):
+        return text
+    return f"{text}\n{radius}" if intervals == "below" else f"{text} {radius}"
+
+
+def _measure_radius(cell: GridCell) -> float:
     radius = max(cell.mean - cell.low, cell.high - cell.mean)
-    return f"{cell.mean:{spec}}{marks}" + (f"\n±{radius:{spec}}" if radius > 0 else "")
+    return 0 if math.isnan(radius) else radius
+
+
+def _format_radius(cell: GridCell) -> str:
+    # A bootstrap of equal values has no width, which does not make the mean certain.
+    radius = _measure_radius(cell)
+    return f"±{radius:{choose_number_format([cell.mean], '.3f')}}" if radius > 0 else ""

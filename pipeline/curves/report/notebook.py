@@ -8,7 +8,7 @@ from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
 from .cells import build_sweep_views
 from .maskings import build_masking_tables
-from .metric_table import build_metric_tables, list_stated_verdicts
+from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
 from .pairs import build_pair_tables
 from .section import collect_mean_curves
 
@@ -29,6 +29,7 @@ def render_notebook_html(aggregate: CurvesAggregate) -> str:
         edit_lines=edits.describe_edits(aggregate.edits),
         sweep_views=build_sweep_views(aggregate),
         metric_tables=build_metric_tables(aggregate).values(),
+        suggestion=suggest_controls(aggregate),
         tables=[
             *build_masking_tables(aggregate).values(),
             *build_pair_tables(aggregate).values(),

@@ -1,61 +1,54 @@
-"""Describe how a table of methods by metrics was measured, in a paragraph that a paper can cite."""
+"""Describe how a table of methods by metrics was measured, in a paragraph for a paper."""
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+import re
+from collections.abc import Iterator, Sequence
 
-import yaml
-
-from ...core.compat.old_settings import upgrade_settings
+from ...attribution.methods.base import MethodTraits, uses_masking
+from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
+from ...attribution.methods.random import Random
+from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...core.system.counts import format_count
-from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
-from ..analysis.metric_grid import GridColumn, MetricGrid
+from ..analysis.aggregate import CurvesAggregate
+from ..analysis.metric_grid import GridMethod, MetricGrid
+from .metric_sentences import describe_fill, describe_metrics, join_words
 
 TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
+CONTROL_DESCRIPTIONS: dict[type, str] = {
+    Random: "a random order",
+    CenterGaussian: "a Gaussian in the centre whose deviation is {sigma:g} of the side",
+    PixelNoise: "uniform noise in each pixel",
+    AlmostFlat: "a map that is flat except in one corner pixel",
+    BlurredRandom: "blurred noise",
+}
 
 
-def describe_protocol(grid: MetricGrid, confidence: float) -> str:
+def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
     """State the data, the model, the masking, each metric and the statistics."""
-    columns_by_metric: dict[tuple[str, Any], list[GridColumn]] = {}
-    for column in grid.columns:
-        if column.cells:
-            columns_by_metric.setdefault((column.metric, column.labels["judge"]), []).append(column)
+    names = [aggregate.styles.format_title(method.title) for method in grid.listed_methods]
     sentences = [
-        *_describe_setup(grid),
-        "The table has these metrics.",
-        *(_describe_metric(columns) for columns in columns_by_metric.values()),
+        *_describe_setup(grid, names),
+        *describe_metrics(grid),
+        *_describe_readings(grid),
+        *_describe_statistics(grid, aggregate.confidence),
     ]
-    if any(column.cells and not column.objective for column in grid.columns):
-        sentences.append(
-            "Of a method with two orders, a metric without a curve scores the insertion order. "
-            "Without a heatmap, each pixel has the score of its patch, or else its rank."
-        )
-    traits = (column.provenance.get("metric_traits", {}) for column in grid.columns)
-    if any(trait.get("smooths_heatmaps") for trait in traits):
-        sentences.append("For metrics over pixels, coarse heatmaps were enlarged bilinearly.")
-    if points := " or ".join(map(str, grid.curve_points)):
-        sentences.append(
-            f"The areas were estimated without bias from both ends and about {points} evenly "
-            "spaced points of each curve, whose random offset all methods shared for an image. Any "
-            "search kept the whole curve that it had followed."
-        )
-    sentences.append(
-        f"The means have {100 * confidence:g}% bootstrap intervals. Within each column, the "
-        "methods are compared with the best method by paired tests on the same images, with a "
-        "correction for multiple comparisons. The forward passes are those of all orders of a "
-        "method, without those of the metrics."
-    )
     return " ".join(sentences)
 
 
-def _describe_setup(grid: MetricGrid) -> Iterator[str]:
+def name_dataset(prefix: str, name: str) -> str:
+    """Return a data set's name after a prefix, or "" for a folder's name such as `images`."""
+    is_generic = re.fullmatch(r"(?i)(image|img|photo|picture|data|dataset)s?", name)
+    return "" if is_generic else prefix + name
+
+
+def _describe_setup(grid: MetricGrid, names: Sequence[str]) -> Iterator[str]:
     column = next(column for column in grid.columns if column.cells)
     labels, provenance = column.labels, column.provenance
     summaries = [cell.summary for cell in column.cells.values()]
     version = provenance.get("versions", {}).get("pixel-quorum", "")
     subset = "" if summaries[0]["subset"] == "all" else f" (subset {summaries[0]['subset']})"
     yield (
-        f"We evaluated {format_count(len(grid.methods), 'methods')} on "
-        f"{format_count(grid.n_images, 'images')} of {labels['dataset']}{subset} with "
+        f"We evaluated {join_words(names)} on {format_count(grid.n_images, 'images')}"
+        f"{name_dataset(' of ', labels['dataset'])}{subset} with "
         f"{f'Pixel Quorum {version}'.strip()}."
     )
     size = provenance.get("preprocessing", {}).get("input_size")
@@ -65,43 +58,62 @@ def _describe_setup(grid: MetricGrid) -> Iterator[str]:
     explained = TARGET_NAMES.get(target, f"the class {target}")
     if config.get("answer"):
         explained = f"its answer ({config['answer']['_target_'].rpartition('.')[2].lower()})"
-    yield f"The model was {labels['model']}{pixels}, and the methods explained {explained}."
+    yield f"The model was {labels['model']}{pixels}, and we explained {explained}."
     if sources := sorted({row["order_model"] for row in summaries if row.get("order_model")}):
         yield f"Orders were taken from {' and '.join(sources)}."
-    side = str(labels["players"]).removeprefix("grid")
-    players = f"{side} x {side} patches" if side.isdigit() else f"regions by {labels['players']}"
-    maskings = " or ".join(sorted({str(summary["masking"]) for summary in summaries}))
-    yield f"Each image was divided into {players}. The masking for hiding them was {maskings}."
-    if maskings == "zero":
-        yield "That masking sets the normalised input to 0."
+    if any(column.over for column in grid.columns) or any(map(_ranks_players, grid.methods)):
+        side = str(labels["players"]).removeprefix("grid")
+        players = (
+            f"{side} x {side} patches" if side.isdigit() else f"regions by {labels['players']}"
+        )
+        yield f"Each image was divided into {players}."
+    methods = zip(names, grid.listed_methods, strict=True)
+    if masked := [name for name, method in methods if uses_masking(method.component)]:
+        fills = sorted({describe_fill(str(summary["masking"])) for summary in summaries})
+        yield f"For {join_words(masked)}, the hidden parts were {' or '.join(fills)}."
 
 
-def _describe_metric(columns: list[GridColumn]) -> str:
-    """Define a metric by the comment of its preset, or else name its class and its settings."""
-    first = columns[0]
-    maskings = dict.fromkeys(str(column.labels["curve_masking"]) for column in columns)
-    judge = first.provenance.get("config", {}).get("judge") or {}
-    definition = _find_definition(judge)
-    if str(judge.get("_target_")).endswith(".FunctionMetric"):
-        arguments = ", ".join(f"{name}={value}" for name, value in judge["arguments"].items())
-        definition = f"The column {first.metric} comes from the supplied code {judge['name']}"
-        definition += f" with {arguments}" if arguments else ""
-    text = definition or f"The column {first.metric} is {first.labels['judge'] or 'regions'}"
-    details = [f"over {first.over}"] if first.over and f"over {first.over}" not in text else []
-    details += [f"masking {' and '.join(maskings)}"] if first.objective else []
-    if "pointing" in first.labels["measure"] and "tolerance" in judge:
-        details.append(f"with a tolerance of {judge['tolerance']} pixels")
-    return text.removesuffix(".") + (f" ({', '.join(details)})." if details else ".")
+def _describe_readings(grid: MetricGrid) -> Iterator[str]:
+    """Say how the metrics have read the results of the methods."""
+    traits = (column.provenance.get("metric_traits", {}) for column in grid.columns)
+    if any(trait.get("smooths_heatmaps") for trait in traits):
+        if not all(map(_ranks_players, grid.methods)):
+            yield "For metrics over pixels, coarse heatmaps were enlarged bilinearly."
+        if any(map(_ranks_players, grid.methods)):
+            yield "For a method without a heatmap, each pixel had the score or rank of its patch."
+    if any(MethodTraits(method.component).has_separate_orders for method in grid.methods):
+        curves = "Where a method has an insertion and a deletion order, each curve used its own"
+        has_others = any(column.cells and not column.objective for column in grid.columns)
+        yield curves + ", and all other metrics used the insertion order" * has_others + "."
+    if points := " or ".join(map(str, grid.curve_points)):
+        yield (
+            f"The areas were estimated without bias from both ends and about {points} evenly "
+            "spaced points of each curve, whose random offset all methods shared for an image."
+        )
+        if any(cell.is_optimised for method in grid.methods for cell in method.cells):
+            yield "A search kept the whole curve that it had followed."
 
 
-def _find_definition(judge: Mapping[str, Any]) -> str | None:
-    """Return the first comment of the preset that has exactly these settings, if there is one."""
-    class_name = str(judge.get("_target_")).rpartition(".")[2]
-    for path in sorted((CONF_DIR / "judge").glob("*.yaml")):
-        text = read_text(path)
-        if f".{class_name}\n" not in text:
-            continue
-        preset = upgrade_settings(yaml.safe_load(fill_in_defaults(text)))
-        if all(judge.get(key) == value for key, value in preset.items() if "${" not in str(value)):
-            return text.splitlines()[0].removeprefix("# ")
-    return None
+def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
+    yield f"We report means with {100 * confidence:g}% bootstrap intervals."
+    if len(grid.listed_methods) > 1:
+        yield (
+            "For each metric, we compared the methods with the best one by paired tests on the "
+            "same images, with a correction for multiple comparisons."
+        )
+    if grid.controls:
+        controls = join_words(sorted(set(map(_describe_control, grid.controls))))
+        yield f"The controls, which do not use the model, were {controls}."
+        yield (
+            "A method beats them if paired tests show it to be better than each, at the "
+            f"{100 - 100 * confidence:g}% level after Holm's correction for the number of methods."
+        )
+
+
+def _describe_control(method: GridMethod) -> str:
+    template = CONTROL_DESCRIPTIONS.get(type(method.component))
+    return template.format_map(vars(method.component)) if template else method.title
+
+
+def _ranks_players(method: GridMethod) -> bool:
+    return not has_pooled_heatmap(method.component)

@@ -30,7 +30,7 @@ from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .maskings import build_masking_tables, describe_leads
 from .method_pictures import PictureLine, draw_images_by_methods
-from .metric_table import build_metric_tables, list_stated_verdicts
+from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
 from .pair_links import LINKS_LEGEND
 from .pairs import build_pair_tables, build_pair_views
 from .protocol import describe_protocol
@@ -177,8 +177,10 @@ def _render_html(
         verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
         stated_verdicts=list_stated_verdicts(aggregate),
         metric_tables=list(build_metric_tables(aggregate).values()),
+        suggestion=suggest_controls(aggregate),
+        has_curves=bool(collect_mean_curves(aggregate)),
         picture_lines=picture_lines,
-        protocols=[describe_protocol(grid, options.confidence) for grid in aggregate.metric_grids],
+        protocols=[describe_protocol(aggregate, grid) for grid in aggregate.metric_grids],
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
         sweep_views=build_sweep_views(aggregate),

@@ -64,7 +64,7 @@ def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]
     paragraphs = [
         table.format_text()
         for table in build_metric_tables(aggregate).values()
-        if table.grid.has_several_metrics
+        if table.grid.has_several_metrics or table.grid.controls
     ]
     paragraphs += [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
     if aggregate.edits:

@@ -7,7 +7,7 @@ from ..analysis.aggregate import CurvesAggregate
 from ..analysis.edits import format_edits
 from .cells import format_sweep, format_wide_table
 from .maskings import build_masking_tables, describe_leads
-from .metric_table import build_metric_tables, list_stated_verdicts
+from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
 from .pairs import build_pair_tables
 
 ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "±": "+"}
@@ -23,9 +23,13 @@ def format_main_result(aggregate: CurvesAggregate) -> str:
     paragraphs = [
         table.format_text()
         for table in build_metric_tables(aggregate).values()
-        if has_one_ranking or table.grid.has_several_metrics
+        if has_one_ranking or table.grid.has_several_metrics or table.grid.controls
     ]
-    paragraphs += [format_edits(aggregate.edits), *format_sweep(aggregate)]
+    paragraphs += [
+        suggest_controls(aggregate),
+        format_edits(aggregate.edits),
+        *format_sweep(aggregate),
+    ]
     paragraphs += [_format_findings(aggregate)] if has_one_ranking else []
     paragraphs += map(format_wide_table, build_masking_tables(aggregate).values())
     paragraphs += describe_leads(aggregate)

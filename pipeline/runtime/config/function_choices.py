@@ -105,6 +105,7 @@ def _build_methods(text: str, load_method: Callable[[str], Mapping[str, Any]]) -
             )
         else:
             chosen = load_method(choice)
+        new_name = new_name if len(chosen) == 1 else ""  # The controls keep their own names.
         for name, settings in chosen.items():
             if methods.setdefault(new_name or name, settings) != settings:
                 raise UsageError(

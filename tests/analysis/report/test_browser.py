@@ -15,6 +15,7 @@ from PIL import Image
 
 from pipeline.analysis.report import page as report
 from pipeline.studies.base import registry
+from tests.support import paper
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
@@ -403,3 +404,26 @@ def test_dark_theme_persists_after_reload(tab):
     assert tab.evaluate(background_script) == "rgb(18, 22, 29)"
     tab.reload()
     assert tab.evaluate(background_script) == "rgb(18, 22, 29)"
+
+
+def test_eight_columns_fit_a_laptop_and_all_pictures_have_one_size(browser, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(2)
+    paper.run(
+        "methods=[a_method_with_a_very_long_name=saliency,gradcam,controls]",
+        "metrics=[regions,smdl_iclr,mask_pointing,mask_energy,average_drop,sparseness]",
+        "curve_points=1",
+    )
+    for width in (1300, 400):
+        with browser.new_page(viewport={"width": width, "height": 900}) as page:
+            page.goto(f"file://{tmp_path}/run/report/index.html")
+            assert page.locator(".metrics tbody tr").count() == 3
+            assert page.evaluate("document.documentElement.scrollWidth") <= width
+            fits = page.locator(".metrics").evaluate(
+                "x => x.offsetWidth <= x.parentNode.clientWidth"
+            )
+            assert fits == (width == 1300)
+            sizes = page.locator(".by-methods img").evaluate_all("all => all.map(x => x.width)")
+            assert len(sizes) == 6
+            assert max(sizes) - min(sizes) <= 1
+            assert not re.search(r"pixel_steps|\w\(\w+=", page.locator("main").inner_text())

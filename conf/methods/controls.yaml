@@ -1,0 +1,10 @@
+# Four controls that never ask the model: a random order, a narrow centre, noise in each pixel and an almost flat map. The table tests each method against all of them.
+random_0:
+  _target_: pipeline.attribution.methods.random.Random
+narrow_center:
+  _target_: pipeline.attribution.methods.controls.CenterGaussian
+  sigma: 0.1
+pixel_noise:
+  _target_: pipeline.attribution.methods.controls.PixelNoise
+almost_flat:
+  _target_: pipeline.attribution.methods.controls.AlmostFlat
