@@ -1,6 +1,6 @@
 # GPU image: `docker run --gpus all pixel-quorum evaluate experiment=quickstart`, or as the image of
 # a Ray cluster's nodes, where `pixel-quorum submit submit=ray` runs jobs (docs/clusters.md).
-# Any Debian or Ubuntu with Python 3.11 or newer will do: torch brings its own CUDA.
+# Any Debian or Ubuntu with Python 3.11 to 3.14 will do: torch brings its own CUDA.
 ARG BASE=nvidia/cuda:13.0.1-base-ubuntu24.04
 FROM ${BASE}
 

@@ -21,7 +21,7 @@ build/typing/pixel_quorum:
 	@mkdir -p $(@D) && ln -sfn ../../pipeline $@
 
 $(VENV)/.demo: pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; assert sys.version_info >= (3, 11), "needs Python 3.11 or newer: make PYTHON=python3.11 ..."'
+	@$(PYTHON) -c 'import sys; assert (3, 11) <= sys.version_info < (3, 15), "needs Python 3.11 to 3.14: make PYTHON=python3.11 ..."'
 	$(PYTHON) -m venv $(VENV)
 	$(BIN)/python -m pip install --quiet --upgrade pip
 	@echo "installing (PyTorch is a large download) ..."

@@ -302,6 +302,7 @@ HANDWRITTEN = {
     "rules": "the thresholds of verdicts, shortcuts, evidence, repairs and regression checks",
     "data-formats": "folders, lists, boxes, masks, images, tars and archives",
     "model-formats": "checkpoints, adapters, exported networks, and models without classes",
+    "older-forms": "earlier commands and settings, and what the guides use instead",
     "python-objects": "modules, data sets and transforms from Python, and the check of the workers",
     "attribution": "how attribution methods work, and the statistics that compare them",
     "metrics": "what the metrics read, your own metrics, and how ours compare with other tools",

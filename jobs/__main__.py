@@ -17,7 +17,7 @@ from ._groups import GROUPS, remove_group
 
 HELP = """\
 Find the groups of pixels that carry a vision model's decisions, over whole data sets.
-  pixel-quorum run 'shards/*.tar' model=resnet50    # compares methods: curves, AUCs, interactions
+  pixel-quorum run 'shards/*.tar' model=resnet50    # compares methods in a table of metrics
   pixel-quorum audit val/ model=resnet50            # finds a model's flaws and shortcuts
 
 Main commands
@@ -26,13 +26,14 @@ Main commands
   show          Plot the orders, curves and interactions of one image.
   recommend     Find the best attribution method for a model, using as few images as possible.
   audit         Say how good a model is, where it fails and why, and write a report.
-  findings      Look for shortcuts that the model relies on, and test each on other images.
   repair        Remove shortcuts by refitting the last layer, and measure what that costs.
   reevaluate    Check a new checkpoint against a baseline, for example every night.
 
 Groups of further commands (`pixel-quorum <group>` describes them)
 {groups}
 `pixel-quorum <job> --help` explains a job. --help-all describes all jobs. See also --version."""
+RARE_JOBS = ("evaluate", "decide", "select", "compact", "demo", "evidential", *GROUPS["papers"])
+"""The members of groups that the first help leaves out."""
 
 
 def main() -> None:
@@ -45,7 +46,8 @@ def main() -> None:
     sys.argv[1:] = remove_group(sys.argv[1:])
     name = sys.argv[1] if len(sys.argv) > 1 else "--help"
     if name in ("--help", "-h"):
-        lines = [f"  {group:14}{', '.join(members)}" for group, members in GROUPS.items()]
+        usual = {group: [x for x in GROUPS[group] if x not in RARE_JOBS] for group in GROUPS}
+        lines = [f"  {group:14}{', '.join(members)}" for group, members in usual.items() if members]
         print(HELP.format(groups="\n".join(lines)))
     elif name == "--help-all":
         _print_job_summaries(jobs)

@@ -7,6 +7,7 @@
   methods=   A list of names, or of your functions. The default is [moxi_fast,gradcam,random_0].
   metrics=   A list of names, or of your functions. The default is [regions]: insertion, deletion.
   cluster=   local starts Ray on this machine, and ray joins the cluster at cluster.address.
+             cluster.actors=0 computes in this process, where you can debug your function.
 
 The command checks a few images for common mistakes, and computes all images with Ray. It stores the
 rows as Parquet, prints the table, writes an HTML report and LaTeX, and logs to W&B offline. After
@@ -15,7 +16,7 @@ Ctrl-C, the report covers the finished images, and the same command continues th
     pixel-quorum run 'data/imagenet/*.tar' model=resnet50 'metrics=[regions,pointing,sanity]'
     pixel-quorum run photos/ model=vit_tiny_patch16_224 masking=token_drop
     pixel-quorum run photos/ model=resnet18 model.weights=mine.pth players.grid=14
-    pixel-quorum run photos/ model=resnet50 'methods=[moxi_fast,captum.DeepLift]' tracking=online
+    pixel-quorum run photos/ model=resnet50 'methods=[mine.py:ours,gradcam,controls]'
     pixel-quorum run -m photos/ model=resnet18,resnet50    # a sweep, with one report
 """
 

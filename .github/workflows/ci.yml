@@ -30,6 +30,18 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run
 
+  newest-python:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    container:
+      image: python:3.14-bookworm
+      options: --init --shm-size=4g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: make test
+
   slow-tests:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

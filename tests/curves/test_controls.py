@@ -84,8 +84,8 @@ def test_headings_and_protocol_say_what_was_measured(tmp_path, monkeypatch):
     sweep = ("metrics.mask_pointing.tolerance=0,3", "metrics.average_drop.masking=black")
     paper.run("-m", "methods=[saliency]", metrics, *sweep)
     result = load_comparison("run")
-    headings = re.findall("<th>([^<]*) [↑↓]", result._repr_html_())
+    headings = re.findall(r"<th>([^<]*)\s[↑↓]", result._repr_html_())
     assert "deletion AUC, pixels, black" in headings
     assert "pointing game, masks, tolerance 0" in headings
-    assert "25 equal steps" in result.protocol
+    assert "25 and 10 equal steps" in result.protocol
     assert not re.search("CUB|search|patch|=|of photos", result.protocol)

@@ -135,6 +135,13 @@ class MethodStyles:
             labels = labels.replace(f", {judge}, ", f", {metric}, ", 1)
         return name + labels.removesuffix(", ")
 
+    def name_metrics(self, text: str) -> str:
+        """Replace the class and the arguments of each metric in a label with the metric's name."""
+        for judge in sorted(self.metric_names, key=len, reverse=True):
+            if "(" in judge:
+                text = text.replace(judge, self.metric_names[judge])
+        return text
+
     def assign_line_styles(self, names: Sequence[GroupName]) -> list[dict[str, Any]]:
         """Return the arguments of `Axes.plot` for each group, in the colour of its method."""
         styles = figures.assign_line_styles(names)

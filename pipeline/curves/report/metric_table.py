@@ -347,6 +347,10 @@ def _measure_radius(cell: GridCell) -> float:
 
 
 def _format_radius(cell: GridCell) -> str:
-    # A bootstrap of equal values has no width, which does not make the mean certain.
+    # A bootstrap of equal values has only rounding errors, which do not make it certain.
     radius = _measure_radius(cell)
-    return f"±{radius:{choose_number_format([cell.mean], '.3f')}}" if radius > 0 else ""
+    return (
+        f"±{radius:{choose_number_format([cell.mean], '.3f')}}"
+        if radius > 1e-5 * abs(cell.mean)
+        else ""
+    )

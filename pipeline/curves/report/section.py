@@ -5,6 +5,7 @@ The section has the table of methods by metrics, the curves, the interactions, a
 
 import math
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from itertools import compress
 from pathlib import Path
@@ -15,6 +16,7 @@ import pyarrow as pa
 
 from ...analysis.report import MeanCurve, Section
 from ...analysis.report.gallery import Gallery
+from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table
 from ...analysis.report.templates import render_template
 from ...attribution.metrics.direction import is_most_important_first
@@ -83,12 +85,17 @@ def build_section(
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
         run=run,
-        curves=collect_mean_curves(aggregate),
+        curves=[_name_metric(curve, aggregate.styles) for curve in collect_mean_curves(aggregate)],
         methods=_describe_method_styles(aggregate),
         n_images=n_images,
         n_mistakes=len(np.unique(stored_rows.image_N[stored_rows.correct_N == 0])),
         gallery_entries=gallery.iter_entries(gallery_rows, build_tiles, len(images)),
     )
+
+
+def _name_metric(curve: MeanCurve, styles: MethodStyles) -> MeanCurve:
+    labels = {name: styles.name_metrics(text) for name, text in curve.labels.items()}
+    return replace(curve, labels=labels)
 
 
 def _drop_repeated_orders(rows: pa.Table) -> pa.Table:
@@ -173,6 +180,7 @@ def _render_html(
         accuracies=_format_accuracies(aggregate.groups),
         constant_labels=format_constant_labels(summaries),
         sufficiency=aggregate.sufficiency,
+        name_metrics=aggregate.styles.name_metrics,
         format_title=aggregate.styles.format_title,
         verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
         stated_verdicts=list_stated_verdicts(aggregate),

@@ -15,7 +15,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
-import hydra
 from hydra.core.config_store import ConfigStore
 from hydra.core.utils import configure_log
 from omegaconf import DictConfig, OmegaConf
@@ -38,7 +37,7 @@ from .composition import compose_config, resolve_settings, split_overrides
 from .dataset_names import separate_from_stored_datasets, separate_swept_datasets
 from .help_text import format_help
 from .hydra_settings import check_hydra_settings
-from .hydra_versions import VERSION_BASE_OPTIONS
+from .hydra_versions import answer_hydra_flags
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
 
@@ -153,7 +152,7 @@ class Command:
         if "--help" in flags or "--help-all" in flags:
             self._print_help(overrides, complete="--help-all" in flags)
         elif HYDRA_FLAGS & set(flags):
-            hydra.main(str(CONF_DIR), self.name, **VERSION_BASE_OPTIONS)(lambda config: None)()
+            answer_hydra_flags(str(CONF_DIR), self.name)
         else:
             with allow_pipes(find_typed_pipes(overrides)):
                 self._run(flags, overrides, owns_process)

@@ -3,6 +3,7 @@
 The older releases warn about the calls of the newer releases, and the newer about the older.
 """
 
+from argparse import ArgumentParser
 from collections.abc import Callable
 from typing import Any
 
@@ -21,3 +22,14 @@ def register_resolver(name: str, resolver: Callable[..., Any]) -> None:
     has_old_name = omegaconf.__version__.startswith(("2.2.", "2.3."))
     register: Any = OmegaConf.register_new_resolver if has_old_name else OmegaConf.register_resolver
     register(name, resolver, replace=True)
+
+
+def answer_hydra_flags(directory: str, job: str) -> None:
+    """Let Hydra answer a flag of its own, such as `--info`.
+
+    From Python 3.14, argparse refuses one of Hydra's help texts (Hydra's issue 3121).
+    """
+    from unittest.mock import patch  # Other commands do not need this slow import.
+
+    with patch.object(ArgumentParser, "_check_help", create=True):
+        hydra.main(directory, job, **VERSION_BASE_OPTIONS)(lambda config: None)()

@@ -32,10 +32,6 @@ export function getYRange(quantity) {
 
 /** Fill `host` with the charts of mean curves side by side, their controls and a table of the same values. */
 export function showMeanCurves(host) {
-  if (!pageData.curves.length) {
-    host.replaceChildren(createElement("p", {}, "No row has a curve."));
-    return;
-  }
   const selection = { quantity: "probability", subset: pageData.curves[0].subset, labels: {} };
   const objectives = removeDuplicates(pageData.curves.map((curve) => curve.objective));
   const controls = createElement("form", { class: "controls", "aria-label": "curve selection" });
