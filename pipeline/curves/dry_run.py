@@ -105,8 +105,8 @@ def run_dry_run(
     """Try each component of an evaluation on a synthetic image.
 
     `maskings` is indexed by the names of the settings, and the methods use its first masking. The
-    metric is tried only with the first method and its first objective, so neither mapping may be
-    empty. `prior` is the heatmap method from which the players are derived, if there is one.
+    metric is tried only with the first method and its first scored objective, so neither mapping
+    may be empty. `prior` is the heatmap method from which the players are derived, if there is one.
     `only_metric` skips the methods, and is the setting by which errors name the metric.
 
     Raises:
@@ -144,7 +144,7 @@ def run_dry_run(
         check_methods_fit(methods, game.n_players)
     first_method = next(iter(methods.values()))
     attribution = _build_example_attribution(first_method, game.n_players)
-    objective = next(iter(first_method.objectives))
+    objective = next(iter(MetricTraits(judge).select_objectives(first_method)), "insertion")
     scoring = start(judge.judge, attribution, objective, game)
     run_for_setting(only_metric or "judge", engine, scoring)
 

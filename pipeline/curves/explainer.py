@@ -128,7 +128,7 @@ class Explainer:
             if shared.orders is None:
                 try:
                     game = games.get(self.masking) or (yield from session.open_game(self.masking))
-                    shared.orders = yield from self.run_method(
+                    shared.orders = yield from self._run_method(
                         session, game, method, shared.singles
                     )
                 except Exception as error:
@@ -172,7 +172,7 @@ class Explainer:
             for name in ("order", "scores", "heat")
         )
 
-    def run_method(
+    def _run_method(
         self, session: ImageSession, game: Game, method: Method, singles: SinglePlayerValues
     ) -> EngineCoroutine[dict[Objective, OrderResult]]:
         """Run a method, and return its order for each of its objectives with the cost."""
