@@ -2,26 +2,24 @@
 
 from collections.abc import Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING
 
+from ..attribution.metrics import Judge
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
-from ..core.components.metric_settings import UNNAMED, format_metric_key
+from ..core.components.metric_settings import format_metric_key
 from ..data import Sample
 from ..errors import UsageError
-
-if TYPE_CHECKING:
-    from .work import CurvesWork
+from ..studies.base.work import Work
 
 N_INSPECTED_SAMPLES = 128
 
 
-def describe_metric_inputs(work: "CurvesWork") -> list[str]:
+def describe_metric_inputs(work: Work, metric: Judge, name: str) -> list[str]:
     """Return the lines for the terminal, or raise UsageError if the metric lacks its labels."""
-    metric, lines = work.judge, []
+    lines = []
     if MetricTraits(metric).reads_labels:
-        _check_labels(work)
+        _check_labels(work, format_metric_key(name))
     if isinstance(metric, FunctionMetric) and work.target != "label":
         lines += [f"warning: {text}" for text in metric.list_warnings()]
     if isinstance(metric, MaskReader) and metric.reads_masks:
@@ -29,8 +27,7 @@ def describe_metric_inputs(work: "CurvesWork") -> list[str]:
     return lines
 
 
-def _check_labels(work: "CurvesWork") -> None:
-    setting = format_metric_key(work.metric_list.name if work.metric_list else UNNAMED)
+def _check_labels(work: Work, setting: str) -> None:
     if work.answer is not None:
         raise UsageError(
             f"{setting}: This metric compares classes with labels, but the run explains another "
@@ -46,7 +43,7 @@ def _check_labels(work: "CurvesWork") -> None:
         )
 
 
-def _iter_samples(work: "CurvesWork") -> Iterator[Sample]:
+def _iter_samples(work: Work) -> Iterator[Sample]:
     for ref in work.iter_spread_refs(N_INSPECTED_SAMPLES):
         with suppress(ValueError):
             yield work.read_sample(ref)

@@ -36,7 +36,7 @@ from ..inference.masking import Masking
 from ..inference.masking.zero import Zero
 from ..inference.players import View
 from ..models import Model
-from ..models.library_patches import has_true_gradient, list_library_patches
+from ..models.library_patches import list_library_patches
 from ..studies.base.work import build_methods
 from ..studies.base.work.fingerprints import get_architecture_name, select_model_identity
 from ..studies.base.work.reference import TOLERANCES, compute_outputs
@@ -109,24 +109,12 @@ def build_subjects(settings: Mapping[str, Any], model: Model) -> Iterator[Subjec
     return iter_subjects(settings, model, build_methods(settings), metrics)
 
 
-def describe_patched_gradients(
-    model: Model, methods: Mapping[str, Any], image: TrialImage
-) -> list[str]:
-    """Return a warning if built-in methods run beside the user's, and get a false gradient."""
-    baselines = [
+def list_gradient_baselines(methods: Mapping[str, Any]) -> list[str]:
+    """Name the built-in methods that compute a heatmap from the network."""
+    return [
         name
         for name, method in methods.items()
         if not _is_users(method) and isinstance(method, HeatMap | Captum) and method.forwards
-    ]
-    if not baselines or not any(map(_is_users, methods.values())):
-        return []
-    patches = list_library_patches(model.unmerged_module)
-    if not patches or has_true_gradient(model, image.image_CHW, image.target):
-        return []
-    return [
-        f"A patch of {', '.join(patches)} changes the network's gradients in the whole process, "
-        f"also for {', '.join(baselines)}. Compute these first in a new run directory, in a "
-        "process without the patch, and then add your method."
     ]
 
 
@@ -161,7 +149,7 @@ class MethodSubject(Subject):
         """Return the importance of the players in the row of the first objective."""
         if row["objective"] != self.method.objectives[0]:
             return None
-        return compute_player_importance(restore_order(row).attribution, row["n_players"])
+        return compute_player_importance(restore_order(dict(row)).attribution, row["n_players"])
 
     def ignores_model(self, image: TrialImage, trial: Trial) -> bool:
         """Check whether a function with its own network gives the same for shuffled weights."""

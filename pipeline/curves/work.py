@@ -29,6 +29,7 @@ from ..attribution.methods.base import MethodTraits, compares_many_candidates, c
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
+from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
@@ -72,7 +73,7 @@ from .explainer import (
 from .heatmap_inputs import HeatmapInputs
 from .metric_inputs import describe_metric_inputs
 from .rows import CURVES
-from .trial_subjects import MetricSubject, describe_patched_gradients, iter_subjects
+from .trial_subjects import MetricSubject, iter_subjects, list_gradient_baselines
 
 END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""
@@ -515,11 +516,11 @@ class CurvesWork(Explainer, Work):
 
     def describe_inputs(self) -> list[str]:
         """Say how the metric reads masks and labels. Missing labels raise UsageError."""
-        return describe_metric_inputs(self)
+        return describe_metric_inputs(self, self.judge, self._metric_name)
 
     def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
         """Yield the user's methods, metric and network."""
-        metrics = {self.metric_list.name if self.metric_list else UNNAMED: self.judge}
+        metrics = {self._metric_name: self.judge}
         return iter_subjects(settings, self.model, self.methods, metrics)
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
@@ -538,13 +539,20 @@ class CurvesWork(Explainer, Work):
             else {},
         )
 
-    def describe_side_effects(self, image: TrialImage) -> list[str]:
-        """Warn if a patch of a library falsifies the gradients of the other methods."""
-        return describe_patched_gradients(self.model, self.methods, image)
+    @property
+    def gradient_baselines(self) -> list[str]:
+        """The names of the built-in methods that may use the network's gradients."""
+        return list_gradient_baselines(self.methods)
 
     def discard_wrong_rows(self, run: RunDir) -> list[str]:
         """Remove the rows that have scored a coarse heatmap as blocks."""
-        return discard_block_rows(run, self)
+        return [
+            f"{name}: {n_rows} rows may have read a coarse heatmap as blocks, so they are computed "
+            "again."
+            for name, method in self.methods.items()
+            if may_smooth_heatmap(self.judge, method)
+            and (n_rows := discard_block_rows(run, self, name, self.explain_sample))
+        ]
 
     def explain_sample(self, ref: SampleRef, method_name: str) -> Attribution:
         """Return a method's first attribution of one image without scoring it, or raise."""
@@ -610,6 +618,10 @@ class CurvesWork(Explainer, Work):
         if self._metric_repeats:  # The repeated explanations serve all objectives at once.
             return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
         return len(MetricTraits(self.judge).select_objectives(method)) * metric_forwards
+
+    @property
+    def _metric_name(self) -> str:
+        return self.metric_list.name if self.metric_list else UNNAMED
 
     @property
     def _metric_repeats(self) -> int:

@@ -7,7 +7,7 @@ from types import FunctionType
 import torch
 from torch import Tensor, nn
 
-from .class_patches import LIBRARIES_THAT_PATCH_THEMSELVES, find_patched_methods
+from .class_patches import LIBRARIES_THAT_PATCH_THEMSELVES, PATCH_MARK, find_patched_methods
 from .model import Model
 
 NAMESPACES = (torch, nn.functional, Tensor)
@@ -18,7 +18,11 @@ STEPS = (1e-2, 1e-3)
 
 def list_library_patches(network: nn.Module) -> list[str]:
     """Name the patched classes of a network's layers, and the replaced functions of PyTorch."""
-    names = {cls.__name__ for cls in set(map(type, network.modules())) if find_patched_methods(cls)}
+    names = {
+        cls.__name__
+        for cls in set(map(type, network.modules()))
+        if find_patched_methods(cls) or hasattr(cls, PATCH_MARK)
+    }
     for namespace in NAMESPACES:
         for name, value in vars(namespace).items():
             if isinstance(value, FunctionType) and not name.startswith("_"):
@@ -32,11 +36,12 @@ def list_library_patches(network: nn.Module) -> list[str]:
 
 @torch.inference_mode(False)
 @torch.enable_grad()
-def has_true_gradient(model: Model, image_CHW: Tensor, target: int) -> bool:
-    """Check that a small step along the gradient changes the logit as much as it predicts."""
+def has_true_gradient(model: Model, image_CHW: Tensor) -> bool:
+    """Check that a small step along the gradient changes the top logit as much as it predicts."""
     x_1CHW = image_CHW[None].to(model.device, model.dtype, copy=True).requires_grad_()
     network = model.unmerged.logits
     logits_1K = network(x_1CHW.clone())
+    target = int(logits_1K.argmax())
     if not logits_1K.requires_grad:
         return False
     (gradient_1CHW,) = torch.autograd.grad(logits_1K[0, target], x_1CHW)

@@ -107,7 +107,7 @@ def test_quitting_the_debugger_ends_the_call_without_a_failed_row(
 def test_a_post_mortem_opens_in_the_function(first_failing, error_type, without_report, capsys):
     def ours(model, images, targets):
         side = 5 if targets[0] >= first_failing else 32
-        return images.std(1).view(side, side)
+        return images.std(1).numpy().reshape(side, side)
 
     with pytest.raises(error_type, match=r"test_without_ray\.py, line") as caught:
         compare(ours)

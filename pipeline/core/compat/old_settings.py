@@ -83,10 +83,28 @@ Settings are compared with those of stored rows, and they are hashed into the na
 studies and W&B runs. A class must therefore keep one spelling, wherever its source is.
 """
 
+_CURVE_RANGE = {"end": 1, "curves": "both"}
+_MASK_VALUES = {"object_values": None, "ignored_values": None}
+_LATER_METRIC_DEFAULTS: Mapping[str, Mapping[str, Any]] = {
+    "regions.Regions": {**_CURVE_RANGE, "insertion_masking": None, "deletion_masking": None},
+    "pixel_steps.PixelSteps": {
+        **_CURVE_RANGE,
+        **{"first": "most", "read": "probability", "area": "trapezoid"},
+        **{"fixed_start": False, "masking": None},
+    },
+    "confidence.Confidence": {"masking": None},
+    "masks.Masks": {**_MASK_VALUES, "pooled": False},
+    "function.FunctionMetric": _MASK_VALUES,
+}
 LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "checks": [[]],
     "curve_points": [None],
-    "masks": [{"member": None, "folder": None}],
+    "masks": [
+        {"member": None, "folder": None},
+        dict.fromkeys(("member", "folder", "object", "ignore")),
+    ],
+    "masks.ignore": [None],
+    "masks.object": [None],
     "metrics": [{}],
     "dataset.all_images": [False],
     "dataset.allow_pipe": [False, True],  # A permission changes no row.
@@ -119,6 +137,11 @@ LATER_DEFAULTS: Mapping[str, Sequence[Any]] = {
     "rows": ["current"],
     "threshold": [None],
     "train": [None],
+    **{
+        f"pipeline.judges.{metric}.{name}": [value]
+        for metric, defaults in _LATER_METRIC_DEFAULTS.items()
+        for name, value in defaults.items()
+    },
 }
 """The settings that earlier releases lack, each with the values that continue their commands.
 

@@ -85,10 +85,14 @@ class CurrentRows:
         complete_rows: bool,
     ) -> tuple[Worklist, ShardStamps]:
         """Leave only current rows of a work, and return its worklist and the stamps of its scan."""
+        from .patched_rows import PatchedRows  # This import loads PyTorch.
+
         self._edits.prepare(settings, work)
         self.record_dataset(settings, work.data)
         stamps = ShardStamps(self._run)
         with translate_write_errors(self._run.out):
+            patched = PatchedRows(self._run, work, has_own_code=self._edits.has_code)
+            patched.discard_if_unpatched(self._log)
             worklist = prepare_worklist(
                 self._run,
                 work,
@@ -98,6 +102,7 @@ class CurrentRows:
                 log=self._log,
                 complete_rows=complete_rows,
             )
+            patched.record_and_warn(self._log)
         return worklist, stamps
 
     def drop_replaced(

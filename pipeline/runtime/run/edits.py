@@ -55,6 +55,11 @@ class EditTracker:
         self._trials: Trials | None = None
         self._tried: list[list[TriedCode]] = []
 
+    @property
+    def has_code(self) -> bool:
+        """Whether the run has a function or a plugin of the user."""
+        return bool(self._code)
+
     def has_new_code(self) -> bool:
         """Check whether the run has a version of some code that the directory has never seen."""
         with translate_write_errors(self._run.out):

@@ -67,11 +67,8 @@ class Trials:
             if subject.is_from_caller and subject.key not in known
         }:
             ask_caller_to_repeat(settings, from_caller, self._encode_images())
-        for part, codes in zip(work.parts, tried, strict=True):
-            for code in codes:
-                self._report(*code)
-            if codes and part is work.parts[0]:
-                self._warn(*part.describe_side_effects(self._images[codes[0].trial.image]))
+        for code in chain(*tried):
+            self._report(*code)
         return tried
 
     def save(self) -> None:

@@ -18,6 +18,7 @@ import ray
 from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ...core.storage import Storage
+from ...core.system.command_caches import clear_command_caches
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
 from .placement import ActorLayout
@@ -99,6 +100,7 @@ class Worker:
         )
         admit_stored_functions(settings, Storage(settings["out"]))
         self.core.begin(study, settings, writer_name, layout, share)
+        clear_command_caches()  # The hidden output of the trials must not count as printed.
         self._output.is_enabled = bool(settings.get("plugins")) or any(
             iter_function_settings(settings)
         )

@@ -48,5 +48,5 @@ def test_a_call_waits_once_for_the_card_whatever_the_number_of_layers(n_blocks):
         model = Model(module=build_network(n_blocks).to("cuda"), preprocessing=preprocessing)
         for _ in range(2):
             gpus.waits = 0
-            call_user_function(method, model, 0, lambda *_: 0.0)
+            call_user_function(method, model, 0, 0, lambda *_: 0.0)
         assert gpus.waits == 1

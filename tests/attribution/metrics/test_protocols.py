@@ -172,3 +172,13 @@ def test_refusal_of_masks_under_a_crop_before_the_resize_names_the_order():
         compare_methods(
             pets.network(), "photos", masks="masks", transform=transforms.Compose(steps), out="run"
         )
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("project", "without_report")
+def test_only_curve_with_its_own_fill_works_beside_dropped_tokens():
+    network = VisionTransformer(32, 8, num_classes=3, embed_dim=16, depth=1, num_heads=2)
+    options = {"methods": ["rollout"], "metrics": ["chefer_positive"], "out": "run", "workers": 0}
+    settings = ["masking=token_drop", "players.grid=4", "tracking=disabled"]
+    result = compare_methods(network, [(TRANSFORM(PHOTO), 1)], settings=settings, **options)
+    assert result.rows["curve_masking"].to_pylist() == ["black"]

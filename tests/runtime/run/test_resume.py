@@ -58,6 +58,7 @@ def make_work(shards: list[str], **methods: str) -> SimpleNamespace:
         fingerprints=fingerprints,
         order_fingerprints={name: f"o-{name}" for name in fingerprints},
         source_run="",
+        discard_wrong_rows=lambda run: [],
         reading_stamp="",
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )

@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 from torch import nn
+from torchvision.models import VisionTransformer
 
 from pipeline.api.references import compute_reference
 from pipeline.errors import UsageError
@@ -250,10 +251,35 @@ def test_other_error_of_a_network_is_not_blamed_on_the_image():
 @pytest.mark.parametrize("changes_gradient", [False, True])
 def test_patch_that_changes_the_baselines_gets_a_warning(changes_gradient, monkeypatch, capsys):
     patch = straight_through if changes_gradient else lambda _, x: x.tanh()
-    monkeypatch.setattr(nn.Tanh, "forward", patch)
     network = (f"model.name={__name__}.build_smooth_network", "model.weights=null")
-    run(*network, "methods=[trial_code.py:gradient,input_x_gradient]")
-    assert ("A patch of Tanh" in capsys.readouterr().out) == changes_gradient
+
+    def warns_under_the_patch():
+        with monkeypatch.context() as patches:
+            patches.setattr(nn.Tanh, "forward", patch)
+            run(*network, "methods=[trial_code.py:gradient,input_x_gradient]")
+        return "A patch of Tanh" in capsys.readouterr().out
+
+    assert warns_under_the_patch() == changes_gradient
+    right = run(*network, "methods=[input_x_gradient]", out="fresh")[0]
+    values = run(*network, "methods=[input_x_gradient]")[0]
+    assert {key: values[key] for key in right} == pytest.approx(right, abs=1e-6)
+    assert ("patched gradients" in capsys.readouterr().out) == changes_gradient
+    assert not warns_under_the_patch()
+
+
+@pytest.mark.thorough
+def test_patch_that_calls_the_replaced_method_stays_with_a_module(monkeypatch, capsys):
+    def forward(self, query, key, value, **options):
+        return self.original_forward(query, key, value.detach(), **options)
+
+    attention = nn.MultiheadAttention
+    monkeypatch.setattr(attention, "original_forward", attention.forward, raising=False)
+    monkeypatch.setattr(attention, "forward", forward)
+    network = VisionTransformer(32, 8, 1, 2, 8, 8, num_classes=3)
+    network.heads.head.reset_parameters()
+    network.class_token.data.normal_()
+    plain.compare(network, INPUTS, "run", methods=[gradient, "saliency"])
+    assert "A patch of MultiheadAttention" in capsys.readouterr().out
 
 
 @pytest.mark.thorough

@@ -47,8 +47,6 @@ def pickle_by_value(value: Any, modules: Mapping[ModuleType, Collection[str]]) -
                 if "__path__" in vars(obj):
                     attributes["__path__"] = list(obj.__path__)
                 return _create_module, (obj.__name__, attributes)
-            if isinstance(obj, ModuleType) and type(obj) is not ModuleType:  # As torch.backends is.
-                return import_module, (obj.__name__,)
             if type(obj) is _CACHED_FUNCTION and obj.__module__ in own_names:
                 return _cache_function, (obj.__wrapped__, obj.cache_parameters())
             if isinstance(obj, torch.device) and obj.type not in ("cpu", "meta"):
@@ -129,6 +127,8 @@ class ClassKeepingPickler(cloudpickle.Pickler):
 
     def reducer_override(self, obj: Any) -> Any:
         """Return cloudpickle's reduction. For a class, its last entry sets the attributes."""
+        if isinstance(obj, ModuleType) and type(obj) is not ModuleType:  # As torch.backends is.
+            return import_module, (obj.__name__,)
         reduction: Any = super().reducer_override(obj)
         if isinstance(obj, type) and isinstance(reduction, tuple) and callable(reduction[-1]):
             return (*reduction[:-1], partial(_fill_new_class, reduction[-1]))

@@ -233,8 +233,9 @@ class Work:
         """Return the inputs that a subject would get for a sample, or raise ValueError."""
         raise NotImplementedError
 
-    def describe_side_effects(self, image: TrialImage) -> list[str]:
-        """Return warnings if the user's code, which has now run, affects the other methods."""
+    @property
+    def gradient_baselines(self) -> list[str]:
+        """The names of the methods that the user's patch of a backward pass would falsify."""
         return []
 
     def iter_spread_refs(self, count: int) -> Iterator[SampleRef]:
