@@ -67,7 +67,7 @@ def test_controls_fold_into_one_row_of_every_output(tmp_path, monkeypatch, capsy
     logged = (x for x in Path("run/wandb").rglob("*") if x.suffix in (".wandb", ".json"))
     tracked = "".join(file.read_text(errors="ignore") for file in logged)
     for text in (terminal, repr(result), result._repr_html_(), tracked, *files):
-        assert "No method beats all controls in this column: roughness." in text
+        assert "No method significantly beats all controls in this column: roughness." in text
         assert f"({ours['roughness']:.3f})" in text
         assert f"({ours['colour']:.3f})" not in text
     paper.promote()

@@ -153,6 +153,7 @@ class Table:
             r"\centering",
             *([r"\footnotesize\setlength{\tabcolsep}{2pt}"] if self.is_wide else []),
             *caption,
+            *([r"\smallskip"] if caption and self.is_wide else []),
             rf"\begin{{tabular}}{{{alignment}}}",
             r"\toprule",
             _format_latex_row(list(map(_escape_latex, self.heads))),

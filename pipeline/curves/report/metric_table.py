@@ -65,7 +65,9 @@ class MetricTable:
                 (lost if False in wins else untested).append(title)
         sentences = []
         if lost:
-            sentences.append(f"No method beats all controls in {self._name_columns(lost)}.")
+            sentences.append(
+                f"No method significantly beats all controls in {self._name_columns(lost)}."
+            )
         if untested:
             columns = self._name_columns(untested)
             sentences.append(
@@ -250,8 +252,8 @@ class MetricTable:
         if points := " or ".join(map(str, self.grid.curve_points)):
             yield f"The estimates use about {points} points of each curve."
         if self.grid.controls:
-            yield "Controls never ask the model. A method significantly beats all of them, unless"
-            yield "its mean is in parentheses."
+            yield "Controls are maps that ignore the model, such as a spot in the centre."
+            yield "Parentheses mark a method that paired tests cannot show to beat every control."
         marks = set(map(self._choose_mark, cells))
         if "tie" in marks:
             yield (
@@ -319,7 +321,7 @@ def _join(*sentences: str) -> str:
 def _wrap_heading(heading: str, cells: Sequence[str]) -> str:
     """Break a heading so that it is hardly wider than its cells."""
     heading = re.sub("^estimated ", "estim. ", heading)
-    words = [*"\n".join(cells).splitlines(), *heading.replace(",", "").split()]
+    words = [*"\n".join(cells).splitlines(), *re.findall(r"[^ ,]+(?: [↑↓])?", heading)]
     width = max(MIN_HEADING_WIDTH, *map(len, words))
     lines = textwrap.wrap(heading, width, break_long_words=False, break_on_hyphens=False)
     return "\n".join(line.removesuffix(",") if len(line) > width else line for line in lines)
