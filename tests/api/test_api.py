@@ -27,7 +27,7 @@ SNIPPETS = [
     code
     for page in ("README.md", "docs/attribution-methods.md")
     for code in re.findall(r"```python\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
-    if "import explain" in code
+    if re.search(r"import .*\bexplain\b", code)
     and "phrase=" not in code  # tests/inference/answers runs those with a phrase.
 ]
 
@@ -216,7 +216,7 @@ def test_wrong_shapes_are_refused_and_constant_heatmaps_are_reported(tiny_model)
     images_BCHW = torch.randn(2, 3, 160, 160)
     with pytest.raises(UsageError, match="1 heatmaps for 2 images"):
         judge(torch.rand(1, 160, 160), tiny_model, images_BCHW, grid=2)
-    with pytest.raises(UsageError, match="interpolate"):
-        judge(torch.rand(2, 7, 7), tiny_model, images_BCHW, grid=2)
+    with pytest.raises(UsageError, match="Resize"):
+        judge(torch.rand(2, 200, 200), tiny_model, images_BCHW, grid=2)
     with pytest.warns(UserWarning, match="2 of 2 heatmaps are constant"):
         judge(torch.ones(2, 160, 160), tiny_model, images_BCHW, grid=2)
