@@ -32,7 +32,16 @@ Main commands
 Groups of further commands (`pixel-quorum <group>` describes them)
 {groups}
 `pixel-quorum <job> --help` explains a job. --help-all describes all jobs. See also --version."""
-RARE_JOBS = ("evaluate", "decide", "select", "compact", "demo", "evidential", *GROUPS["papers"])
+RARE_JOBS = (
+    "evaluate",
+    "decide",
+    "findings",
+    "select",
+    "compact",
+    "demo",
+    "evidential",
+    *GROUPS["papers"],
+)
 """The members of groups that the first help leaves out."""
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 GROUPS = {
-    "steps": ("check", "plan", "evaluate", "aggregate", "decide", "submit"),
+    "steps": ("check", "plan", "evaluate", "aggregate", "decide", "findings", "submit"),
     "results": ("compare", "export", "figures", "select", "verify", "compact", "sync"),
     "data": ("pack", "demo", "prototypes", "evidential"),
     "papers": ("fig5", "setsum", "undesirable", "answers"),

@@ -10,7 +10,7 @@ from jobs.__main__ import main
 from jobs._groups import GROUPS
 from tests.support.processes import ROOT
 
-MAIN_COMMANDS = "quickstart run show recommend audit findings repair reevaluate".split()
+MAIN_COMMANDS = "quickstart run show recommend audit repair reevaluate".split()
 RELEASED_JOBS = """aggregate answers audit check compact compare decide demo evaluate evidential
 export fig5 figures findings pack plan prototypes quickstart recommend reevaluate repair run select
 setsum show submit sync undesirable verify""".split()
@@ -31,12 +31,13 @@ def run_command(monkeypatch, capsys):
 
 def test_help_lists_the_main_commands_in_working_order_and_then_the_groups(run_command):
     listed = re.findall(r"^  (\w+)  ", run_command("--help"), re.MULTILINE)
-    assert listed == [*MAIN_COMMANDS, "steps", "results", "data", "papers"]
+    assert listed == [*MAIN_COMMANDS, "steps", "results", "data"]
 
 
 def test_every_job_is_a_main_command_or_in_exactly_one_group():
     jobs = sorted(path.stem for path in (ROOT / "jobs").glob("[!_]*.py"))
-    assert sorted(MAIN_COMMANDS + [job for group in GROUPS.values() for job in group]) == jobs
+    grouped = [job for group in GROUPS.values() for job in group]
+    assert sorted([*MAIN_COMMANDS, *grouped]) == jobs
     assert GROUPS.keys().isdisjoint(jobs)
 
 
