@@ -17,7 +17,7 @@ TINY_MODEL = ("model.name=test_resnet", "model.weights=random")
 SMALL_SETTINGS = {
     "pack": ("images=raw",),
     "prototypes": TINY_MODEL,
-    "evaluate": (*TINY_MODEL, "players.grid=2"),
+    "run": (*TINY_MODEL, "players.grid=2"),
     "aggregate": ("gallery=0", "grid=5"),
 }
 """The settings that are added to each documented command, in the order of the commands."""
@@ -61,7 +61,7 @@ def test_the_commands_log_the_curves_to_wandb(name, write_layout, labels, tmp_pa
     write_layout(tmp_path / "raw")
     for job, *arguments in read_experiment_commands(name):
         main = import_module(f"jobs.{job}").main
-        in_process = WITHOUT_RAY if job == "evaluate" else ()
+        in_process = WITHOUT_RAY if job == "run" else ()
         assert main.run([*arguments, *SMALL_SETTINGS[job], *in_process]) == 0
     rows = RunDir(f"runs/{name}", CURVES).read().to_pylist()
     assert {row["status"] for row in rows} == {"ok"}

@@ -115,7 +115,7 @@ def test_a_metric_that_does_not_apply_leaves_a_dash_with_the_reason(first_run):
 
 def test_a_metric_that_applies_to_no_method_keeps_its_column(project):
     output, _ = run_and_count("methods=[moxi_fast]", "metrics=[entropy,pointing]", "out=out")
-    assert re.search(r"^method +entropy +pointing ↑", output, re.MULTILINE)
+    assert re.search(r"^method +entropy +pointing game ↑", output, re.MULTILINE)
     with pytest.raises(UsageError, match="No metric applies"):
         run_and_count("methods=[moxi_fast]", "metrics=[entropy]", "out=out")
 
@@ -155,7 +155,7 @@ def test_all_outputs_have_the_table(first_run):
     page = Path("out/report/index.html").read_text()
     for text in (page, Path("out/tables/results.tex").read_text(), result._repr_html_()):
         assert f"{record['energy']:.3f}" in text and "<a> &" not in text
-    pictures = page.partition('<table class="by-methods">')[2].partition("</table>")[0]
+    pictures = page.partition('<table class="by-methods"')[2].partition("</table>")[0]
     assert pictures.count("<img") == N_IMAGES * 4
     for phrase in ("3 methods on 4 images", "64 x 64 pixels", "2 x 2 patches", "Pointing game"):
         assert phrase in result.protocol and phrase in page
@@ -193,7 +193,8 @@ def test_a_sweep_has_a_table_for_each_cell(project, monkeypatch, capsys):
     arguments += ["players.grid=2,4", "metrics=[regions,pointing]", "out=out"]
     assert run_job_inline("run", "-m", *arguments) == 0
     output = capsys.readouterr().out
-    assert output.count("pointing") == 2 and "Mean AUC over patches of each method" in output
+    assert len(re.findall("^method .*pointing", output, re.MULTILINE)) == 2
+    assert "Mean AUC over patches of each method" in output
 
 
 def test_check_and_plan_take_the_metrics_and_the_maskings(first_run, monkeypatch):

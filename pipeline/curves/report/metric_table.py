@@ -212,7 +212,7 @@ class MetricTable:
             " ".join(self._iter_legend(intervals, is_text=is_text)),
             bold_cells=marked["best"],
             underlined_cells=marked["tie"],
-            is_wide=intervals != "brackets",
+            is_wide=True,  # Even one metric with its costs is too wide for half a page.
             ruled_rows=[len(methods)] * has_controls,
         )
 
@@ -321,10 +321,12 @@ def _join(*sentences: str) -> str:
 def _wrap_heading(heading: str, cells: Sequence[str]) -> str:
     """Break a heading so that it is hardly wider than its cells."""
     heading = re.sub("^estimated ", "estim. ", heading)
-    words = [*"\n".join(cells).splitlines(), *re.findall(r"[^ ,]+(?: [↑↓])?", heading)]
+    heading = re.sub(" (?=[↑↓])", "\N{NO-BREAK SPACE}", heading)
+    words = [*"\n".join(cells).splitlines(), *re.findall("[^ ,]+", heading)]
     width = max(MIN_HEADING_WIDTH, *map(len, words))
     lines = textwrap.wrap(heading, width, break_long_words=False, break_on_hyphens=False)
-    return "\n".join(line.removesuffix(",") if len(line) > width else line for line in lines)
+    lines = [line.removesuffix(",") if len(line) > width else line for line in lines]
+    return "\n".join(lines).replace("\N{NO-BREAK SPACE}", " ")
 
 
 def _format_cell(
