@@ -4,7 +4,6 @@ from typing import Literal, NamedTuple
 
 import numpy as np
 from PIL import Image
-from scipy import ndimage
 
 from .decoding.image_limits import check_image_size
 from .decoding.images import open_image
@@ -89,6 +88,8 @@ def _has_reordered_grey_palette(mask: Image.Image) -> bool:
 
 def _is_pet_trimap(values_HW: np.ndarray) -> bool:
     """Return whether the value 3 surrounds the value 1, as in the trimaps of Oxford-IIIT Pet."""
+    from scipy import ndimage  # This import is slow, and most workers do not need it.
+
     is_pet_HW = values_HW == _PET
     is_neighbour_HW = np.logical_and(ndimage.binary_dilation(is_pet_HW), ~is_pet_HW)
     return bool((values_HW[is_neighbour_HW] == _PET_BORDER).mean() > 0.5)
@@ -112,6 +113,8 @@ def _find_surrounding_void(values_HW: np.ndarray) -> np.ndarray:
 
     Smaller void regions are outlines or unlabelled objects.
     """
+    from scipy import ndimage  # This import is slow, and most workers do not need it.
+
     parts_HW = np.zeros(values_HW.shape, np.int32)
     ndimage.label(values_HW == VOID, output=parts_HW)
     spanning = [
