@@ -157,7 +157,7 @@ def test_all_outputs_have_the_table(first_run):
         assert f"{record['energy']:.3f}" in text and "<a> &" not in text
     pictures = page.partition('<table class="by-methods"')[2].partition("</table>")[0]
     assert pictures.count("<img") == N_IMAGES * 4
-    for phrase in ("3 methods on 4 images", "64 x 64 pixels", "2 x 2 patches", "Pointing game"):
+    for phrase in ("Random on 4 images", "64 x 64 pixels", "2 x 2 patches", "pointing game"):
         assert phrase in result.protocol and phrase in page
     logged = read_wandb_run(max(Path("out/wandb").glob("offline-run-*")))["state"]["summary"]
     assert "results/table" in " ".join(logged) and "results/protocol" in logged

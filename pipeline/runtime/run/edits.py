@@ -226,10 +226,14 @@ class EditTracker:
             if self._trials and code.subject.key in untried
         ]
         n_unknown_plugins = 0 if stored else sum(bool(self._code[x].files) for x in new.code)
-        if request.work.source_run or (
-            n_unknown_plugins <= verdicts.count(("method", True))
-            and all(verdict is not False for _, verdict in verdicts)
-        ):
+        is_valid = all(verdict is not False for _, verdict in verdicts)
+        if request.work.source_run:  # Scoring the orders of another run does not run their method.
+            is_valid = True
+        elif is_valid and n_unknown_plugins > verdicts.count(("method", True)):
+            is_valid = self._trials is not None and self._trials.reproduces_image(
+                request.work, request.method, new.fingerprint
+            )
+        if is_valid:
             record.current[new.fingerprint] = _add_results(stored or new, new)
             return
         record.shelve(_mark_unknown(stored or new))

@@ -33,7 +33,7 @@ class PatchedRows:
             for name in part.gradient_baselines
         }
         self._parts = work.parts
-        self._recorded = set(run.read_optional_json(RECORD, list) if self._orders else ())
+        self._recorded: set[str] = set(run.read_optional_json(RECORD, list) if self._orders else ())
         is_at_risk = self._orders and (has_own_code or self._recorded)
         self._patches = _list_harmful_patches(work.parts[0]) if is_at_risk else []
 

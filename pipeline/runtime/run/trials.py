@@ -6,16 +6,19 @@ from dataclasses import replace
 from itertools import chain, islice
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 
 from ...core.components import compute_fingerprint
 from ...core.components.user_code.debugging import notice_error
 from ...core.storage import RunDir
 from ...core.storage.trials import Trial, read_trials, save_trials
+from ...data import SampleRef
 from ...data.content import have_different_inputs
 from ...errors import UsageError
+from ...inference.engine import Engine
 from ...models.loose_state import needs_gpu
-from ...studies.base.work import Work
+from ...studies.base.work import Row, Work
 from ...studies.base.work.trials import (
     Difference,
     Subject,
@@ -34,6 +37,8 @@ UNCERTAIN_CAUSE = (
     "Another device or version of PyTorch may be the cause, so its rows are kept. If you have "
     "changed it, give it a new code_version, or a network a new model.version."
 )
+ROW_TOLERANCE = 1e-3
+"""The share of a column's largest value by which another device or batch may change a result."""
 
 
 class TriedCode(NamedTuple):
@@ -84,16 +89,11 @@ class Trials:
         subject, trial = code
         if work.answer is not None or not trial.is_repeatable:
             return None
-        stored = self._run.read(["shard", "key"], fingerprint=fingerprint, status="ok")
-        for ref in islice(work.iter_refs_of_rows(stored), MAX_TRIED_IMAGES):
-            where = {"fingerprint": fingerprint, "shard": ref.shard, "key": ref.key, "status": "ok"}
-            rows = self._run.read(None, **where).to_pylist()
+        for ref, rows in self._iter_stored_images(work, fingerprint):
             expected = next((x for x in map(subject.read_row, rows) if x is not None), None)
             if expected is None:
                 return None
             with suppress(ValueError, UsageError):
-                if have_different_inputs(rows[0]["content"], work.read_sample(ref).content):
-                    continue
                 image = replace(work.read_trial_image(ref, subject), target=rows[0]["target"])
                 actual = self._call(subject, image, trial.threads).row_values
                 error = subject.measure_difference(
@@ -105,6 +105,33 @@ class Trials:
                     return True
                 return not error
         return None
+
+    def reproduces_image(self, work: Work, method: str, fingerprint: str) -> bool:
+        """Check whether one image gives its stored rows again.
+
+        This is the trial of plugins that are not tried on their own, such as maskings and searches.
+        """
+        requested = [row_id for row_id in work.expected_rows if row_id[0] == method]
+        variant = self._run.kind.identity_columns[-1]
+        for ref, stored in self._iter_stored_images(work, fingerprint):
+            with suppress(ValueError):
+                coroutine = work.compute_rows(work.prepare_image(ref, requested, {}), requested, {})
+                (rows,) = Engine(work.model).run([coroutine], in_flight=1)
+                by_variant = {row[variant]: row for row in rows}
+                return all(_rows_agree(row, by_variant.get(row[variant], {})) for row in stored)
+        return False
+
+    def _iter_stored_images(
+        self, work: Work, fingerprint: str
+    ) -> Iterator[tuple[SampleRef, list[Row]]]:
+        """Yield a few images that have not changed, each with its stored rows."""
+        stored = self._run.read(["shard", "key"], fingerprint=fingerprint, status="ok")
+        for ref in islice(work.iter_refs_of_rows(stored), MAX_TRIED_IMAGES):
+            where = {"fingerprint": fingerprint, "shard": ref.shard, "key": ref.key, "status": "ok"}
+            rows = self._run.read(None, **where).to_pylist()
+            with suppress(ValueError, UsageError):
+                if not have_different_inputs(rows[0]["content"], work.read_sample(ref).content):
+                    yield ref, rows
 
     def _try_part(self, settings: Mapping[str, Any], work: Work) -> Iterator[TriedCode]:
         for subject in work.iter_trial_subjects(settings):
@@ -234,3 +261,16 @@ def check_worker_results(settings: Mapping[str, Any], work: Work, checked: set[s
             raise UsageError(message)
         warnings.append(message)
     return warnings
+
+
+def _rows_agree(stored: Row, computed: Row) -> bool:
+    """Compare two rows. Of a row with another metric, only the explanation counts."""
+    columns = ["order" if stored.get("scores") is None else "scores"]
+    if stored["fingerprint"] == computed.get("fingerprint"):
+        columns += ["probability", "value", "phi"]
+    for column in (column for column in columns if stored.get(column) is not None):
+        old, new = np.asarray(stored[column], float), np.asarray(computed.get(column), float)
+        tolerance = ROW_TOLERANCE * np.abs(old[np.isfinite(old)]).max(initial=0)
+        if old.shape != new.shape or not np.allclose(old, new, 0, tolerance, equal_nan=True):
+            return False
+    return computed.get("status") == "ok"

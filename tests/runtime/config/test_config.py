@@ -41,6 +41,7 @@ from jobs import (
     undesirable,
     verify,
 )
+from jobs.__main__ import RARE_JOBS
 from jobs.__main__ import main as pixel_quorum
 from pipeline.api.presets import build_model_component
 from pipeline.errors import UsageError
@@ -344,7 +345,7 @@ def test_the_console_script_lists_jobs_and_refuses_others(monkeypatch, capsys):
     monkeypatch.setattr(sys, "argv", ["pixel-quorum"])
     pixel_quorum()
     listed = capsys.readouterr().out
-    assert all(command.name in re.findall(r"\w+", listed) for command in JOBS)
+    assert {command.name for command in JOBS} - set(RARE_JOBS) <= set(re.findall(r"\w+", listed))
     monkeypatch.setattr(sys, "argv", ["pixel-quorum", "--help-all"])
     pixel_quorum()
     listed = capsys.readouterr().out
