@@ -46,9 +46,8 @@ def read_curves(out="curves"):
 
 
 def drop_new_columns(rows):
-    return [
-        {"stride": None} | {name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows
-    ]
+    empty = dict.fromkeys(("stride", "correct", "counts", "smoothed"))
+    return [empty | {name: row[name] for name in row.keys() - NEW_COLUMNS} for row in rows]
 
 
 def forbid_searches(monkeypatch):
