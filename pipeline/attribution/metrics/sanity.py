@@ -14,7 +14,6 @@ from weakref import WeakKeyDictionary
 
 import numpy as np
 import torch
-from scipy.stats import spearmanr
 from torch import nn
 
 from ...core.components.limits import Component
@@ -66,6 +65,8 @@ class Sanity(Component):
             UsageError: If the attribution has no method or the game has no image.
             ValueError: If the method fails on the shuffled model.
         """
+        from scipy.stats import spearmanr  # This import is slow, and most workers do not need it.
+
         if attribution.method is None or game.view is None:
             raise UsageError(
                 "judge: The sanity metric explains the image again, so it needs the method and the "

@@ -41,7 +41,8 @@ CONTRACT_COLUMNS = (
     "probability log_odds top1 "
     "auc_probability auc_top1 flip evaluations tokens seconds status error "
     "heat judge measure value order_model order_weights "
-    "answer box prompt reply phrase span region ranking_precision own_value stride"
+    "answer box prompt reply phrase span region ranking_precision own_value stride "
+    "correct counts smoothed"
 ).split()
 
 
