@@ -7,6 +7,7 @@ from importlib import import_module
 
 import pytest
 
+from pipeline.attribution.metrics.curve_metric import CurveMetric
 from pipeline.core.components import compute_fingerprint, describe_component, get_component_id
 from pipeline.core.components.limits import Component
 from pipeline.errors import UsageError
@@ -51,8 +52,9 @@ def test_every_component_keeps_its_pinned_fingerprint(classes):
 
 
 def test_every_component_declares_an_id(classes):
+    """`CurveMetric` is only a base class, which no setting names."""
     components = [cls for cls in classes if issubclass(cls, Component | PixelMasking)]
-    assert [cls for cls in components if "component_id" not in vars(cls)] == []
+    assert [cls for cls in components if "component_id" not in vars(cls)] == [CurveMetric]
 
 
 def test_moving_and_renaming_a_class_keeps_its_fingerprint():
