@@ -57,7 +57,7 @@ def run_in_this_process(
 
 @contextmanager
 def borrow_process(variables: Mapping[str, str], *, reloads: bool) -> Iterator[None]:
-    """Give a block the environment, the state of PyTorch and the imports of a new command."""
+    """Temporarily set the environment, PyTorch's state and the imports as in a new process."""
     with (
         _COMMAND_LOCK,
         _set_variables(variables),

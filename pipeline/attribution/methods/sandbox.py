@@ -38,7 +38,7 @@ class Sandbox:
         self._may_be_preparation = True
 
     def call(self, source: nn.Module, run: Callable[[nn.Module], Result]) -> tuple[Result, int]:
-        """Return the result of `run`, and the number of images that the network has seen."""
+        """Call `run` on a copy of `source`, and return its result and its forward passes."""
         self._copy = self._copy or _NetworkCopy(source)
         has_changed = None
         try:

@@ -122,7 +122,7 @@ class MatchedRows:
         return notes
 
     def list_block_methods(self) -> list[str]:
-        """List the methods whose coarse heatmaps only `against` has scored as flat blocks."""
+        """List the methods whose heatmaps are upsampled bilinearly here, but not in `against`."""
         rows = self.sides[0].rows.select(["method", "smoothed"]).take(self.indices_P)
         is_old_P = self.sides[1].rows["smoothed"].take(self.against_indices_P).is_null()
         methods = rows["method"].filter(pc.and_(rows["smoothed"], is_old_P))

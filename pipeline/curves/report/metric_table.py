@@ -301,7 +301,7 @@ def list_stated_verdicts(aggregate: CurvesAggregate) -> list[BestMethod]:
 
 
 def suggest_controls(aggregate: CurvesAggregate) -> str:
-    """Return one line if a table without the controls has a metric that they are known to win."""
+    """Return advice to add `controls` if a heatmap that ignores the model may win a metric."""
     for table in build_metric_tables(aggregate).values():
         if table.grid.controls or all(method.is_control for method in table.grid.methods):
             continue

@@ -17,7 +17,7 @@ from .view import View
 
 
 class MaskValues(NamedTuple):
-    """The values that the user has named. Without values of the object, the encoding decides."""
+    """The pixel values of a mask that mark the object (inferred if not given) or are ignored."""
 
     of_object: tuple[int, ...] = ()
     ignored: tuple[int, ...] = ()

@@ -38,7 +38,7 @@ class PatchedRows:
         self._patches = _list_harmful_patches(work.parts[0]) if is_at_risk else []
 
     def discard_if_unpatched(self, log: Callable[[str], None]) -> None:
-        """Remove the recorded rows of the run's methods, if they can now be computed correctly."""
+        """Delete the rows computed with monkey-patched gradients, once the patch is gone."""
         wrong = {name: order for name, order in self._orders.items() if order in self._recorded}
         if self._patches or not wrong:
             return

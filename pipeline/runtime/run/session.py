@@ -370,7 +370,7 @@ class RunSession(ExitStack):
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
     def _try_own_code(self, run: _Run, work: "Work") -> None:
-        """Try the user's code. Without Ray, it sees only the network of the worker."""
+        """Run the user's code on one image. Without Ray, this uses the worker's device."""
         from .local_pool import choose_local_device
 
         is_in_process = run.options.is_in_process
