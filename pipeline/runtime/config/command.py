@@ -38,6 +38,7 @@ from .dataset_names import separate_from_stored_datasets, separate_swept_dataset
 from .help_text import format_help
 from .hydra_settings import check_hydra_settings
 from .hydra_versions import answer_hydra_flags
+from .job_schemas import EvaluateConfig
 from .sweeps import parse_sweep
 from .yaml_files import CONF_DIR, SEARCH_PATH_PREFIX
 
@@ -218,8 +219,10 @@ def entry_point(
     arguments.
     """
     ConfigStore.instance().store(name=f"{name}_schema", node=schema)
-    # A job that extends another job selects its own schema with `override schema: <name>`.
-    ConfigStore.instance().store(name, schema, group="schema", package="_global_")
+    # A job that extends `evaluate` selects its own schema with `override schema: <name>`. Other
+    # jobs get no such entry, because Hydra copies the whole store for each composition.
+    if issubclass(schema, EvaluateConfig):
+        ConfigStore.instance().store(name, schema, group="schema", package="_global_")
     return lambda job: Command(name, schema, job, translate, sweep, positional_setting)
 
 
