@@ -4,8 +4,8 @@ The rows do not record the size of a function's result or of a stored file. One 
 explained again, so that the right rows of finer heatmaps need not be recomputed.
 """
 
+import logging
 from collections.abc import Callable
-from contextlib import suppress
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +17,8 @@ from ..data import SampleRef
 from ..errors import UsageError
 from ..studies.base.work import Work
 
+logger = logging.getLogger(__name__)
+
 
 def discard_block_rows(
     run: RunDir, work: Work, method: str, explain: Callable[[SampleRef, str], Attribution]
@@ -27,9 +29,11 @@ def discard_block_rows(
     rows = rows.filter(rows["smoothed"].is_null())
     if not len(rows) or (ref := next(work.iter_refs_of_rows(rows), None)) is None:
         return 0
-    with suppress(UsageError, ValueError):  # A function may need the GPU of a worker.
+    try:
         if not explain(ref, method).is_smoothed:
             return 0
+    except (UsageError, ValueError) as error:  # A function may need the GPU of a worker.
+        logger.warning("%s: The size of its heatmaps could not be checked. %s", method, error)
 
     def mark_old_rows(table: pa.Table) -> np.ndarray:
         is_own = pc.equal(table["fingerprint"], fingerprint)

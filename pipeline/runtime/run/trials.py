@@ -114,11 +114,14 @@ class Trials:
         requested = [row_id for row_id in work.expected_rows if row_id[0] == method]
         variant = self._run.kind.identity_columns[-1]
         for ref, stored in self._iter_stored_images(work, fingerprint):
-            with suppress(ValueError):
+            try:
                 coroutine = work.compute_rows(work.prepare_image(ref, requested, {}), requested, {})
                 (rows,) = Engine(work.model).run([coroutine], in_flight=1)
-                by_variant = {row[variant]: row for row in rows}
-                return all(_rows_agree(row, by_variant.get(row[variant], {})) for row in stored)
+            except ValueError as error:
+                self._warn(f"{method}: The stored rows of {ref.key} could not be checked. {error}")
+                continue
+            by_variant = {row[variant]: row for row in rows}
+            return all(_rows_agree(row, by_variant.get(row[variant], {})) for row in stored)
         return False
 
     def _iter_stored_images(
