@@ -16,7 +16,7 @@ N_INSPECTED_SAMPLES = 128
 
 
 def describe_metric_inputs(work: Work, metric: Judge, name: str) -> list[str]:
-    """Return the lines for the terminal, or raise UsageError if the metric lacks its labels."""
+    """Describe how the masks are read, or raise UsageError if required labels are missing."""
     lines = []
     if MetricTraits(metric).reads_labels:
         _check_labels(work, format_metric_key(name))

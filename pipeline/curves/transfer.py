@@ -110,7 +110,7 @@ class TransferWork(CurvesWork):
         if self._metric_repeats:
             raise UsageError(
                 f"orders={self.source_run}: This metric explains images again, which only the "
-                "model of these orders can do. Set judge to another metric, such as judge=moxi, "
+                "model of these orders can do. Choose another metric, such as regions, "
                 "or remove the setting orders."
             )
         for reason in self.find_inapplicable_methods(self.judge).values():

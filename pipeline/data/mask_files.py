@@ -58,7 +58,7 @@ class MaskFolder(MapFolder):
 
 @lru_cache(maxsize=32)  # Each metric asks for the same file.
 def find_reread_mark(content: bytes) -> bytes:
-    """Return bytes to hash with a mask if earlier releases have taken too much for its object."""
+    """Return bytes that change a mask's hash if earlier releases have misread its object."""
     try:
         mask = decode_mask_image("", content)
     except ValueError:  # It is an .npz file, or its row reports the damage.

@@ -240,7 +240,7 @@ def check_softmax(report: CheckReport, logits_BK: Tensor, *, has_curves: bool) -
     elif has_curves and top_probability > MAX_TOP_PROBABILITY:
         report.warnings.append(
             f"The softmax is saturated (largest probability {top_probability:.4f}), so probability "
-            "curves are step functions. When you compare methods with `run` or `evaluate`, use "
-            "log-odds instead (judge=regions judge.read=log_odds). For a model with prototypes, "
+            "curves are step functions. When you compare methods with `run`, use log-odds instead "
+            "('metrics=[regions]' metrics.regions.read=log_odds). For a model with prototypes, "
             "lower model.scale. `audit` measures no curves."
         )

@@ -256,7 +256,7 @@ class PairedResults:
         if value is None:
             raise UsageError(
                 f"The rows of {method} have no {question.quantity}, because their metric does not "
-                "compute it. Use rows of a metric with curves, such as judge=regions."
+                "compute it. Use rows of a metric with curves, such as regions."
             )
         values = self.method_values if method == question.method else self.against_values
         values[tuple(row[column] for column in IMAGE_COLUMNS)] = value

@@ -122,12 +122,12 @@ def wrap_function(method: Any) -> Any:
 
 
 def place_method(method: Any, device: torch.device) -> Any:
-    """Let an instance of a plugin have the tensors of the caller's GPU on a model's device."""
+    """Move a plugin's tensors from the caller's GPU to the model's device."""
     return replace(method, device=str(device)) if isinstance(method, MethodObject) else method
 
 
 def _looks_like_order(result: np.ndarray) -> bool:
-    """Check whether a result holds distinct indices, and is no grid of floats."""
+    """Check whether a result looks like a list of distinct indices instead of a heatmap."""
     is_list, has_integers = result.ndim == 1, result.dtype.kind in "iu"
     if not (is_list or has_integers) or len(values := np.unique(result)) != result.size:
         return False

@@ -44,7 +44,7 @@ class LibraGrad(HeatMap, place="libragrad"):
 
     @property
     def scores_tokens(self) -> bool:
-        """Whether the wrapped method does."""
+        """Whether the wrapped method gives one score for each token."""
         return MethodTraits(self.method).scores_tokens
 
     def most_forwards(self, n_players: int) -> int:

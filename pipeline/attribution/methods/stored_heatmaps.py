@@ -111,7 +111,7 @@ class StoredHeatmaps(ScoringMethod):
         if view.sample is None:
             raise UsageError(
                 "Stored heatmaps exist only for the samples of a dataset. In Python, pass your "
-                "heatmaps to pixel_quorum.judge."
+                "heatmaps to pixel_quorum.evaluate_heatmaps."
             )
         if error := view.sample.members.get(f"{self.input_name}.error"):
             raise ValueError(error.decode())

@@ -122,7 +122,7 @@ def describe_single_logit(model: Model) -> dict[str, Any]:
 def _choose_expansion(
     model: Model, source: nn.Module, sandbox: Sandbox, run: Callable[[Tensor, nn.Module], Any]
 ) -> Sequence[OutputStep]:
-    """Return the steps from one logit to two, if the function cannot explain class 1 without them.
+    """Return the transforms that expand one logit to two, if the function needs two.
 
     A function that was written for a single logit thus keeps it. The output is indexed on the host,
     because an index that is out of range would make a GPU unusable.

@@ -73,7 +73,7 @@ class Boxes(Component, place="judge"):
             return {"measure": self.measure, "value": 0.0}
         if view.sample is None:
             raise UsageError(
-                "judge: This metric needs the boxes of a dataset's samples, but the image was "
+                "metrics: This metric needs the boxes of a dataset's samples, but the image was "
                 "passed without a sample. Use `pixel-quorum evaluate`, or choose another metric."
             )
         mark = partial(self.mark_object, view.sample, game.target, view.preprocessing)
@@ -96,7 +96,7 @@ class Boxes(Component, place="judge"):
             if not target_boxes and self.classes == "target":
                 raise ValueError(
                     f"{sample.key}: No box has the explained class {target}. Use target=label, or "
-                    "set judge.classes=all."
+                    "give the metric the setting classes=all."
                 )
             boxes = target_boxes or boxes
         return rasterise_boxes([box.corners for box in boxes], "xyxy", sample, preprocessing)

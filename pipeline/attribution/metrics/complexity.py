@@ -50,8 +50,8 @@ class Complexity(Component, place="judge"):
         unscored = [name for name, method in methods.items() if not MethodTraits(method).scored]
         if unscored:
             raise UsageError(
-                f"judge: The measure {self.measure} needs scores, but {', '.join(unscored)} ranks "
-                "players without scores. Remove it from methods, or choose another metric."
+                f"metrics: The measure {self.measure} needs scores, but {', '.join(unscored)} "
+                "ranks players without scores. Remove it from methods, or choose another metric."
             )
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
@@ -62,7 +62,7 @@ class Complexity(Component, place="judge"):
         yield from ()
         if attribution.scores_N is None:
             raise UsageError(
-                f"judge: The measure {self.measure} needs scores, but this order has none. Use a "
+                f"metrics: The measure {self.measure} needs scores, but this order has none. Use a "
                 "method that scores the players, or choose another metric."
             )
         # Rows store float32, so this rounding gives a stored order the same value as a new order.

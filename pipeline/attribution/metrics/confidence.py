@@ -51,8 +51,8 @@ class Confidence(Component, place="judge"):
         has_fill = isinstance(self.masking, PixelMasking | None)
         if not has_fill or isinstance(self.masking, Adversarial | Donors | LinearImputation):
             raise UsageError(
-                "judge.masking: This masking has no fixed fill to which pixels could fade. Use "
-                "zero, black, mean or blur."
+                f"metrics: The masking of {self.measure} has no fixed fill to which pixels could "
+                "fade. Use zero, black, mean or blur."
             )
 
     def forwards(self, n_players: int) -> int:
@@ -63,7 +63,7 @@ class Confidence(Component, place="judge"):
         """Return the drop or the increase as `value`. A constant heatmap hides the whole image."""
         if game.ends.is_scalar:
             raise UsageError(
-                f"judge: The measure {self.measure} needs probabilities, but this model has a "
+                f"metrics: The measure {self.measure} needs probabilities, but this model has a "
                 "scalar output. Choose another metric, such as regions."
             )
         weight_HW = scale_heatmap(compute_pixel_importance(attribution, game)).float()

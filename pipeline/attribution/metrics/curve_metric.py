@@ -46,7 +46,7 @@ class CurveMetric(Component, place="judge"):
         for name in MASKING_SETTINGS:
             if isinstance(value := getattr(self, name), str):
                 raise UsageError(
-                    f"judge.{name}={value}: A name works only in settings and YAML files. Give "
+                    f"{name}={value}: A name works only in settings and YAML files. Give "
                     "this class a masking object."
                 )
 
@@ -68,11 +68,11 @@ class CurveMetric(Component, place="judge"):
         return self.read == "accuracy"
 
     def fits(self, methods: Mapping[str, Any], n_players: int) -> None:
-        """Raise UsageError if a method has no order for the only curve."""
+        """Raise UsageError if a method has no order for the curve that `curves` selects."""
         for name, method in methods.items():
             if self.curves != "both" and self.curves not in method.objectives:
                 raise UsageError(
-                    f"judge: This metric scores {self.curves}, but {name} has no such order. "
+                    f"metrics: This metric scores {self.curves}, but {name} has no such order. "
                     "Choose another method or metric."
                 )
 

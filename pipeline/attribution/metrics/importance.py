@@ -28,7 +28,7 @@ def compute_pixel_importance(attribution: Attribution, game: Game) -> Tensor:
     if game.regions_HW is None:
         raise ValueError(
             "This metric scores pixels, but the game has no image. Use a metric that scores "
-            "players, such as judge=regions."
+            "players, such as regions."
         )
     if attribution.full_heat_HW is not None:
         return attribution.full_heat_HW

@@ -10,8 +10,8 @@ def read_labels(game: Game) -> list[int]:
         return [game.target]
     if game.view is None or (sample := game.view.sample) is None:
         raise UsageError(
-            "judge: This metric needs the labels of a dataset's samples, but the image was passed "
-            "without a sample. Use compare_methods, or choose another metric."
+            "metrics: This metric needs the labels of a dataset's samples, but the image was "
+            "passed without a sample. Use compare_methods, or choose another metric."
         )
     if sample.label is None or not 0 <= sample.label < game.ends.n_classes:
         raise ValueError(

@@ -88,7 +88,7 @@ class MaskReader:
             object.__setattr__(self, name, tuple(sorted(set(values))) or None)
 
     def add_masks_to_content(self, sample: Sample) -> Sample:
-        """Record what the rows depend on besides the sample's own files."""
+        """Include the masks in the sample's content hash, so that a changed mask is noticed."""
         if self.mask_folder:
             return self.mask_folder.add_to_content(sample)
         mark = b"".join(find_reread_mark(sample.members.get(name, b"")) for name in self.members)
@@ -118,14 +118,15 @@ class MaskReader:
         assert view is not None
         if view.sample is None and not view.blank:
             raise UsageError(
-                "judge: This metric needs the masks of a dataset's samples, but the image was "
+                "metrics: This metric needs the masks of a dataset's samples, but the image was "
                 "passed without a sample. Use compare_methods, or choose another metric."
             )
         source = self.mask_folder or self.member
         if not source or (self.folder and self.member):
             raise UsageError(
-                "judge: This metric needs masks from one source. Set either masks.folder to their "
-                "directory, or masks.member to their extension in the samples, such as seg.png."
+                "metrics: This metric needs masks from one source. Set either masks.folder to "
+                "their directory, or masks.member to their extension in the samples, such as "
+                "seg.png."
             )
         if view.sample is None:  # The image of the dry run has no mask.
             object_HW = torch.ones(view.image_CHW.shape[1:], dtype=torch.bool).tril()
@@ -175,8 +176,8 @@ class Masks(MaskReader, Component, place="judge"):
         self.normalise_mask_values()
         if self.pooled and f"pooled_{self.measure}" not in POOLED_MEASURES:
             raise UsageError(
-                f"judge.pooled=true: {self.measure} is no ratio of pixel counts. Remove this "
-                "setting, or use mask_iou or mask_accuracy."
+                f"metrics: {self.measure} is no ratio of pixel counts. Remove its setting "
+                "`pooled`, or use mask_iou or mask_accuracy."
             )
 
     def __str__(self) -> str:

@@ -85,8 +85,8 @@ class MuFidelity(Component, place="judge"):
         if np.ptp(drop_C) == 0 or np.ptp(importance_C) == 0:
             raise ValueError(
                 "mu-Fidelity is undefined, because every set has the same importance or the same "
-                f"effect on the output. Increase judge.samples (now {self.samples}) or "
-                f"judge.subset (now {self.subset}). If the output is constant "
+                f"effect on the output. Increase the metric's `samples` (now {self.samples}) or "
+                f"`subset` (now {self.subset}). If the output is constant "
                 "for this image, use another metric."
             )
         correlate = spearmanr if self.correlation == "spearman" else pearsonr

@@ -57,15 +57,15 @@ class PixelSteps(CurveMetric):
         uses_pixels = steps == (None, None) and self.pixels is not None
         if not (uses_steps or uses_pixels):
             raise UsageError(
-                f"judge.insertion_steps={steps[0]}, judge.deletion_steps={steps[1]}, "
-                f"judge.pixels={self.pixels}: These settings do not define the steps. Set either "
+                f"metrics: The settings insertion_steps={steps[0]}, deletion_steps={steps[1]} and "
+                f"pixels={self.pixels} do not define the steps. Set either "
                 "both numbers of steps, or only the pixels per step."
             )
         if any(value is not None and value < 1 for value in (*steps, self.pixels)):
             raise UsageError(
-                "judge: The numbers of steps and pixels must be at least 1, but the settings are "
-                f"judge.insertion_steps={steps[0]}, judge.deletion_steps={steps[1]} and "
-                f"judge.pixels={self.pixels}."
+                "metrics: The numbers of steps and pixels must be at least 1, but the settings are "
+                f"insertion_steps={steps[0]}, deletion_steps={steps[1]} and "
+                f"pixels={self.pixels}."
             )
 
     def forwards(self, n_players: int) -> int:

@@ -73,12 +73,12 @@ class QuantusMetric:
         classes = list_quantus_classes(self._metric)
         if NEEDS_SEVERAL_IMAGES.intersection(classes):
             raise UsageError(
-                f"judge: {self._name} of Quantus compares several images, but a row holds the "
+                f"metrics: {self._name} of Quantus compares several images, but a row holds the "
                 "value of one image. Choose another metric."
             )
         if self._category in ("ROBUSTNESS", "RANDOMISATION") or "InputInvariance" in classes:
             raise UsageError(
-                f"judge: {self._name} of Quantus computes further explanations, but it gets only "
+                f"metrics: {self._name} of Quantus computes further explanations, but it gets only "
                 "finished heatmaps. Use sanity, max_sensitivity or relative_stability."
             )
 

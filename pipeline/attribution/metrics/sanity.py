@@ -69,8 +69,8 @@ class Sanity(Component):
 
         if attribution.method is None or game.view is None:
             raise UsageError(
-                "judge: The sanity metric explains the image again, so it needs the method and the "
-                "image. Pass a method instead of a finished heatmap, or choose another metric."
+                "metrics: The sanity metric explains the image again, so it needs the method and "
+                "the image. Pass a method instead of a finished heatmap, or choose another metric."
             )
         original_N = compute_player_importance(attribution, game.n_players).numpy()
         cache_key = (self, attribution.method, game.target)

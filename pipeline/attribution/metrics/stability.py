@@ -83,10 +83,10 @@ class Stability(Component, place="judge"):
         over_budget = [f"{name} {cost:,}" for name, cost in costs.items() if cost > self.most]
         if over_budget:
             raise UsageError(
-                f"judge.most={self.most}: The measure {self.measure} explains each image "
-                f"{self.samples} more times, which may exceed this number of forward passes "
-                f"({', '.join(over_budget)}). Remove these methods, increase judge.most, or reduce "
-                "judge.samples."
+                f"metrics: The measure {self.measure} explains each image "
+                f"{self.samples} more times, which may exceed {self.most} forward passes "
+                f"({', '.join(over_budget)}). Remove these methods, increase the metric's setting "
+                "`most`, or reduce its `samples`."
             )
 
     def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
@@ -98,8 +98,9 @@ class Stability(Component, place="judge"):
         """
         if attribution.method is None or game.view is None:
             raise UsageError(
-                "judge: The stability metric explains the image again, so it needs the method and "
-                "the image. Pass a method instead of a finished heatmap, or choose another metric."
+                "metrics: The stability metric explains the image again, so it needs the method "
+                "and the image. Pass a method instead of a finished heatmap, or choose another "
+                "metric."
             )
         self.fits({"this method": attribution.method}, game.n_players)
         cache_key = (self, attribution.method, game.target)
@@ -118,7 +119,7 @@ class Stability(Component, place="judge"):
         if not ratios:
             raise ValueError(
                 "The relative_stability is undefined, because the noise changed the prediction of "
-                "every perturbed image. Reduce judge.radius."
+                "every perturbed image. Reduce the metric's setting `radius`."
             )
         return {"measure": self.measure, "value": max(ratios)}
 

@@ -183,7 +183,7 @@ def _set_older_matmul_switch(undo: ExitStack, precision: str) -> None:
 
 
 def _set_older_cudnn_switch(undo: ExitStack, allow_tf32: bool) -> None:
-    """Do the same for the switch that `cudnn.flags()` reads."""
+    """Set the legacy flag `cudnn.allow_tf32`, which `cudnn.flags()` still reads."""
     cudnn: Any = torch.backends.cudnn
     with suppress(RuntimeError):
         if cudnn.allow_tf32 != allow_tf32:

@@ -132,7 +132,7 @@ def _name_masking(settings: Mapping[str, Any]) -> str:
 
 
 def _list_settings(settings: Mapping[str, Any]) -> str:
-    """Return the end of a sentence."""
+    """Format settings as a suffix for the sentence that defines a metric."""
     words = [f"{name.replace('_', ' ')} set to {value}" for name, value in settings.items()]
     return f", with {join_words(words)}." if words else "."
 

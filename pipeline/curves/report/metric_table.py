@@ -129,7 +129,7 @@ class MetricTable:
         return [dict(zip(table.heads, row, strict=True)) for row in rows]
 
     def describe_display_records(self) -> str:
-        """Return the legend and the notes of that table."""
+        """Return the legend and the notes of the displayed table."""
         legend = self._lay_out("brackets", is_text=True).title
         return _join(legend, self.describe_controls(), *self.list_notes())
 
@@ -238,7 +238,7 @@ class MetricTable:
         return bool(self.grid.controls) and not cell.beats_controls
 
     def _choose_mark(self, cell: GridCell) -> str | None:
-        """Return a cell's mark, unless it would celebrate what a control achieves too."""
+        """Return a cell's mark. A method that does not beat the controls gets none."""
         return None if self._is_weak(cell) else cell.mark
 
     def _iter_legend(self, intervals: Intervals, *, is_text: bool) -> Iterator[str]:

@@ -146,7 +146,7 @@ class Outputs:
             raise UsageError(
                 "model.output=scalar: The model's output is not a probability. Choose a method "
                 "and a metric that read log-odds, which hold the scalar output, such as "
-                "methods=[moxi_insertion] and judge=regions."
+                "methods=[moxi_insertion] and metrics=[regions]."
             )
         return self.value_C.double().sigmoid()
 

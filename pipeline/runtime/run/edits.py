@@ -67,7 +67,7 @@ class EditTracker:
         return any(code.version not in known for code in self._code.values())
 
     def try_code(self, trials: "Trials", settings: Mapping[str, Any], work: "Work") -> None:
-        """Make the trials, and keep those by which rows are judged."""
+        """Run the trials, and keep those that decide whether stored rows are current."""
         self._trials = trials
         self._tried = [
             [code for code in of_part if not code.subject.has_declared_version]
@@ -217,7 +217,7 @@ class EditTracker:
                 )
 
     def _compare_with_rows(self, record: VersionRecord, request: _Request, new: RowVersion) -> None:
-        """Shelve rows that a trial contradicts, and those of plugins that nothing vouches for."""
+        """Shelve rows that differ from a trial, and plugins' rows that cannot be verified."""
         stored = record.current.get(new.fingerprint)
         untried = new.results.keys() - (stored.results if stored else {})
         verdicts = [

@@ -51,7 +51,7 @@ class PatchedRows:
         log(f"{', '.join(wrong)}: The rows had patched gradients, so they are computed again.")
 
     def record_and_warn(self, log: Callable[[str], None]) -> None:
-        """Name the methods that have such rows, or will get some. Stale rows must be gone."""
+        """Warn of methods with rows from patched gradients. Remove stale rows before this."""
         names = dict.fromkeys(
             name
             for part in (self._parts if self._patches else ())

@@ -62,7 +62,9 @@ def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     }
     regions_HW = PatchGrid(grid=2).cut(*tiny_model.input_hw)
     methods = {"saliency": Saliency(), "random_0": Random()}
-    with pytest.raises(UsageError, match=r"judge: .* sparseness needs scores, but random_0 ranks"):
+    with pytest.raises(
+        UsageError, match=r"metrics: .* sparseness needs scores, but random_0 ranks"
+    ):
         run_dry_run(tiny_model, regions_HW, methods=methods, **settings)
     run_dry_run(tiny_model, regions_HW, methods={"saliency": Saliency()}, **settings)
     x_BCHW = torch.randn(1, 3, *tiny_model.input_hw)

@@ -311,7 +311,10 @@ def test_grid_need_not_divide_image_size():
         (lambda: Regions(read="odds"), r"judge\.read"),
         (lambda: PixelSteps(), r"judge\.insertion_steps=None"),
         (lambda: PixelSteps(insertion_steps=3), r"judge\.deletion_steps=None"),
-        (lambda: PixelSteps(insertion_steps=3, deletion_steps=3, pixels=1), r"judge\.pixels=1"),
+        (
+            lambda: PixelSteps(insertion_steps=3, deletion_steps=3, pixels=1),
+            "pixels=1 do not define",
+        ),
         (lambda: MuFidelity(subset=1.0), r"judge\.subset=1"),
         (lambda: Boxes(form="yx"), r"judge\.form"),
     ],

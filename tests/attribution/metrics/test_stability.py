@@ -104,7 +104,7 @@ def test_expensive_methods_are_refused_with_their_cost():
     metric = Stability(samples=10, most=100)
     metric.fits({"saliency": Saliency()}, 49)
     methods = {"saliency": Saliency(), "lime": build_preset("methods", "lime")}
-    with pytest.raises(UsageError, match=r"judge\.most=100: .* 10 more times.*\(lime 10,020\)"):
+    with pytest.raises(UsageError, match=r"10 more times.* exceed 100 .*\(lime 10,020\)"):
         metric.fits(methods, 49)
 
 

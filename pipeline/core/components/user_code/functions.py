@@ -108,7 +108,7 @@ class UserFunction(Component):
 
     @cached_property
     def observations(self) -> set[str]:
-        """The peculiarities that its calls have shown, of which a trial warns."""
+        """The unusual behaviour seen in the function's calls, for the trial's warnings."""
         return set()
 
     @cached_property

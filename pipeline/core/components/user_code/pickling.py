@@ -110,7 +110,7 @@ def _create_module(name: str, attributes: Mapping[str, Any]) -> ModuleType:
 
 
 def _get_target_device() -> torch.device:
-    """Stand for the caller's GPU, which a worker may not see. Stored functions refer to this."""
+    """Return the device that replaces the caller's GPU. Stored pickles name this function."""
     return torch.device(_TARGET_DEVICE.get())
 
 

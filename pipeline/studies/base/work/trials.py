@@ -44,7 +44,7 @@ class TrialImage:
 
     @cached_property
     def content(self) -> bytes:
-        """A file that holds only plain values and tensors."""
+        """The serialised inputs, which hold only plain values and tensors."""
         values = {entry.name: getattr(self, entry.name) for entry in fields(self)}
         torch.save(values | {"regions_HW": self.regions_HW.int()}, buffer := io.BytesIO())
         return buffer.getvalue()
@@ -191,7 +191,7 @@ def measure_from_trial(subject: Subject, image: TrialImage, values: Tensor, tria
 
 
 def sketch_values(values: Tensor) -> Tensor:
-    """Reduce many values to a few random sums of their deviations, and their mean."""
+    """Compress many values into their mean and a few random projections."""
     values = values.detach().cpu().double().flatten().nan_to_num(0, 0, 0)
     if len(values) <= SKETCH_SIZE:
         return values
