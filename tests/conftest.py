@@ -47,7 +47,7 @@ def pytest_sessionfinish():
 
 def pytest_fixture_setup():
     """Seed PyTorch, so that random values do not depend on which tests ran before."""
-    torch.manual_seed(0)
+    torch.default_generator.manual_seed(0)  # `torch.manual_seed` would record a stack trace.
 
 
 def pytest_runtest_call():

@@ -108,7 +108,7 @@ def build_network() -> nn.Module:
     return nn.Sequential(*layers, nn.Linear(6, 4)).eval()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_no_public_function_changes_the_process(tmp_path, subtests, monkeypatch):
     from transformers import ViTConfig, ViTForImageClassification
 

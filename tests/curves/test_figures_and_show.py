@@ -52,7 +52,7 @@ def call_job(job, *overrides: str) -> None:
     run_job_inline(job.main.name, *overrides)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_figures_are_reproducible_in_every_format_and_width(aggregated_run, capsys):
     call_job(figures, f"out={aggregated_run.out}")
     names = {

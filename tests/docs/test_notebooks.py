@@ -47,7 +47,7 @@ def count_figures(outputs: list) -> int:
     return sum(base64.b64decode(image).startswith(b"\x89PNG") for image in images)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("resnet18")
 def test_the_search_beats_a_random_heatmap_and_each_figure_is_shown_once(execute):
     outputs = execute("explain.ipynb")

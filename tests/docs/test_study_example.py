@@ -50,7 +50,7 @@ def read_results() -> list[tuple[int, int, float]]:
     return sorted((row["label"], row["prediction"], round(row["margin"], 3)) for row in rows)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_study_runs_on_ray_and_then_computes_only_new_images(project):
     # A coloured patch adds 2 to the logit of its colour, and the logit of grey is 3.

@@ -86,7 +86,7 @@ def test_transformers_classifier_is_evaluated_and_exported(folder, shared_ray):
     assert len(map_files) == 2 and np.load(map_files[0]).shape == (64, 64)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_clip_is_evaluated_with_class_names(folder, shared_ray):
     save_small_models(folder)
     model_settings = {"model.name": str(folder / "clip"), "model.classes": "[cat,dog]"}

@@ -63,7 +63,7 @@ def test_the_verdict_keeps_its_keys_and_figures():
     assert after["failure_groups"][0]["id"] == before["failure_groups"][0]["id"]
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize(("dataset", "out"), [("pets", "run"), ("root", "whole")])
 def test_the_same_audit_keeps_every_stored_row(dataset, out):
     before = read_row_files(out)
@@ -71,7 +71,7 @@ def test_the_same_audit_keeps_every_stored_row(dataset, out):
     assert before.items() <= read_row_files(out).items()
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_second_night_follows_the_stored_one():
     before = read_json("nightly/verdict.json")
     night = ("baseline=run", "out=nightly", PLUGINS, "model.weights=first.pth")

@@ -72,7 +72,7 @@ def test_aggregating_again_gives_every_stored_number(stored_run):
             assert {c: after[key][c] for c in numbers} == pytest.approx(numbers, nan_ok=True)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_the_same_audit_keeps_every_stored_row_and_finding(stored_run):
     """Only the census is repeated, because cues of two-class models now need fewer flips."""
     audit_files, findings_rows = read_files("run/audit"), read_findings_rows()
@@ -90,7 +90,7 @@ def test_an_added_image_gets_a_row_with_the_stored_definition_of_evidence(stored
     assert (summary["n"], summary["share"]) == (65, 0.5)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_a_second_repair_and_a_second_night_follow_the_stored_ones(stored_run):
     first_weights = Path("run/repairs/1/weights.pth").read_bytes()
     settings = ("tolerance.accuracy=0.2", "tolerance.recall=0.3")

@@ -217,7 +217,7 @@ def test_hit_rates_count_first_players_of_current_insertion_rows(dataset):
     assert "100.0 % [83.9, 100.0]" in text and "50.0 % [29.9, 70.1]" in text
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_answers_command_trains_and_explains_a_network(tmp_path, shared_ray):
     """The output folder is relative, as in `make answers`."""
     overrides = ["pictures=3", "explained.box.steps=1", "~explained.mask", "~explained.words"]

@@ -144,7 +144,7 @@ def test_names_that_are_hashed_from_settings_stay_those_of_earlier_releases():
     assert omit_later_defaults(with_engine(old, ranking="int8")) != old
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_rows_in_int8_do_not_depend_on_batches_or_resuming(demo_shards, shared_ray, tmp_path):
     def compute(name, *overrides):
         out = str(tmp_path / name)
