@@ -7,6 +7,9 @@ Half of the subjects are audited, and the other half judge. The actions use the 
 field images. Each case runs the first repair that the verdict prints. If it prints none, the guard
 is tried nevertheless, with all findings and failure groups. The repairs use the default settings,
 and the ResNets start from timm's `a1_in1k` weights.
+
+CelebA's task is `Arched_Eyebrows`. A group is a class, divided by `Heavy_Makeup` for CelebA and by
+style for PACS.
 """
 
 import argparse
