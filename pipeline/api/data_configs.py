@@ -12,7 +12,7 @@ from torch import Tensor
 
 from ..models import ImagePreprocessor
 from ..models.examination import UnreadableInputError
-from ..models.preprocessing import build_resize_config
+from ..models.preprocessing import FLOAT_SUFFIX, build_resize_config
 from ..preflight.preprocessing import NORMALISATIONS
 from ..studies.base.work.reference import MAX_LEVEL_ERROR
 from .transforms import (
@@ -83,14 +83,23 @@ def _fit_config(transform: Transform) -> DataConfig | None:
         return None
     normalisation = measure_normalisation(transform, images)
     tolerance = MAX_LEVEL_ERROR / 255 / min(normalisation["std"])
+    exact_tolerance = tolerance / 100
+
+    def measure_error(config: DataConfig) -> float:
+        preprocess = ImagePreprocessor(config)
+        pairs = zip(images, expected, strict=True)
+        return max(float((preprocess(x) - y).abs().max()) for x, y in pairs)
+
     errors = []
     for config in _list_configs(expected[0].shape, normalisation):
-        preprocessor = ImagePreprocessor(config)
-        pairs = zip(images, expected, strict=True)
-        errors.append((max(float((preprocessor(x) - y).abs().max()) for x, y in pairs), config))
-        if errors[-1][0] < tolerance / 100:
-            break
+        if (error := measure_error(config)) < exact_tolerance:
+            return config
+        errors.append((error, config))
     error, config = min(errors, key=lambda entry: entry[0])
+    # Rounding the resized image to 8 bits can change a close prediction.
+    unrounded = config | {"interpolation": config["interpolation"] + FLOAT_SUFFIX}
+    if measure_error(unrounded) < exact_tolerance:
+        return unrounded
     return config if error <= tolerance else None
 
 

@@ -22,6 +22,8 @@ from ..errors import UsageError
 PREPROCESSING_KEYS = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
 NO_ANTIALIAS = "bilinear_no_antialias"
 """The interpolation of TensorFlow and OpenCV, which do not smooth an image that they shrink."""
+FLOAT_SUFFIX = "_float"
+"""An interpolation such as `bilinear_float` does not round to 8 bits, like `Resize` on a tensor."""
 
 
 def build_resize_config(
@@ -53,6 +55,7 @@ class ImagePreprocessor(Compose):
 
     def __init__(self, preprocessing: Mapping[str, Any]):
         self.channels = preprocessing["input_size"][0]
+        self.resizes_floats = str(preprocessing.get("interpolation")).endswith(FLOAT_SUFFIX)
         self._mean_C11 = self._read_channel_values(preprocessing, "mean", IMAGENET_DEFAULT_MEAN)
         self._std_C11 = self._read_channel_values(preprocessing, "std", IMAGENET_DEFAULT_STD)
         # Each channel has its own steps, because borders are padded with the channel's mean.
@@ -83,6 +86,9 @@ class ImagePreprocessor(Compose):
 
         An array has the shape (H, W, C) and values from 0 to 1. The result is (C, H, W).
         """
+        if self.resizes_floats and isinstance(img, Image.Image):
+            levels = np.asarray(img.convert("L") if self.channels == 1 else img)
+            img = np.atleast_3d(levels) / np.float32(255)
         if isinstance(img, np.ndarray):
             n_channels = img.shape[2]
             if n_channels == self.channels:
@@ -152,7 +158,10 @@ def _create_geometry_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
 
 def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
     """Return the steps of timm's evaluation transform for a data config."""
-    if preprocessing.get("interpolation") != NO_ANTIALIAS:
+    interpolation = str(preprocessing.get("interpolation"))
+    if interpolation.endswith(FLOAT_SUFFIX):
+        preprocessing = {**preprocessing, "interpolation": interpolation.removesuffix(FLOAT_SUFFIX)}
+    if interpolation != NO_ANTIALIAS:
         return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms
     first, *others = _create_timm_steps({**preprocessing, "interpolation": "bilinear"})
     if not isinstance(first, Resize):

@@ -29,7 +29,7 @@ _reduced_images = ArrayCache("reduced-images", max_bytes=4 << 30)
 def read_model_input(sample: Sample, preprocessor: ImagePreprocessor) -> Tensor:
     """Return the normalised image (C, H, W), or raise ValueError if it cannot be decoded."""
     channels = preprocessor.channels
-    if not _is_large(sample, channels):
+    if preprocessor.resizes_floats or not _is_large(sample, channels):  # The cache has 8 bits.
         return preprocessor(read_sample_image(sample, channels))
     reading = (PIL.__version__, sample.exif, sample.window, preprocessor.geometry)
     key = [repr(reading).encode(), sample.encoded]

@@ -54,6 +54,5 @@ def test_curves_equal_those_of_tis(examples):
     tis = AUTHORS["tis"]
     curves = protocols.compute_tis_curves(examples, tis["heatmaps"], tis["steps"], examples)
     for name, (*points, mean) in tis["values"].items():
-        assert curves[name][-1] == pytest.approx(mean, abs=0.002)
-        # TiS resizes a tensor of floats, whereas our resized image is rounded to 8 bits.
-        assert curves[name][:-1] == pytest.approx(points, abs=0.01)
+        assert curves[name][-1] == pytest.approx(mean, abs=2e-4)
+        assert curves[name][:-1] == pytest.approx(points, abs=5e-4)

@@ -7,7 +7,9 @@ import pytest
 import torch
 from PIL import Image
 from timm.data import create_transform
+from torchvision import transforms
 
+from pipeline.api.data_configs import infer_data_config
 from pipeline.data import Sample
 from pipeline.data.array_cache import ArrayCache
 from pipeline.inference.players import model_input
@@ -47,3 +49,15 @@ def test_the_cache_keeps_its_size_and_ignores_damaged_entries(tmp_path):
     for file in (tmp_path / "arrays").iterdir():
         file.write_bytes(file.read_bytes()[:-1])
     assert all(cache.read(key) is None for key in keys)
+
+
+@pytest.mark.parametrize("size", [(20, 30), (120, 90), (1200, 900)])
+@pytest.mark.parametrize("is_grey", [False, True])
+def test_a_transform_that_resizes_a_tensor_is_not_rounded(size, is_grey):
+    steps = [transforms.ToTensor(), transforms.Resize(36), transforms.CenterCrop(32)]
+    transform = transforms.Compose([transforms.Grayscale()] * is_grey + steps)
+    noise = np.random.default_rng(0).integers(0, 256, (90, 120, 3), np.uint8)
+    image = Image.fromarray(noise).resize(size)
+    sample = Sample(shard="s", key="k", encoded=encode(image, "BMP"), label=0)
+    actual = model_input.read_model_input(sample, ImagePreprocessor(infer_data_config(transform)))
+    torch.testing.assert_close(actual, transform(image), atol=2e-5, rtol=0)
