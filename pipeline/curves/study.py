@@ -1,5 +1,6 @@
 """Aggregate the rows of the main evaluation. Other packages use this module through `STUDY`."""
 
+import math
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
@@ -263,6 +264,12 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
     """Return the mean result of a group as a score for comparing the runs of a sweep."""
     summary = group.summary
     measure_name = AUC_NAMES.get(summary["measure"], summary["measure"])
+    has_twin = math.isnan(summary["auc_probability"]) and any(
+        other is not group
+        and other.summary["fingerprint"] == summary["fingerprint"]
+        and math.isclose(other.summary["value"], summary["value"])
+        for other in aggregate.groups
+    )
     return CellScore(
         fingerprint=summary["fingerprint"],
         name=f"{summary['objective']} {measure_name}",
@@ -270,6 +277,7 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         n=summary["n"],
         more_is_better=aggregate.get_sign(summary) > 0,
         setup=tuple(map(summary.get, GROUP_LABELS)),
+        shared_name=measure_name if has_twin else "",
     )
 
 

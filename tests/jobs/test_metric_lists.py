@@ -59,6 +59,14 @@ def test_each_setting_of_a_metric_has_its_own_column(without_report):
         assert table["ours"][f"kept(share={share})"] == pytest.approx(expected)
 
 
+@pytest.mark.thorough
+def test_the_table_of_a_sweep_shows_a_metric_without_a_curve_once():
+    paper.run("-m", "methods=[gradcam]", "metrics=[sparseness]", "players.grid=2,4")
+    heading = Path("run/tables/sweep.txt").read_text().splitlines()[1]
+    assert heading.split() == ["players.grid", "sparseness", "images"]
+    assert "deletion sparseness" in Path("run/tables/sweep.csv").read_text()
+
+
 def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     paper.run("methods=[saliency]", "metrics=[mine.py:kept]", job="evaluate")
     paper.run(METHODS, "metrics=[Area@0.5 (%)=mine.py:kept,Ins%2FDel=regions]")

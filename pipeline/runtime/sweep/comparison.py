@@ -70,14 +70,16 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     """Build a table with one row per cell, in which `*` marks the best of comparable values."""
     options = _list_options(cells)
     titles = list(dict.fromkeys(title for cell in cells for title in cell.scores))
-    best_by_title = {title: _find_best_cells(cells, title) for title in titles}
+    headings = _choose_headings(cells)
+    best_by_title = {title: _find_best_cells(cells, title) for title in headings}
     rows = []
     records = []
     for index, cell in enumerate(cells):
         values = {title: _get_score(cell, title) for title in titles}
         n_images = max(score.n for score in cell.scores.values())
         row = [cell.options.get(option, "-") for option in options]
-        for title, value in values.items():
+        for title in headings:
+            value = values[title]
             mark = " *" if index in best_by_title[title] else ""
             row.append(format_number(value, choose_number_format([value], ".4f")) + mark)
         rows.append([*row, f"{n_images}"])
@@ -86,7 +88,7 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     caption = (
         "Cells of the sweep (* marks the best value among cells that are scored in the same way)"
     )
-    return Table([*options, *titles, "images"], rows, title=caption, records=records)
+    return Table([*options, *headings.values(), "images"], rows, title=caption, records=records)
 
 
 def add_sweep_columns(
@@ -115,6 +117,18 @@ def build_sweep_section(cells: Sequence[CellScores]) -> Section:
     return Section(html=html, models=[], datasets=[])
 
 
+def _choose_headings(cells: Sequence[CellScores]) -> dict[str, str]:
+    """Map the titles of the displayed scores to headings. A metric without a curve appears once."""
+    title_by_heading: dict[str, str] = {}
+    for title in dict.fromkeys(title for cell in cells for title in cell.scores):
+        scores = [cell.scores[title] for cell in cells if title in cell.scores]
+        heading = title
+        if all(score.shared_name for score in scores):
+            heading = title.removesuffix(scores[0].name) + scores[0].shared_name
+        title_by_heading.setdefault(heading, title)
+    return {title: heading for heading, title in title_by_heading.items()}
+
+
 def _is_superseded(cell: CellScores, cells: Sequence[CellScores]) -> bool:
     """Return whether a cell with the same options has all scores of this cell and more.
 
@@ -139,11 +153,12 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
         return None
     y_axis, x_axis, *panel_axes = axes
     panel_options = {axis.option for axis in panel_axes}
+    headings = _choose_headings(cells)
     cells_by_panel: dict[tuple[str, str], list[CellScores]] = {}
     for cell in cells:
         if y_axis.option in cell.options and x_axis.option in cell.options:
             fixed = {name: value for name, value in cell.options.items() if name in panel_options}
-            for title in cell.scores:
+            for title in filter(headings.get, cell.scores):
                 cells_by_panel.setdefault((title, format_options(fixed)), []).append(cell)
     contents = list(cells_by_panel.items())[:MAX_PANELS]
 
@@ -154,7 +169,7 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
     panels = figure.subplots(n_rows, n_columns, squeeze=False).ravel()
     for panel, ((title, subtitle), panel_cells) in zip(panels, contents, strict=False):
         _draw_panel(panel, panel_cells, title, y_axis, x_axis)
-        panel.set_title(f"{title}\n{subtitle}" if subtitle else title, fontsize=9)
+        panel.set_title(f"{headings[title]}\n{subtitle}".strip(), fontsize=9)
     for panel in panels[len(contents) :]:
         panel.set_axis_off()
     return figures.render_svg(figure, "sweep", "Scores over two swept settings")

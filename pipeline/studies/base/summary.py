@@ -60,6 +60,7 @@ class CellScore:
         n: The number of images in the mean.
         more_is_better: Whether a higher value is better.
         setup: The labels in which two scores must agree to be comparable.
+        shared_name: The heading without the objective, if both objectives have this value.
     """
 
     fingerprint: str
@@ -68,6 +69,7 @@ class CellScore:
     n: int
     more_is_better: bool
     setup: tuple[Any, ...] = ()
+    shared_name: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)
