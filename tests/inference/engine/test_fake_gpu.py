@@ -44,6 +44,7 @@ def list_distinct_presets(kind: str) -> list[str]:
         {
             frozenset(iter_device_settings(describe_component(build_preset(kind, name)))): name
             for name in names
+            if name != "controls"  # It only lists other presets.
         }.values()
     )
 
