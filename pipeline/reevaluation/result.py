@@ -130,7 +130,10 @@ class NightlyResult:
             if verdict.word != PASS
         ]
         if any(verdict.kind == "flips" and verdict.word != PASS for verdict in self.verdicts):
-            lines.append("Flips are changed predictions. tolerance.flips=null allows any number.")
+            lines.append(
+                "Flips are changed predictions, by default only those of unlabelled images. "
+                "tolerance.flips=null allows any number."
+            )
         if self.verdict != REGRESSION and self.possible_loss and not self._has_same_weights:
             lines.append(
                 "These images could have missed a loss of accuracy of up to "

@@ -23,7 +23,7 @@ from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
 from ..runtime import tracking
-from ..runtime.completion import complete_study
+from ..runtime.completion import compute_missing_rows, report_row_counts
 from ..runtime.config.job_schemas import AUTO, EvaluateConfig, ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
 from ..runtime.run.session import RunSession
@@ -88,10 +88,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     _admit_baseline_functions(evaluations, baseline)
     check_metric_tolerances(config.tolerance.metrics, baseline.metrics)
     before = Predictions.read(baseline.open_rows(CURVES), baseline.fingerprints.values())
-    evaluation["model"], notes = match_baseline(
-        evaluation, before, config.model, config.label_check
-    )
-    notes += check_baseline_code(baseline, config.plugins)
+    notes = []
     tests_shortcuts = config.tolerance.shortcuts is not None
     try:
         reference = Reference.load(baseline.run, baseline.weights, config.plugins)
@@ -100,8 +97,15 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
             raise
         reference = None
         notes.append("The baseline's findings cannot be read, so failure groups may be missing.")
-    further = [prepare_evaluation(other | {"model": evaluation["model"]}) for other in others]
-    outcome = complete_study("evaluate", prepare_evaluation(evaluation), further)
+    # The tests of findings read their own settings of the data set, whose labels cannot be mapped.
+    matched, model_notes = match_baseline(
+        evaluation, before, config.model, config.label_check, may_map_labels=reference is None
+    )
+    notes = [*model_notes, *check_baseline_code(baseline, config.plugins), *notes]
+    evaluation |= matched
+    further = [prepare_evaluation(other | matched) for other in others]
+    outcome = compute_missing_rows("evaluate", prepare_evaluation(evaluation), further_runs=further)
+    report_row_counts(outcome)
     retest = None
     if tests_shortcuts and reference and reference.list_findings():
         retest = _retest(settings, reference, evaluation["model"], with_predictions=False)
@@ -163,7 +167,7 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[Nig
         model, table_notes = table.model, table.warnings
         if table.images is not None:  # Leaving rows out must not give a regression the status 0.
             config = replace(config, strict=True)
-    model, notes = match_baseline(
+    matched, notes = match_baseline(
         {**stored_settings, "dataset": dataset, "model": model},
         before,
         config.model,
@@ -171,7 +175,7 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[Nig
     )
     if table_notes:  # An image without a prediction is reported as not compared.
         settings = {**settings, "max_failed": 1.0}
-    retest = _retest(settings, reference, model, with_predictions=True)
+    retest = _retest(settings, reference, matched["model"], with_predictions=True)
     night = NightInputs(
         before=before,
         dataset=dataset,

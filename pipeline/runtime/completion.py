@@ -21,11 +21,9 @@ if TYPE_CHECKING:
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
 
-def complete_study(
-    study: str, settings: dict[str, Any], further_runs: Sequence[Mapping[str, Any]] = ()
-) -> Outcome:
+def complete_study(study: str, settings: dict[str, Any]) -> Outcome:
     """Compute the missing rows of a study, and print the row counts and the next command to run."""
-    outcome = compute_missing_rows(study, settings, further_runs=further_runs)
+    outcome = compute_missing_rows(study, settings)
     report_row_counts(outcome)
     _print_next_command(settings["out"])
     return outcome

@@ -231,8 +231,8 @@ def test_reevaluate_keeps_the_baseline_s_preprocessing_and_classes(settings, sav
     provenance = {"preprocessing": preprocessing, "class_names": NAMES}
     rows = pa.table({"prediction": [0]})
     baseline = SimpleNamespace(provenance=provenance, are_classes=True, rows=rows)
-    model_settings, (note,) = match_baseline(settings, baseline, {}, "skip")
-    assert build_component(model_settings).load().preprocessing["crop_pct"] == 1.0
+    matched, (note,) = match_baseline(settings, baseline, {}, "skip")
+    assert build_component(matched["model"]).load().preprocessing["crop_pct"] == 1.0
     assert "crop_pct=1.0 instead of 0.8" in note
     save(**OPTIONS, classes=sorted(NAMES))
     with pytest.raises(UsageError, match="other classes than the baseline"):
@@ -243,9 +243,9 @@ def test_reevaluate_gives_a_bare_checkpoint_the_pooling_of_the_baseline(settings
     recorded_kwargs = build_component(settings["model"]).load().recorded_kwargs
     provenance = {"preprocessing": PREPROCESSING, "recorded_kwargs": recorded_kwargs}
     baseline = SimpleNamespace(provenance=provenance, are_classes=False)
-    assert "kwargs" not in match_baseline(settings, baseline, {}, "skip")[0]
-    model_settings, _ = match_baseline(settings, baseline, {"weights": save()}, "skip")
-    assert_same_logits(build_component(model_settings).load(), network)
+    assert "kwargs" not in match_baseline(settings, baseline, {}, "skip")[0]["model"]
+    matched, _ = match_baseline(settings, baseline, {"weights": save()}, "skip")
+    assert_same_logits(build_component(matched["model"]).load(), network)
 
 
 def test_the_user_s_class_names_replace_unrelated_recorded_names(settings, save, tmp_path):

@@ -130,3 +130,14 @@ def test_a_saved_folder_gets_the_baselines_preprocessing_and_needs_its_classes(s
         save("v3", names)
         with pytest.raises(UsageError, match=message):
             reevaluate("v3")
+
+
+def test_a_checkpoint_without_names_gets_the_classes_of_a_baseline_of_curves(without_report):
+    pets.save_pets(Path("pets"), [CAT, DOG] * 10)
+    Path("pets/cat").rename("pets/tabby")  # The folders no longer have the order of the outputs.
+    torch.save({"state_dict": torch.load("biased.pth"), "classes": ["tabby", "dog"]}, "biased.pth")
+    run_job_inline("evaluate", *BASELINE, "methods=[random_0]", "metrics=[regions,average_drop]")
+    verdict, quantities = reevaluate("similar.pth")
+    assert verdict != "regression"
+    assert quantities["accuracy"]["mean"] == 0
+    assert reevaluate("broken.pth")[0] == "regression"
