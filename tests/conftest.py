@@ -4,6 +4,7 @@ from tests.support import gc_thresholds  # noqa: F401
 import atexit
 import gc
 import socket
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -26,11 +27,16 @@ SPLIT_TEST_MODULES = ("test_hosts.py", "test_sequences.py")
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
-    """Mark all tests as thorough that lie outside the paths that `make test` collects."""
+    """Mark tests outside the quick paths as thorough, and the cases outside a sample as slow."""
+    n_cases = Counter()
     quick_paths = {ROOT / name for name in (ROOT / "tests/quick.txt").read_text().split()}
     for item in items:
         if quick_paths.isdisjoint([item.path, *item.path.parents]):
             item.add_marker(pytest.mark.thorough)
+        if sample := item.get_closest_marker("sampled"):
+            if n_cases[item.function] % sample.kwargs["every"]:
+                item.add_marker(pytest.mark.slow)
+            n_cases[item.function] += 1
 
 
 def pytest_collection_finish():

@@ -68,7 +68,7 @@ def test_show_uses_the_display_of_the_environment(
     assert len(files) == (environment == "headless") and "".join(files) in capsys.readouterr().out
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_documentation_snippets_run_unchanged(images, tmp_path, monkeypatch):
     assert len(SNIPPETS) == 2
     images[0].convert("RGB").save(tmp_path / "photo.jpg")

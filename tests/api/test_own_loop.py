@@ -107,6 +107,7 @@ TRANSFORMS = {
 }
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.parametrize("name", TRANSFORMS)
 @pytest.mark.thorough
 def test_any_deterministic_transform_works_with_folders_paths_and_streams(name, folder, tmp_path):

@@ -62,6 +62,7 @@ def test_a_release_keeps_its_hook_and_its_classes(load, monkeypatch):
         load(network)
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.parametrize("precision", ["fp32", "bf16"])
 @pytest.mark.thorough
 def test_a_lost_patch_stops_the_call_before_any_row(

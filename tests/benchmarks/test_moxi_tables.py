@@ -70,7 +70,7 @@ def test_deletion_uses_the_search_of_moxi_fast(subject, kind):
     assert (method.search, method.budget) == (SEARCHES["good"]["deletion"][kind, "many"], 20)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", [moxi.VIT_TINY, moxi.VIT_BASE], ids=lambda vit: vit.name)
 def test_the_deletion_search_can_probe_each_vision_transformer(subject):
     overrides = subject.build_moxi_sources()["deletion"].run.overrides

@@ -160,7 +160,7 @@ def test_one_part_of_a_table_needs_only_its_own_run():
         papers.select_lines(table, ["raise"])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["smdl_table1", "smdl_table2", "smdl_fast_ranking"])
 def test_smdl_is_compared_with_the_baseline_that_formed_its_groups(name):
     evaluate = import_module("jobs.evaluate").main

@@ -402,7 +402,7 @@ def test_target_that_the_scoring_model_lacks_fails_its_row(shard, source_run, tm
             assert "is not one of the model's 2" in row["error"] and row["prediction"] in (0, 1)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_transfer_into_the_source_directory_works_with_all_commands(
     shard, tmp_path, capsys, shared_ray
 ):

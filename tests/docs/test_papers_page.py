@@ -51,6 +51,7 @@ def test_the_head_is_trained_for_the_evaluated_model_on_other_images(name):
     assert (training["dataset"]["split"], evaluation["dataset"]["split"]) == ("train", "test")
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     ("name", "write_layout", "labels"),

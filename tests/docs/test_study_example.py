@@ -64,7 +64,7 @@ def test_study_runs_on_ray_and_then_computes_only_new_images(project):
     assert read_results() == sorted([*expected, (GREEN, RED, 7.0)])
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 @pytest.mark.usefixtures("forked_processes")
 def test_copy_with_the_old_name_does_not_run_the_original(project):
     (project / "other.py").write_text(STUDY)

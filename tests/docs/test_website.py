@@ -45,6 +45,7 @@ def test_website_opens_at_the_readme_and_loads_nothing_from_other_hosts(manual):
         assert not re.findall(r'<(?:script|link|img)[^>]*="(?:https?:)?//', page.read_text()), page
 
 
+@pytest.mark.slow
 def test_api_entry_hides_the_old_names_of_members(manual):
     entry = ".. autoclass:: pixel_quorum.attribution.searches.Stop"
     (manual / "README.md").write_text(f"# Home\n\n```{{eval-rst}}\n{entry}\n```\n")
@@ -53,6 +54,7 @@ def test_api_entry_hides_the_old_names_of_members(manual):
     assert "Stop.is_too_slow" in page and "Stop.slow" not in page
 
 
+@pytest.mark.slow
 def test_renaming_a_heading_fails_the_next_build(manual):
     assert build_website(manual).returncode == 0
     (manual / "docs/guide.md").write_text("# Guide\n\n## Logging\n")

@@ -177,6 +177,7 @@ def test_checkpoint_loads_without_importing_its_classes(tmp_path, monkeypatch):
     assert TimmModel(name="test_resnet", weights=f"{tmp_path}/w.pth", kwargs=CLASSES).load()
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ["googlenet", "inception_v3"])
 def test_inception_checkpoints_keep_input_transform_by_default(name, tmp_path, caplog):

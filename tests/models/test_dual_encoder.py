@@ -61,6 +61,7 @@ def build_settings(tmp_path):
     return build
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("encoder", ENCODERS)
 def test_logits_are_scaled_cosines_to_the_prototypes(encoder, build_settings):
@@ -257,6 +258,7 @@ def crops(photographs, tmp_path_factory) -> dict[str, str]:
     return shards
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("centre", [True, False])
 @pytest.mark.parametrize(("weights", "min_accuracy"), [("hub", 0.9), ("random", 0.7)])

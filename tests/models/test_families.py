@@ -140,6 +140,7 @@ CASES = [
 ]
 
 
+@pytest.mark.sampled(every=5)
 @pytest.mark.thorough
 @pytest.mark.parametrize(("load", "name"), CASES)
 def test_feature_map_of_each_family_matches_reference_page(load, name):

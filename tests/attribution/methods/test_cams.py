@@ -85,6 +85,7 @@ def classified_images(backbone, photographs):
         return x_BCHW, backbone.logits(x_BCHW).argmax(1).tolist()
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", ORACLES)
 def test_heatmaps_rank_regions_like_reference_library(name, backbone, classified_images):

@@ -68,6 +68,7 @@ def test_score_cam_matches_torchcam(model):
     assert engine.counters.forwards <= 2 * (1 + channels)
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 def test_score_cam_does_not_depend_on_batching(model):
     x, targets = make_images(model, 3), [1, 3, 0]

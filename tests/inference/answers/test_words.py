@@ -289,7 +289,7 @@ def test_language_model_is_explained_from_a_folder_or_as_a_module(tmp_path):
         explain(network.half(), image, transform=processor)
 
 
-@pytest.mark.thorough
+@pytest.mark.slow
 def test_language_example_of_the_manual_runs(tmp_path, monkeypatch):
     """The example runs with a tiny LLaVA and a word of that model's own reply."""
     (code,) = re.findall(

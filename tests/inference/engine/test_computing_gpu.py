@@ -84,6 +84,7 @@ def test_apples_gpu_needs_no_float64(arguments):
     assert_same_as_on_cpu("mps", **arguments)
 
 
+@pytest.mark.sampled(every=3)
 @pytest.mark.thorough
 @pytest.mark.parametrize(
     "method", ["moxi_fast", "moxi_screened_vit", "chefer", "libra_fullgrad_plus", "attnlrp_gamma"]

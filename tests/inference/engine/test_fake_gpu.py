@@ -92,6 +92,7 @@ def dry_run_or_skip(model, *, masking: str, method: str, judge: str = "regions")
         raise
 
 
+@pytest.mark.sampled(every=2)
 @pytest.mark.thorough
 def test_methods_neither_wait_for_gpu_nor_mix_devices(gpu_model, monkeypatch, subtests) -> None:
     # The fake GPU has no random generator of its own.

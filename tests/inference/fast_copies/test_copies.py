@@ -100,6 +100,7 @@ def no_cached_timings(cache):
         path.unlink()
 
 
+@pytest.mark.sampled(every=5)
 @pytest.mark.thorough
 @pytest.mark.parametrize("precision", ["int8", "int7", "bf16", "fp16"])
 @pytest.mark.parametrize("network", ["cnn", "test_vit", "eva02_tiny_patch14_224"])

@@ -198,14 +198,8 @@ CHOICES = {
 }
 
 
-@pytest.mark.parametrize(
-    ("form", "seed"),
-    [
-        pytest.param("folders", 0, marks=pytest.mark.slow),
-        pytest.param("list", 1, marks=pytest.mark.slow),
-        ("tars", 2),
-    ],
-)
+@pytest.mark.sampled(every=3)
+@pytest.mark.parametrize(("form", "seed"), [("folders", 0), ("list", 1), ("tars", 2)])
 def test_reused_directory_gives_same_results_as_new_directory(form, seed, capsys):
     """Every prefix of a random history is checked by its rows, and the whole by its report."""
     rng = random.Random(seed)
