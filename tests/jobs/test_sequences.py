@@ -25,6 +25,8 @@ from pipeline.runtime.run.driver import Driver
 from pipeline.studies.base import AggregationOptions
 from tests.support import paper
 
+DEFAULT_SEEDS = (0, 1, 11)
+"""Seed 1 notices a baseline that changes, and seed 11 notices estimates that are not replaced."""
 N_IMAGES, N_ROUNDS = 3, 3
 METHODS = ("mine.py:ours", "saliency", "random_0")
 METRICS = ("regions", "mine.py:kept", "mask_energy")
@@ -166,7 +168,7 @@ def list_replaced_estimates():
 
 @pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread", "without_report")
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEQUENCES", 4))))
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEQUENCES", 0))) or DEFAULT_SEEDS)
 def test_a_used_directory_gives_the_results_of_a_new_one(seed, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     paper.create_project(N_IMAGES)
