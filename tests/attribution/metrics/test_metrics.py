@@ -309,8 +309,8 @@ def test_grid_need_not_divide_image_size():
     [
         (lambda: Regions(first="last"), r"judge\.first"),
         (lambda: Regions(read="odds"), r"judge\.read"),
-        (lambda: PixelSteps(), r"judge\.insertion_steps=None"),
-        (lambda: PixelSteps(insertion_steps=3), r"judge\.deletion_steps=None"),
+        (lambda: PixelSteps(), "insertion_steps=None"),
+        (lambda: PixelSteps(insertion_steps=3), "deletion_steps=None"),
         (
             lambda: PixelSteps(insertion_steps=3, deletion_steps=3, pixels=1),
             "pixels=1 do not define",
