@@ -263,7 +263,7 @@ def _collect_tracked_numbers(aggregate: CurvesAggregate) -> tuple[dict[str, floa
 def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellScore:
     """Return the mean result of a group as a score for comparing the runs of a sweep."""
     summary = group.summary
-    measure_name = AUC_NAMES.get(summary["measure"], summary["measure"])
+    measure_name = AUC_NAMES.get(summary["measure"]) or summary["measure"]
     has_twin = math.isnan(summary["auc_probability"]) and any(
         other is not group
         and other.summary["fingerprint"] == summary["fingerprint"]
