@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from filelock import FileLock
 
+from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 
@@ -19,7 +20,7 @@ def unpack_release(commit: str):
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(mode=0o700)
         with tarfile.open(ROOT / "tests" / "fixtures" / f"release_{commit}.tar.xz") as archive:
-            archive.extractall(directory, filter="data")
+            archive.extractall(directory, **DATA_FILTER)
         with chdir(directory):
             yield
         shutil.rmtree(directory)

@@ -17,6 +17,7 @@ import pytest
 from pipeline.core.storage import Writer
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 pytestmark = pytest.mark.thorough
@@ -34,7 +35,7 @@ STORE = fsspec.filesystem("memory")
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_248b105b.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path, **DATA_FILTER)
     monkeypatch.chdir(tmp_path)
     STORE.put("gated/", "/gated/", recursive=True)
     yield

@@ -15,6 +15,7 @@ import torch
 from pipeline.api import load_findings, load_repair
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 AUDIT = (*pets.SETTINGS, "model.weights=first.pth", "findings.concepts=2", "findings.groups=1")
@@ -24,7 +25,7 @@ PLUGINS = "plugins=[tests]"
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "audit_81bf06f8.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path, **DATA_FILTER)
     monkeypatch.chdir(tmp_path)
 
 

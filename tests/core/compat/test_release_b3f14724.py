@@ -19,6 +19,7 @@ from pipeline.attribution.methods.fast import Fast
 from pipeline.runtime.run import current_rows
 from tests.support import pets
 from tests.support.commands import run_job_inline
+from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
 
 MODEL = (*pets.SETTINGS, "model.weights=first.pth")
@@ -30,7 +31,7 @@ NEW_COLUMNS = ("own_value", "interaction")
 @pytest.fixture(autouse=True)
 def stored_runs(tmp_path, monkeypatch):
     with tarfile.open(ROOT / "tests" / "fixtures" / "release_b3f14724.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extractall(tmp_path, **DATA_FILTER)
     monkeypatch.chdir(tmp_path)
 
 
