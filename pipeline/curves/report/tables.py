@@ -61,9 +61,15 @@ def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
 
 def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
+    main_tables = build_metric_tables(aggregate).values()
+    columns = [column for table in main_tables for column in table.grid.columns]
+    if not any(column.provenance.get("metric_list") for column in columns):
+        # Scripts may read the released text for `judge=`, which always has both objectives.
+        by_measure = group_by_measure(aggregate)
+        tables = {**tables, **{name: build_measure_table(x) for name, x in by_measure.items()}}
     paragraphs = [
         table.format_text()
-        for table in build_metric_tables(aggregate).values()
+        for table in main_tables
         if table.grid.has_several_metrics or table.grid.controls
     ]
     paragraphs += [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
