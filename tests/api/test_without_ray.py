@@ -180,7 +180,6 @@ def test_a_function_that_remembers_its_network_gets_each_network(without_report)
     assert max(rows["value"].to_pylist()) < 1
 
 
-@pytest.mark.thorough
 def test_a_named_file_is_read_again_although_the_caller_has_imported_it(
     without_report, monkeypatch
 ):

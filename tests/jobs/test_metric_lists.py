@@ -67,7 +67,6 @@ def test_the_table_of_a_sweep_shows_a_metric_without_a_curve_once():
     assert "deletion sparseness" in Path("run/tables/sweep.csv").read_text()
 
 
-@pytest.mark.thorough
 def test_a_renamed_metric_keeps_its_rows_and_gets_all_characters_of_its_name():
     paper.run("methods=[saliency]", "metrics=[mine.py:kept]", job="evaluate")
     paper.run(METHODS, "metrics=[Area@0.5 (%)=mine.py:kept,Ins%2FDel=regions]")
@@ -91,7 +90,6 @@ def test_a_repeat_with_built_in_metrics_loads_no_model(without_report, monkeypat
     assert "nothing to compute" in capsys.readouterr().out
 
 
-@pytest.mark.thorough
 def test_a_sweep_replaces_its_estimates(without_report):
     for points in (1, "null"):
         paper.run("-m", "methods=[saliency]", "masking=zero,black", f"curve_points={points}")
@@ -114,7 +112,6 @@ def test_a_search_optimises_the_first_metric(without_report, capsys):
     assert f"trial 0: value {read_mean('run', judge='logit'):.4f}" in output
 
 
-@pytest.mark.thorough
 def test_early_stopping_and_decide_use_the_first_metric(without_report, capsys):
     until = (METHODS, "until=decided", "until.method=ours", "until.against=saliency")
     paper.run(*until, "metrics=[smdl_iclr,regions]")
