@@ -176,7 +176,7 @@ def _check_class_count(model: Model, baseline: Predictions) -> None:
 def _inherit_class_outputs(
     model: Model, stored_names: list[str] | str | None, data: Shards
 ) -> list[int]:
-    """Return the baseline's output for each label, if a model without names would use others."""
+    """Return the baseline's logit index for each label, or [] if that is unneeded or ambiguous."""
     has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
     if has_names or not stored_names or data.class_outputs is not None:
         return []

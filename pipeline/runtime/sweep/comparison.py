@@ -70,7 +70,7 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
     """Build a table with one row per cell, in which `*` marks the best of comparable values."""
     options = _list_options(cells)
     titles = list(dict.fromkeys(title for cell in cells for title in cell.scores))
-    headings = _choose_headings(cells)
+    headings = _build_column_headings(cells)
     best_by_title = {title: _find_best_cells(cells, title) for title in headings}
     rows = []
     records = []
@@ -117,8 +117,8 @@ def build_sweep_section(cells: Sequence[CellScores]) -> Section:
     return Section(html=html, models=[], datasets=[])
 
 
-def _choose_headings(cells: Sequence[CellScores]) -> dict[str, str]:
-    """Map the titles of the displayed scores to headings. A metric without a curve appears once."""
+def _build_column_headings(cells: Sequence[CellScores]) -> dict[str, str]:
+    """Return column headings by score title, merging equal insertion and deletion columns."""
     title_by_heading: dict[str, str] = {}
     for title in dict.fromkeys(title for cell in cells for title in cell.scores):
         scores = [cell.scores[title] for cell in cells if title in cell.scores]
@@ -153,7 +153,7 @@ def _draw_charts(cells: Sequence[CellScores]) -> Markup | None:
         return None
     y_axis, x_axis, *panel_axes = axes
     panel_options = {axis.option for axis in panel_axes}
-    headings = _choose_headings(cells)
+    headings = _build_column_headings(cells)
     cells_by_panel: dict[tuple[str, str], list[CellScores]] = {}
     for cell in cells:
         if y_axis.option in cell.options and x_axis.option in cell.options:
