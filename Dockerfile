@@ -1,4 +1,4 @@
-# GPU image: `docker run --gpus all pixel-quorum evaluate experiment=quickstart`, or as the image of
+# GPU image: `docker run --gpus all pixel-quorum quickstart`, or as the image of
 # a Ray cluster's nodes, where `pixel-quorum submit submit=ray` runs jobs (docs/clusters.md).
 # Any Debian or Ubuntu with Python 3.11 to 3.14 will do: torch brings its own CUDA.
 ARG BASE=nvidia/cuda:13.0.1-base-ubuntu24.04
@@ -46,4 +46,4 @@ HEALTHCHECK --interval=60s --timeout=30s --start-period=60s --retries=3 \
   || ray health-check --address "$(cat /tmp/ray/ray_current_cluster)"
 
 ENTRYPOINT ["/opt/pixel-quorum/jobs/entrypoint.sh"]
-CMD ["jobs.evaluate", "--help"]
+CMD ["jobs.run", "--help"]

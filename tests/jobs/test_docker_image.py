@@ -115,15 +115,15 @@ def test_build_arguments_choose_the_extras_and_pytorch(tmp_path, torch):
 @pytest.mark.slow
 def test_copied_files_are_enough_to_run_a_job(image):
     process = run_entrypoint(image, *shlex.split(re.sub(r'[\[\],"]', " ", find_step("CMD"))))
-    assert process.returncode == 0 and "Choose components with group=name" in process.stdout, (
-        process.stderr
-    )
+    assert process.returncode == 0, process.stderr
+    assert "pixel-quorum run photos/" in process.stdout
+    assert "curve_points: null" in process.stdout  # The help reads this from the copy of conf/.
     process = run_entrypoint(image, "jobs.demo", f"out={image}/demo")
-    assert "8 photographs in 2 demo shards" in process.stdout, process.stderr
+    assert "8 photographs into 2 demo shards" in process.stdout, process.stderr
     location_query = run_entrypoint(
-        image, "python", "-c", "import pipeline; print(pipeline.__file__)"
+        image, "python", "-c", "from pixel_quorum import errors; print(errors.__file__)"
     )
-    assert location_query.stdout.strip() == f"{image}/pipeline/__init__.py"
+    assert location_query.stdout.strip() == f"{image}/pipeline/errors.py"
 
 
 @pytest.mark.slow
