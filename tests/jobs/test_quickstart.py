@@ -1,5 +1,6 @@
 """Run the quickstart on a single photograph. tests/docs/test_tutorial.py runs it on its digits."""
 
+import re
 import time
 from contextlib import suppress
 
@@ -35,7 +36,9 @@ def test_quickstart_writes_a_report_and_leaves_no_process(tmp_path, resnet18):
     assert [len(row["interaction"]) for row in curves if row["method"] == "moxi_fast"] == [49, 49]
     assert [row["label"] for row in curves] == [None] * 8
     assert '<img class="links"' in (out / "curves/report/index.html").read_text()
-    assert list(out.glob("curves/wandb/offline-run-*")) and "insertion AUC" in output
+    assert list(out.glob("curves/wandb/offline-run-*"))
+    aucs = {row["objective"]: row["value"] for row in curves if row["method"] == "gradcam"}
+    assert re.search(rf"Grad-CAM +{aucs['insertion']:.3f}\S* +{aucs['deletion']:.3f}", output)
     assert (out / "first.png").is_file() and (out / "report" / "index.html").is_file()
     (row,) = RunDir(str(out), AUDIT).read().to_pylist()
     assert row["prediction"] == row["label"] and 0 < len(row["evidence"]) < 15
