@@ -10,7 +10,7 @@ Terms:
     masking: The rule that fills in the players that are not visible.
     order: A ranking of the players, the most important player first.
     heatmap: An importance value for each pixel.
-    metric: The way an order or a heatmap is scored. The setting `judge` chooses it.
+    metric: The way an order or a heatmap is scored. The setting `metrics` lists them.
     row: One line of a result table, such as one (image, method, objective).
     fingerprint: A hash of everything that determines the values of a row.
 
