@@ -201,6 +201,8 @@ class Hosts:
         weed = (
             f"{SEAWEEDFS} server -s3 -volume.max=20 -master.volumeSizeLimitMB=64 -dir={self.disk}"
         )
+        # Its database of file names would never accept a write again after a full disk.
+        weed += f" -master.dir={self.store.directory}"
         weed += "".join(f" -{part}.port={port}" for part, port in self.ports.items())
         proxy = (
             f"{sys.executable} {ROOT}/tests/support/slow_store.py 8000 127.0.0.1:{self.ports['s3']}"
