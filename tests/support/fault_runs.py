@@ -5,7 +5,8 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -80,6 +81,16 @@ class FaultRun:
             assert process.poll() is None, process.stdout.read()
             assert time.monotonic() < deadline, "The run makes no progress."
             time.sleep(0.05)
+
+    @contextmanager
+    def pause_images(self) -> Iterator[None]:
+        """Hold back each image that a worker starts until the block ends."""
+        marker = Path(f"{self.log}.pause")
+        marker.touch()
+        try:
+            yield
+        finally:
+            marker.unlink()
 
     def read_started_keys(self) -> list[str]:
         """Return the key of each started image, once for every time that it was started."""

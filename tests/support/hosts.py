@@ -216,6 +216,13 @@ class Hosts:
         """Make the store delay each response by `wait_s` and reject every n-th request."""
         self.faults.write_text(f"{wait_s} {reject_every}")
 
+    def wait_for_refusal(self, code: str) -> None:
+        """Wait until the store has answered a request with this S3 error."""
+        deadline = time.monotonic() + 200
+        while code.encode() not in (self.store.directory / "store.log").read_bytes():
+            assert time.monotonic() < deadline, f"The store has not answered with {code}."
+            time.sleep(0.1)
+
     def set_disk_full(self, *, full: bool) -> None:
         """Fill the store's disk, or free it again."""
         with suppress(OSError):

@@ -55,7 +55,8 @@ class FaultyProxy(BaseHTTPRequestHandler):
         upstream.close()
 
     def _refuse(self, status: int, code: str) -> None:
-        """Respond with an S3 error."""
+        """Respond with an S3 error, and log its code."""
+        print(code, flush=True)
         body = f"<Error><Code>{code}</Code><Message>{code}</Message></Error>".encode()
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
@@ -66,7 +67,7 @@ class FaultyProxy(BaseHTTPRequestHandler):
     do_GET = do_PUT = do_POST = do_HEAD = do_DELETE = handle_request
 
     def log_message(self, format, *arguments) -> None:
-        """Log nothing."""
+        """Do not log each request."""
 
 
 if __name__ == "__main__":

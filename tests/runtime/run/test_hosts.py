@@ -90,7 +90,10 @@ def test_worker_with_skewed_clock_is_replaced(tmp_path, shards, reference_rows, 
     cluster.start_worker(cluster.workers[0], PYTHONPATH=import_paths)
     try:
         run = ObjectStoreRun(tmp_path, shards, cluster)
-        process = run.start()
+        # The other workers start sooner, and could finish the run before this one reads anything.
+        with run.pause_images():
+            process = run.start()
+            cluster.wait_for_refusal("RequestTimeTooSkewed")
         waited_s = run.wait_for_progress(process)
         output = run.wait_for_exit(process)
     finally:
