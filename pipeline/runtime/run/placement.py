@@ -134,8 +134,11 @@ def plan_actor_layout(
         ]
     if intended_nodes := list_intended_nodes(cluster, nodes):
         nodes, total = intended_nodes, sum_resources(intended_nodes)
-        if (cluster["threads"] or DEFAULT_THREADS) > nodes[0]["CPU"]:
-            cluster = {**cluster, "threads": int(nodes[0]["CPU"])}
+    max_cores = int(max(node.get("CPU", 0.0) for node in nodes))
+    # An explicit `threads` is kept if an autoscaler may still add nodes of an unknown size.
+    may_lower_threads = intended_nodes or (cluster["address"] and not cluster["threads"])
+    if may_lower_threads and 0 < max_cores < (cluster["threads"] or DEFAULT_THREADS):
+        cluster = {**cluster, "threads": max_cores}
     if cluster["actors"] or cluster["cpu_actors"]:
         workload = None
     if not total.get("GPU", 0.0) or cluster["gpus_per_actor"] == 0:
@@ -231,7 +234,7 @@ def _plan_with_gpus(
     if n_cpu_actors:
         groups.append(ActorGroup(actors=n_cpu_actors, resources={"num_cpus": float(threads)}))
     for group in groups:
-        _check_one_actor_fits(group, total, cluster)
+        _check_one_actor_fits(group, nodes, cluster)
     return ActorLayout(
         groups=tuple(groups),
         threads=threads,
@@ -259,6 +262,8 @@ def _plan_without_gpus(
         # The first actor starts before the workload is known, and has to fit either layout.
         cores_per_actor = min(cores_per_actor, 1)
     group = ActorGroup(actors=n_actors, resources={"num_cpus": min(threads, cores_per_actor)})
+    if cluster["address"] is not None:
+        _check_one_actor_fits(group, nodes, cluster)
     return ActorLayout(groups=(group,), threads=threads)
 
 
@@ -293,13 +298,17 @@ def _round_down(amount: float) -> float:
     return math.floor(amount * RESOURCE_STEPS) / RESOURCE_STEPS
 
 
-def _check_one_actor_fits(group: ActorGroup, total: Resources, cluster: ClusterSettings) -> None:
-    """Check that the total resources are enough for one actor of a group.
+def _check_one_actor_fits(
+    group: ActorGroup, nodes: Sequence[Resources], cluster: ClusterSettings
+) -> None:
+    """Check that some node has enough of each resource for one actor of a group.
 
-    If they are not, this raises `UsageError` for an embedded Ray, and only warns for a cluster.
+    If none has, this raises `UsageError` for an embedded Ray, and only warns for a cluster.
     """
     missing = ", ".join(
-        f"{amount:g} {name}" for name, amount in group.demand.items() if total.get(name, 0) < amount
+        f"{amount:g} {name}"
+        for name, amount in group.demand.items()
+        if all(node.get(name, 0) < amount for node in nodes)
     )
     if not missing:
         return
@@ -309,7 +318,7 @@ def _check_one_actor_fits(group: ActorGroup, total: Resources, cluster: ClusterS
             "cluster.gpus_per_actor or cluster.threads."
         )
     logger.warning(
-        "One actor needs %s, which is more than the cluster has. Waiting up to %g s for new nodes.",
+        "One actor needs %s, which is more than any node has. Waiting up to %g s for new nodes.",
         missing,
         cluster["placement_timeout_s"],
     )

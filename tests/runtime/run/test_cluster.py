@@ -97,6 +97,15 @@ def test_cpu_actors_share_the_cores(set_resources):
     assert plan_groups(actors=16) == [(16, {"num_cpus": 0.5})]
 
 
+def test_default_actors_fit_on_nodes_with_one_core(set_resources):
+    settings = {"address": "auto", "threads": None}
+    set_resources(nodes=3, CPU=1)
+    assert plan_groups(**settings) == [(3, {"num_cpus": 1})]
+    assert plan_groups(**settings, actors=1) == [(1, {"num_cpus": 1})]
+    set_resources(nodes=3, CPU=1, GPU=1)
+    assert plan_groups(**settings, actors=1, cpu_actors=1)[1] == (1, {"num_cpus": 1})
+
+
 def test_a_gpu_that_pytorch_cannot_use_leaves_all_cores_to_the_workers(set_resources, monkeypatch):
     def fail():
         raise RuntimeError("The NVIDIA driver is too old (found version 12020). Please update it.")
@@ -147,6 +156,19 @@ def test_missing_resources_fail_locally_and_are_awaited_on_a_cluster(set_resourc
         plan_actor_layout(build_settings(gpus_per_actor=2.0))
     plan_actor_layout(build_settings(gpus_per_actor=2.0, address="auto"))  # A cluster may grow.
     assert "Waiting up to 60 s for new nodes" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("settings", "needed"),
+    [({"gpus_per_actor": 2.0}, "2 GPU"), ({"gpus_per_actor": 0, "threads": 8}, "8 CPU")],
+)
+def test_an_actor_that_fits_on_no_single_node_is_reported(set_resources, caplog, settings, needed):
+    set_resources(nodes=4, CPU=4, GPU=1)
+    plan_groups(address="auto")
+    plan_groups(address="auto", gpus_per_actor=0, threads=4)
+    assert not caplog.text
+    plan_groups(address="auto", **settings)
+    assert f"One actor needs {needed}, which is more than any node has" in caplog.text
 
 
 @pytest.mark.thorough
