@@ -20,7 +20,7 @@ from pipeline.curves.explainer import Explainer
 from pipeline.errors import UsageError
 from tests.support import pets
 from tests.support.commands import run_job_inline
-from tests.support.wandb_files import read_wandb_run
+from tests.support.wandb_files import read_wandb_runs
 
 pytestmark = pytest.mark.thorough
 N_IMAGES = 4
@@ -159,7 +159,7 @@ def test_all_outputs_have_the_table(first_run):
     assert pictures.count("<img") == N_IMAGES * 4
     for phrase in ("Random on 4 images", "64 x 64 pixels", "2 x 2 patches", "pointing game"):
         assert phrase in result.protocol and phrase in page
-    logged = read_wandb_run(max(Path("out/wandb").glob("offline-run-*")))["state"]["summary"]
+    logged = read_wandb_runs("out")[-1]["state"]["summary"]
     assert "results/table" in " ".join(logged) and "results/protocol" in logged
 
 

@@ -26,7 +26,7 @@ from tests.support import pets
 from tests.support.commands import WITHOUT_RAY
 from tests.support.one_image import build_curves_work
 from tests.support.searches import build_small_vit
-from tests.support.wandb_files import read_wandb_run
+from tests.support.wandb_files import read_wandb_runs
 
 pytestmark = pytest.mark.thorough
 NAME = "<Ours> $1_$"
@@ -67,9 +67,7 @@ def test_the_terminal_gives_the_table_and_the_best_method_in_25_lines(output):
 def test_the_results_are_logged_offline_by_default(output):
     for text in (output, capture(aggregate, "out=out")):
         assert "To upload it, run: pixel-quorum sync out=out" in text
-    keys = " ".join(
-        read_wandb_run(max(Path("out/wandb").glob("offline-run-*")))["state"]["summary"]
-    )
+    keys = " ".join(read_wandb_runs("out")[-1]["state"]["summary"])
     for name in ("moxi_fast/interaction_share", "deletion_interactions", "interactions/images"):
         assert name in keys
 

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from datetime import datetime
 from pathlib import Path
 
 from wandb.util import get_core_path
@@ -28,6 +29,15 @@ def read_wandb_run(directory: Path) -> dict:
     for record in map(json.loads, records.splitlines()):
         run.setdefault(record["type"], []).append(record[record["type"]])
     return run
+
+
+def read_wandb_runs(out: str | Path) -> list[dict]:
+    """Read the offline runs of a run directory, in the order in which they started.
+
+    The names of their folders give the time only to the second, which two runs can share.
+    """
+    runs = map(read_wandb_run, Path(out).glob("wandb/offline-run-*"))
+    return sorted(runs, key=lambda run: datetime.fromisoformat(run["run"][0]["start_time"]))
 
 
 def read_image_table(run: dict, study: str) -> tuple[list[dict], dict]:

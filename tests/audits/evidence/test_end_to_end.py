@@ -11,7 +11,7 @@ import pytest
 from tests.support.colour_network import GREEN, RED, SETTINGS, save_image
 from tests.support.processes import run_job
 from tests.support.report_data import read_inline_images
-from tests.support.wandb_files import read_image_table, read_wandb_run
+from tests.support.wandb_files import read_image_table, read_wandb_runs
 
 pytestmark = pytest.mark.slow
 
@@ -76,7 +76,7 @@ def test_the_report_shows_both_sets_and_escapes_names(finished_audit):
 
 def test_the_tracker_gets_the_numbers_and_the_pictures(finished_audit):
     out, _ = finished_audit
-    runs = [read_wandb_run(path) for path in out.glob("wandb/offline-run-*")]
+    runs = read_wandb_runs(out)
     (run,) = (run for run in runs if "evidence/evidence_size" in run["state"]["summary"])
     assert run["state"]["summary"]["evidence/evidence_rate"] == 0.9
     assert all("Verdict on" in run["state"]["summary"]["verdict/text"] for run in runs)

@@ -9,7 +9,6 @@ import subprocess
 import sys
 from collections import Counter
 from dataclasses import replace
-from datetime import datetime
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import MagicMock
@@ -35,7 +34,7 @@ from pipeline.runtime.tracking.wandb_run import WandbRun
 from pipeline.studies.base import Chart, registry
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
-from tests.support.wandb_files import read_image_table, read_wandb_run
+from tests.support.wandb_files import read_image_table, read_wandb_run, read_wandb_runs
 
 OFFLINE = {
     "mode": "offline",
@@ -102,8 +101,7 @@ def run(tmp_path_factory):
     for _ in range(2):
         track_evaluation(folder / "run", config)
         tracking.log_aggregation(settings, study_summaries)
-    runs = [read_wandb_run(path) for path in (folder / "run").glob("wandb/offline-run-*")]
-    runs.sort(key=lambda wandb_run: datetime.fromisoformat(wandb_run["run"][0]["start_time"]))
+    runs = read_wandb_runs(folder / "run")
     return SimpleNamespace(
         directory=directory, config=config, settings=settings, summaries=study_summaries, runs=runs
     )
