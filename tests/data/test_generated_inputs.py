@@ -44,11 +44,11 @@ def allow_one_line_errors():
 
 def build_tar(keys, sizes, form) -> tuple[bytes, dict[str, dict[str, tuple[int, int, int]]]]:
     """Return a tar, and the offsets of the header, the data and the end of each member."""
-    buffer = io.BytesIO()
+    buffer, rng = io.BytesIO(), np.random.default_rng(sizes)
     spans: dict[str, dict[str, tuple[int, int, int]]] = {}
     with tarfile.open(fileobj=buffer, mode="w", format=form) as tar:
         for key, size in zip(keys, sizes, strict=False):
-            for extension, content in (("jpg", os.urandom(size)), ("cls", b"7")):
+            for extension, content in (("jpg", rng.bytes(size)), ("cls", b"7")):
                 info = tarfile.TarInfo(f"{key}.{extension}")
                 info.size = len(content)
                 begin = buffer.tell()
@@ -88,7 +88,8 @@ def test_intact_samples_of_a_damaged_tar_are_recovered(keys, sizes, form, data):
     if is_truncated:
         damaged, end = content[:begin], len(content)
     else:
-        damaged = content[:begin] + os.urandom(end - begin) + content[end:]
+        noise = np.random.default_rng([begin, end]).bytes(end - begin)
+        damaged = content[:begin] + noise + content[end:]
     intact_samples = {
         key: {extension: span[1:] for extension, span in member_spans.items()}
         for key, member_spans in spans.items()
