@@ -29,7 +29,7 @@ GROUPS = {
     "players": "how images are divided into regions",
     "score": "the value of a set of players, for methods that search",
     "masking": "what hidden pixels show",
-    "judge": "the metric that scores an order or a heatmap",
+    "judge": "the metrics that score an order or a heatmap",
     "until": "when a run may end early",
     "cluster": "where workers run",
     "tracking": "logging to W&B and TensorBoard",
@@ -181,6 +181,7 @@ def group(folder: str) -> str:
     if lost := {*recommended, *papers, *like, *like.values()} - set(choices):
         raise KeyError(f"docs/reference.py: not in conf/{folder}: {', '.join(sorted(lost))}")
     choose, change = {
+        "judge": ("'metrics=[a,b]'", "metrics.<choice>"),
         "methods": ("'methods=[a,b]'", "methods.<choice>"),
         "score": ("score@methods.<method>.score=<choice>", "methods.<method>.score"),
     }.get(folder, (f"{folder}=<choice>", folder))

@@ -97,9 +97,7 @@ def _read_run_settings(out: str, method: str | None) -> dict[str, Any]:
     if not stored:
         if any(is_prediction_table(x["model"]) for x in RunDir(out, EVIDENCE).list_settings()):
             raise UsageError(NEEDS_NETWORK)
-        raise UsageError(
-            f"out={out}: This directory has no results. Run pixel-quorum evaluate first."
-        )
+        raise UsageError(f"out={out}: This directory has no results. Run `pixel-quorum run` first.")
     last = [settings for run in runs for settings in read_last_accepted_settings(run)]
     if last:  # The findings are about the model of the last command.
         stored = [settings for settings in stored if _has_same_model(settings, last[-1])]

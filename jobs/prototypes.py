@@ -8,7 +8,7 @@ another command, together with the same settings of the model:
 
     pixel-quorum prototypes model.name=vit_small_patch14_dinov2 dataset.name=mine \\
         dataset.shards=/data/train-000000.tar out=prototypes.safetensors
-    pixel-quorum evaluate model=dual_encoder model.name=vit_small_patch14_dinov2 \\
+    pixel-quorum run model=dual_encoder model.name=vit_small_patch14_dinov2 \\
         model.prototypes=prototypes.safetensors dataset.name=mine ...
 """
 

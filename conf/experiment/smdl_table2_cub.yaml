@@ -3,8 +3,8 @@
 # misclassifies. To restrict the table to these images, run
 #   pixel-quorum aggregate out=runs/smdl_table2_cub subset=wrong
 # The curves hide pixels in black, as the authors do for their highest confidences. They measure the
-# column Insertion under the mean colour, which judge=smdl_iclr gives. The confidence term has the
-# weight 0, as smdl_table1.yaml explains.
+# column Insertion under the mean colour, which metrics=[smdl_iclr] gives. The confidence term has
+# the weight 0, as smdl_table1.yaml explains.
 defaults:
   - override /dataset: webdataset
   - override /model: timm

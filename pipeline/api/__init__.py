@@ -3,20 +3,20 @@
 - `compare_methods` runs the main job on a data set, and `load_comparison` reads its results.
 - `audit` says how good a model is, where it fails and why.
 - `repair` refits the last layer of an audited model.
-- `reevaluate` checks a new checkpoint against an audit. Only these four jobs use Ray.
+- `reevaluate` checks a new checkpoint against a baseline. Only these four jobs use Ray.
 - `explain` ranks the regions of an image by their importance for the model's decision.
-- `judge`, also called `evaluate_heatmaps`, scores heatmaps from any source, such as captum.
+- `evaluate_heatmaps`, also called `judge`, scores heatmaps from any source, such as captum.
 - `value_function` returns the game of one image as a plain function, for packages such as shapiq.
 - `to_shapiq` converts the interactions of `banzhaf_pairs` to shapiq's format.
 - `load_findings` reads the shortcuts and concepts that a run has found.
 - `load_repair` reads the outcome of a repair.
 
 Example:
-    >>> from pixel_quorum import explain, judge
+    >>> from pixel_quorum import evaluate_heatmaps, explain
     >>> result = explain("resnet18", "cat.jpg")
     >>> print(result.order, result.auc)
     >>> result.show()
-    >>> judge(result.heatmaps_BHW, "resnet18", "cat.jpg").auc
+    >>> evaluate_heatmaps(result.heatmaps_BHW, "resnet18", "cat.jpg").auc
 """
 
 from importlib import import_module

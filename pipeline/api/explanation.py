@@ -197,8 +197,8 @@ def judge(
     """Score existing heatmaps, such as the attributions that captum computes.
 
     The players of each image are ranked by the mean of the heatmap over their pixels. They are then
-    inserted and deleted in that order, exactly as in `pixel-quorum evaluate`. `evaluate_heatmaps`
-    is another name for this function.
+    inserted and deleted in that order, exactly as in `pixel-quorum run`. `evaluate_heatmaps` and
+    `judge` are two names for this function.
 
     Args:
         attributions_BHW: One heatmap for each image, at the model's input size. It is a tensor or

@@ -48,7 +48,7 @@ SCHEMA = pa.schema(
         ("smoothed", pa.bool_()),
     ]
 )
-CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum evaluate")
+CURVES = RowKind("evaluate", "results", SCHEMA, "objective", "pixel-quorum run")
 """The rows of the main evaluation. Each holds one order and the result of its metric."""
 ORDER_COLUMNS = (
     "n_players",

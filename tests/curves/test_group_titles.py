@@ -255,7 +255,7 @@ def test_equal_keys_in_two_datasets_are_different_images(tmp_path):
 def test_all_row_kinds_are_registered_and_an_empty_run_is_rejected(tmp_path):
     folders = {kind.folder for kind in registry.load_row_kinds()}
     assert folders == {"results", "audit", "evidence", "masks"}
-    with pytest.raises(UsageError, match=r"has no rows. Run `pixel-quorum evaluate` or"):
+    with pytest.raises(UsageError, match=r"has no rows. Run `pixel-quorum run` or"):
         registry.summarize_run(SETTINGS | {"out": str(tmp_path)})
 
 

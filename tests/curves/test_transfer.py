@@ -261,7 +261,7 @@ def test_source_run_rewritten_during_the_transfer_fails_rows(
         ),
         (
             ("orders=nowhere",),
-            "orders=nowhere: This directory has no results. Run `pixel-quorum evaluate`",
+            "orders=nowhere: This directory has no results. Run `pixel-quorum run`",
         ),
         (
             ("orders={model: x}",),

@@ -34,7 +34,7 @@ def read_image_rows(run: RunDir, key: str, shard: str | None = None) -> list[dic
 
     images_by_part = dict(run.map_part_tables(IMAGE_COLUMNS, find_images))
     if not images_by_part:
-        raise UsageError(f"out={run.out}: The directory has no rows. Run {run.kind.job} first.")
+        raise UsageError(f"out={run.out}: The directory has no rows. Run `{run.kind.job}` first.")
     matches = {
         image for images in images_by_part.values() for image in images if shard in (None, image[1])
     }

@@ -1,4 +1,4 @@
-"""Metrics, which score an order or a heatmap. The setting `judge` selects the metric of a run.
+"""Metrics, which score an order or a heatmap. The setting `metrics` lists those of a run.
 
 A metric is a coroutine that may query the model through the image's game. It returns the columns of
 the row: `measure` names the result and `value` holds it. A metric that evaluates an insertion or

@@ -74,7 +74,7 @@ class Boxes(Component, place="judge"):
         if view.sample is None:
             raise UsageError(
                 "metrics: This metric needs the boxes of a dataset's samples, but the image was "
-                "passed without a sample. Use `pixel-quorum evaluate`, or choose another metric."
+                "passed without a sample. Use `pixel-quorum run`, or choose another metric."
             )
         mark = partial(self.mark_object, view.sample, game.target, view.preprocessing)
         inside_HW = compute_once(view, (self, game.target), mark)

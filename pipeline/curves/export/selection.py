@@ -139,7 +139,7 @@ def _check_methods(run: RunDir, summaries: Sequence[_PartSummary], only: Sequenc
     """Raise `UsageError` if the run is empty or lacks a requested method."""
     methods = {group["method"] for summary in summaries for group in summary.groups}
     if not methods:
-        raise UsageError(f"out={run.out}: The directory has no rows. Run {run.kind.job} first.")
+        raise UsageError(f"out={run.out}: The directory has no rows. Run `{run.kind.job}` first.")
     for method in only:
         if method not in methods:
             suggestion = suggest_names(method, sorted(methods))

@@ -51,7 +51,7 @@ def upload_offline_runs(settings: Mapping[str, Any]) -> tuple[int, int]:
     runs = [name for name in storage.list_names("wandb") if name.startswith("offline-run-")]
     if not runs:
         raise UsageError(
-            f"out={storage.out}: The directory has no offline runs. Run `pixel-quorum evaluate` or "
+            f"out={storage.out}: The directory has no offline runs. Run `pixel-quorum run` or "
             "`pixel-quorum aggregate` with tracking=offline to create them."
         )
     pending_runs = [name for name in runs if not _is_synced(storage, name)]

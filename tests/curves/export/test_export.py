@@ -450,7 +450,7 @@ def test_file_names_are_valid_and_never_collide():
         (["what=order", "format=png"], "Use format=npy or zarr"),
         (["what=maps"], "what=maps: The value must be one of heat, order, overlay"),
         (["only=[grad_cam]"], "only: The run has no rows of grad_cam. Use one of gradcam"),
-        (["out=/nowhere"], "has no rows. Run pixel-quorum evaluate first"),
+        (["out=/nowhere"], "has no rows. Run `pixel-quorum run` first"),
     ],
 )
 def test_invalid_settings_are_rejected_before_anything_is_written(run, overrides, message):

@@ -397,7 +397,7 @@ def test_the_rows_of_findings_do_not_change_the_answer(capsys):
     data.change("p1", pixels=77)
     compute(data, *words)
     run_job(aggregate, "out=kept", "tracking=disabled", "gallery=0", "resamples=9")
-    assert "changed between `pixel-quorum evaluate` and" in capsys.readouterr().out
+    assert "changed between `pixel-quorum run` and" in capsys.readouterr().out
 
 
 def test_findings_use_the_model_of_the_last_command():

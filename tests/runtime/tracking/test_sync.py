@@ -157,7 +157,7 @@ def test_offline_run_stays_local_if_the_store_rejects_it(tmp_path, monkeypatch, 
 def test_sync_requires_runs_and_a_login_but_only_warns_about_lineage(tmp_path, monkeypatch, caplog):
     server = FakeServer(monkeypatch)
     settings = {"out": str(tmp_path), "project": "p", "entity": None}
-    with pytest.raises(UsageError, match=r"no offline runs\. Run `pixel-quorum evaluate`"):
+    with pytest.raises(UsageError, match=r"no offline runs\. Run `pixel-quorum run`"):
         upload_offline_runs(settings)
     folder = tmp_path / "wandb" / "offline-run-1-bb"
     folder.mkdir(parents=True)
