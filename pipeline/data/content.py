@@ -28,6 +28,8 @@ REREAD_SUFFIX = ".2"
 """It follows the hash of a heatmap that earlier releases have read differently, or not at all."""
 ORDER_INPUTS = (IMAGE_INPUT, PLAYERS_INPUT, ANSWER_BOXES_INPUT, HEATMAP_INPUT_PREFIX)
 """The inputs on which an order depends. Others matter to the metric."""
+CLASS_NAME_INPUTS = (CLASSES_INPUT, METRIC_BOXES_INPUT, ANSWER_BOXES_INPUT)
+"""The inputs whose hash is that of the model's class names."""
 
 
 def add_inputs(sample: Sample, inputs: Mapping[str, bytes]) -> Sample:
@@ -55,6 +57,12 @@ def keep_own_heatmaps(content: str, own_names: Collection[str]) -> str:
         for entry in content.split(" ")
         if not entry.startswith(HEATMAP_INPUT_PREFIX) or entry.partition("=")[0] in own_names
     )
+
+
+def keep_data_inputs(content: str) -> str:
+    """Remove the inputs that belong to a model: its class names and its stored heatmaps."""
+    entries = keep_own_heatmaps(content, ()).split(" ")
+    return " ".join(entry for entry in entries if entry.partition("=")[0] not in CLASS_NAME_INPUTS)
 
 
 def list_heatmap_hashes(content: str | None) -> list[str]:

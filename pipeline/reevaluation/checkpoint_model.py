@@ -23,7 +23,11 @@ from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_
 from ..models.weight_files.weights import split_source
 from ..preflight.label_check import OVERRULING_ADVICE, check_labels
 from ..studies.base.work import fit_class_level, load_configured_model
-from ..studies.base.work.class_matching import match_classes, read_dataset_names
+from ..studies.base.work.class_matching import (
+    INHERITED_NAMES_KEY,
+    inherit_class_names,
+    match_classes,
+)
 from .predictions import Predictions
 
 OTHER_CLASSES_ADVICE = (
@@ -55,8 +59,9 @@ def match_baseline(
 ) -> tuple[dict[str, Any], list[str]]:
     """Load the model of `settings`, check its classes, and give it the baseline's preprocessing.
 
-    It returns the settings `model` and `dataset`, and notes on the preprocessing and on the labels.
-    With `may_map_labels`, a checkpoint without class names gets the baseline's order of classes.
+    It returns the settings that change, and notes on the preprocessing and on the labels. A
+    checkpoint without class names gets those of the baseline. Unless `may_map_labels` is set, its
+    labels must stand for the same outputs without these names too.
     """
     model_settings = dict(settings["model"])
     local_settings = localise_model_files(model_settings)
@@ -69,16 +74,16 @@ def match_baseline(
         model_settings["kwargs"] = inherited | model_settings.get("kwargs", {})
         print(f"The checkpoint is built like the baseline: {format_options(inherited)}.")
     model = load_configured_model({**settings, "model": model_settings}, "cpu")
-    matched = {"model": model_settings, "dataset": settings.get("dataset")}
+    matched: dict[str, Any] = {"model": model_settings}
     if baseline.are_classes:
         _check_class_count(model, baseline)
         if "class_names" in baseline.provenance:  # The first releases did not store them.
-            names, data = baseline.provenance["class_names"], build_dataset(settings)
-            if may_map_labels and (outputs := _inherit_class_outputs(model, names, data)):
-                matched["dataset"] = {**settings["dataset"], "class_outputs": outputs}
+            names = baseline.provenance["class_names"]
+            named = inherit_class_names(model, names)
+            _check_class_names(named if may_map_labels else model, names, build_dataset(settings))
+            if named is not model:
+                model, matched[INHERITED_NAMES_KEY] = named, names
                 print("The checkpoint lists no classes, so it gets those of the baseline.")
-            else:
-                _check_class_names(model, names, data)
 
     # Settings enter the fingerprints, so only the values that differ are set.
     own = json.loads(json.dumps(model.preprocessing))
@@ -171,27 +176,6 @@ def _check_class_count(model: Model, baseline: Predictions) -> None:
             f"model.weights: The checkpoint has {model.n_classes} classes, but the baseline has "
             f"{expected or f'at least {minimum}'}. {OTHER_CLASSES_ADVICE}"
         )
-
-
-def _inherit_class_outputs(
-    model: Model, stored_names: list[str] | str | None, data: Shards
-) -> list[int]:
-    """Return the baseline's logit index for each label, or [] if that is unneeded or ambiguous."""
-    has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
-    if has_names or not stored_names or data.class_outputs is not None:
-        return []
-    if isinstance(stored_names, str):
-        baseline_model = replace(model, class_names=(), has_imagenet_classes=True)
-    else:
-        baseline_model = replace(model, class_names=stored_names)
-    if fit_class_level(data, baseline_model).names() != fit_class_level(data, model).names():
-        return []
-    data = fit_class_level(data, model)
-    indices = match_classes(data, baseline_model).model_indices
-    if not indices or indices == match_classes(data, model).model_indices:
-        return []
-    outputs = [indices.get(label) or (-1,) for label in range(len(read_dataset_names(data)))]
-    return [] if any(len(choices) > 1 for choices in outputs) else [x for (x,) in outputs]
 
 
 def _check_class_names(model: Model, stored_names: list[str] | str | None, data: Shards) -> None:

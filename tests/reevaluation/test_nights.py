@@ -141,3 +141,30 @@ def test_a_checkpoint_without_names_gets_the_classes_of_a_baseline_of_curves(wit
     assert verdict != "regression"
     assert quantities["accuracy"]["mean"] == 0
     assert reevaluate("broken.pth")[0] == "regression"
+
+
+@pytest.mark.parametrize("names", [None, ["Cat, Tabby", "Dog"]])
+def test_a_night_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes(
+    without_report, names
+):
+    pets.save_pets(Path("pets"), [CAT] * 4 + [DOG] * 4)
+    # Only the baseline's names tell that a tabby is a cat, and so which box of a cat counts.
+    boxes = Path("pets/boxes.csv").read_text().replace(",cat,", ",tabby,")
+    other_boxes = [f"cat/{number:03}.png,dog,0,0,32,6\n" for number in range(4)]
+    Path("pets/boxes.csv").write_text("".join([boxes, *other_boxes]))
+    weights = torch.load("biased.pth")
+    torch.save({"state_dict": weights, "classes": ["cat, tabby", "dog"]}, "biased.pth")
+    run_job_inline(
+        *("evaluate", *BASELINE, "dataset.boxes=pets/boxes.csv"),
+        *("methods=[center_gaussian]", "metrics=[regions,energy]"),
+    )
+    for baseline in ("run", "main"):  # A promoted night passes the names on.
+        weights["5.bias"] += 1  # This gives other rows with the same predictions.
+        torch.save({"state_dict": weights, "classes": names} if names else weights, "new.pth")
+        arguments = (f"baseline={baseline}", "out=nightly", "model.weights=new.pth", PLUGINS)
+        assert run_job_inline("reevaluate", *arguments, "gallery=0") == 0
+        quantities = json.loads(Path("nightly/verdict.json").read_text())["quantities"]
+        energies = [entry for entry in quantities if entry["kind"] == "energy"]
+        assert energies
+        assert {(entry["n"], entry["mean"]) for entry in energies} == {(8, 0)}
+        promote()

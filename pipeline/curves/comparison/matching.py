@@ -19,7 +19,7 @@ from ...core.system.counts import format_count, format_subject
 from ...data.content import (
     HEATMAP_INPUT_PREFIX,
     have_different_inputs,
-    keep_own_heatmaps,
+    keep_data_inputs,
     list_heatmap_hashes,
 )
 from ...errors import UsageError
@@ -188,8 +188,8 @@ def match_rows(
 
     content = side.rows["content"].take(pa.array(indices_P))
     against_content = against_side.rows["content"].take(pa.array(against_indices_P))
-    # A row without a content hash counts as unchanged. A stored heatmap is a result to compare.
-    inputs = (keep_own_heatmaps(text or "", ()) for text in content.to_pylist())
+    # A row without a content hash counts as unchanged.
+    inputs = (keep_data_inputs(text or "") for text in content.to_pylist())
     changed_P = np.fromiter(map(have_different_inputs, inputs, against_content.to_pylist()), bool)
     if changed_P.all():
         raise UsageError(

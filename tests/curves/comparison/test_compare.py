@@ -136,6 +136,18 @@ def test_failed_rows_and_changed_images_are_skipped_with_a_note(tmp_path):
     ]
 
 
+@pytest.mark.parametrize("name", [":classes", ":boxes", ":answer"])
+def test_other_class_names_keep_a_pair_but_other_annotations_do_not(tmp_path, name):
+    rows = [
+        make_curve_row("a", "g", content=f"1 json=2 {name}=4"),
+        make_curve_row("b", "g", content=f"1 json=5 {name}=4"),
+    ]
+    run = write_parts(tmp_path / "one", (rows, make_provenance("g")))
+    pairs = match_rows(run, write_run(tmp_path / "two", content=f"1 json=2 {name}=3"))
+    assert pairs.sides[0].rows["key"].take(pairs.indices_P).to_pylist() == ["a"]
+    assert pairs.n_changed_pairs == 1
+
+
 def test_method_with_two_settings_requires_a_filter(tmp_path):
     parts = [([make_curve_row("a", f)], make_provenance(f)) for f in ("ffffffff1", "gggggggg1")]
     mixed_run, run = write_parts(tmp_path / "both", *parts), write_run(tmp_path / "one")

@@ -5,7 +5,7 @@ label is only meaningful to a model after it has been converted to the model's c
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
 from typing import Any
 
@@ -29,6 +29,8 @@ MIN_NAMES_FOR_SAME_ORDER = 100
 MAX_SAMPLED_SHARDS = 2
 MAX_LISTED_NAMES = 3
 MAX_SUGGESTED_NAMES = 5
+INHERITED_NAMES_KEY = "inherited_class_names"
+"""The entry of a night's settings that holds the baseline's class names. No user sets it."""
 
 
 @dataclass(frozen=True)
@@ -85,6 +87,19 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
     else:
         spellings = expand_class_spellings(model_names)
     return _match_by_name(dataset_names, named_classes, model_names, spellings)
+
+
+def inherit_class_names(model: Model, stored_names: Sequence[str] | str | None) -> Model:
+    """Give a model without class names those that another run's metadata stores.
+
+    The model itself is returned if it has names, or if there are none to inherit.
+    """
+    has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
+    if has_names or not stored_names:
+        return model
+    if isinstance(stored_names, str):
+        return replace(model, class_names=(), has_imagenet_classes=True)
+    return replace(model, class_names=stored_names)
 
 
 def describe_surplus_classes(data: Shards, model: Model) -> str:

@@ -22,7 +22,13 @@ from ....models.recorded_options import log_once
 from ....models.weight_files.remote_files import localise_model_files
 from ....models.weight_files.weights import split_source
 from .class_level import fit_class_level, fit_label_column
-from .class_matching import ClassMatch, match_classes, resolve_target
+from .class_matching import (
+    INHERITED_NAMES_KEY,
+    ClassMatch,
+    inherit_class_names,
+    match_classes,
+    resolve_target,
+)
 from .fingerprints import build_shared_identity
 from .reference import Reference
 
@@ -109,6 +115,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
         )
     data = build_dataset(settings)
     if not settings.get("answer"):
+        model = inherit_class_names(model, settings.get(INHERITED_NAMES_KEY))
         data = fit_label_column(fit_class_level(data, model), model)
         model = _prefer_given_class_names(data, model, settings["model"].get("weights"))
     classes = match_classes(data, model, explains_classes=not settings.get("answer"))
