@@ -94,8 +94,9 @@ def inherit_class_names(model: Model, stored_names: Sequence[str] | str | None) 
 
     The model itself is returned if it has names, or if there are none to inherit.
     """
-    has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
-    if has_names or not stored_names:
+    if not stored_names:
+        return model
+    if model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names)):
         return model
     if isinstance(stored_names, str):
         return replace(model, class_names=(), has_imagenet_classes=True)
