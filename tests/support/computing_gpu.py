@@ -72,16 +72,17 @@ def parse_device(value: Any) -> torch.device | None:
 
 
 class DeviceGenerator(HostGenerator):
-    """The host's random numbers, under the name of a device."""
+    """The host's random numbers, under the name of a device.
+
+    It replaces `torch.Generator`, which must stay a class for the annotations of lazy imports.
+    """
 
     device = CPU
 
-
-def make_generator(device: Any = "cpu") -> torch.Generator:
-    """Replace `torch.Generator`."""
-    generator = DeviceGenerator()
-    generator.device = parse_device(device) or CPU
-    return generator
+    def __new__(cls, device: Any = "cpu") -> "DeviceGenerator":
+        generator = super().__new__(cls)
+        generator.device = parse_device(device) or CPU
+        return generator
 
 
 class Gpus:
@@ -252,7 +253,7 @@ def use_computing_gpus() -> Iterator[Gpus]:
 
     replacements = {
         "threading.Thread.run": run_with_rules,
-        "torch.Generator": make_generator,
+        "torch.Generator": DeviceGenerator,
         "torch.accelerator.synchronize": gpus.wait,
         "torch.cuda.Event": partial(Event, gpus),
         "torch.cuda.current_stream": lambda device="cuda": SimpleNamespace(device=device),

@@ -44,9 +44,12 @@ REAL_GENERATOR = torch.Generator
 
 
 class FakeDeviceGenerator(torch.Generator):
-    """A random number generator on the fake device."""
+    """A random number generator on the fake device. For another device, it is a real one."""
 
     device = FAKE_DEVICE
+
+    def __new__(cls, device="cpu"):
+        return super().__new__(cls) if "card" in str(device) else REAL_GENERATOR()
 
 
 class HiddenWaitError(AssertionError):
@@ -157,12 +160,7 @@ def use_fake_gpu(model: Model) -> Iterator[Model]:
         gpu,
         patch("pipeline.inference.engine.batching.TotalFlopCounter", NullFlopCounter),
         patch("torch.accelerator.synchronize"),  # The engine's own wait after a batch is intended.
-        patch(
-            "torch.Generator",
-            lambda device="cpu": (
-                FakeDeviceGenerator() if "card" in str(device) else REAL_GENERATOR()
-            ),
-        ),
+        patch("torch.Generator", FakeDeviceGenerator),
     ):
         yield model
 
