@@ -1,4 +1,7 @@
-"""The settings and the documented Python names of earlier releases still exist."""
+"""The settings and the documented Python names of earlier releases still exist.
+
+The file of ddbda8a0 holds only what that release has added to the others.
+"""
 
 import dataclasses
 import json
@@ -14,7 +17,7 @@ from tests.support.processes import ROOT
 def list_offered(kind):
     return [
         pytest.param(name, members, id=f"{release}-{name}")
-        for release in ("ae770df0", "81bf06f8", "b3f14724", "248b105b", "71c80537")
+        for release in ("ae770df0", "81bf06f8", "b3f14724", "248b105b", "71c80537", "ddbda8a0")
         for path in [ROOT / "tests" / "fixtures" / f"offered_{release}.json"]
         for name, members in json.loads(path.read_text())[kind].items()
     ]

@@ -1,0 +1,139 @@
+"""What the release ddbda8a0 has stored opens whole, and is not computed again.
+
+The archive holds images of `tests.support.pets` with boxes and masks, their weights, and the
+results of `COMMANDS`. `edited` has run before and after a change of the sign in `mine.py`.
+The baseline `main` has `mine.py:ours` and `random_0` under `regions` and `energy`. Its run was
+deleted, so only the promoted copy is left. `nights` has checked the same weights against it. The
+reports, the mean curves, the comparisons, the locks and the progress were left out.
+"""
+
+import json
+from pathlib import Path
+
+import pyarrow.parquet as pq
+import pytest
+
+import pixel_quorum
+from tests.support import pets
+from tests.support.commands import run_job_inline
+from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
+
+pytestmark = pytest.mark.usefixtures("one_thread")
+DATA = ("pets", "dataset.boxes=pets/boxes.csv", "label_check=skip")
+OWN_NETWORK = (*DATA, *pets.SETTINGS, "model.weights=pets.pth", "players.grid=4")
+TIMM_NETWORK = (
+    *(*DATA, "model=vit_tiny_patch16_224", "model.weights=vit.pth", "players.grid=4"),
+    "model.kwargs={img_size:32,patch_size:8,embed_dim:12,depth:1,num_heads:2,num_classes:2}",
+    "model.preprocessing={input_size:[3,32,32],crop_pct:1.0}",
+)
+"""A run with a model from timm leaves a `finished.json`, unless it reads a folder of masks."""
+COMMANDS = {
+    "table": (
+        *(*TIMM_NETWORK, "methods=[moxi_fast,saliency,controls]", "curve_maskings=[blur]"),
+        *("metrics=[regions,pointing,strict=pointing,mask_energy]", "metrics.strict.tolerance=0"),
+        "masks.folder=masks",
+    ),
+    "default": (*TIMM_NETWORK, "methods=[saliency,random_0]", "curve_maskings=[black]"),
+    "listed": (*TIMM_NETWORK, "methods=[saliency,random_0]", "metrics=[regions,sparseness]"),
+    "sweep": (*TIMM_NETWORK, "methods=[saliency]", "-m", "masking=zero,blur", "curve_points=4"),
+    "edited": (*OWN_NETWORK, "methods=[mine.py:ours,saliency]"),
+}
+NIGHT = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
+
+
+@pytest.fixture(autouse=True)
+def stored_runs(without_report):
+    with unpack_release("ddbda8a0"):
+        yield
+
+
+def read_values(out):
+    return {
+        (row["key"], row["fingerprint"], row["order_fingerprint"], row["objective"]): row["value"]
+        for row in pq.read_table(f"{out}/results").to_pylist()
+    }
+
+
+def read_metadata(out):
+    """Return the metadata of each Parquet file, without the installation and the directory."""
+    schemas = map(pq.read_schema, read_row_files(out))
+    entries = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
+    for entry in entries:
+        del entry["versions"], entry["config"]["out"]
+        del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.
+    return entries
+
+
+def read_quantities(out):
+    return json.loads(Path(out, "verdict.json").read_text())["quantities"]
+
+
+@pytest.mark.parametrize("out", COMMANDS)
+def test_the_same_command_computes_nothing_and_gives_the_stored_numbers(out):
+    files, stored = read_row_files(out), pq.read_table(f"{out}/summary.parquet")
+    assert files
+    assert Path(out, "finished.json").exists() == (out not in ("table", "edited"))
+    for _ in range(2):  # The second command can use what the first has added to finished.json.
+        assert run_job_inline("run", *COMMANDS[out], f"out={out}") == 0
+        assert read_row_files(out) == files
+    assert_has_numbers(pixel_quorum.load_comparison(out, rows="last").aucs, stored)
+
+
+@pytest.mark.parametrize(
+    ("out", "arguments"),
+    [
+        ("default", (*COMMANDS["default"], "metrics=[regions]")),
+        ("listed", (*TIMM_NETWORK, "methods=[saliency,random_0]")),
+        ("listed", (*TIMM_NETWORK, "methods=[saliency]", "judge=sparseness")),
+    ],
+)
+def test_the_rows_serve_another_spelling_of_their_metric(out, arguments):
+    files = read_row_files(out)
+    assert run_job_inline("run", *arguments, f"out={out}") == 0
+    assert read_row_files(out) == files
+    assert pixel_quorum.load_comparison(out, rows="last").rows.num_rows
+
+
+@pytest.mark.parametrize("out", COMMANDS)
+def test_a_new_run_gives_the_stored_fingerprints_values_and_metadata(out):
+    assert run_job_inline("run", *COMMANDS[out], "out=new") == 0
+    assert read_values("new") == pytest.approx(read_values(out), abs=1e-4)
+    stored = read_metadata(out)  # `edited` also has a file that the edit has left behind.
+    assert [metadata for metadata in read_metadata("new") if metadata not in stored] == []
+
+
+def test_undoing_an_edit_restores_the_shelved_rows():
+    (shelf,) = Path("edited/code/rows").iterdir()
+    shelved_rows = pq.read_table(shelf / "results").to_pylist()
+    stored = pq.read_table("edited/edits.parquet")["difference"].to_pylist()
+    Path("mine.py").write_text(Path("mine.py").read_text().replace("SIGN = 1", "SIGN = -1"))
+    assert run_job_inline("run", *COMMANDS["edited"], "out=edited") == 0
+    result = pixel_quorum.load_comparison("edited")
+    restored_rows = [row for row in result.rows.to_pylist() if row["method"] == "ours"]
+    # A row that was computed again would have taken another time.
+    assert sorted(row["seconds"] for row in restored_rows) == sorted(
+        row["seconds"] for row in shelved_rows
+    )
+    assert any(stored)
+    assert result.edits["difference"].to_pylist() == pytest.approx([-value for value in stored])
+
+
+def test_the_stored_night_is_not_computed_again():
+    files, stored = read_row_files("nights"), read_quantities("nights")
+    assert files
+    assert run_job_inline(*NIGHT, "out=nights", "model.weights=pets.pth") == 0
+    assert read_row_files("nights") == files
+    assert read_quantities("nights") == [pytest.approx(quantity) for quantity in stored]
+
+
+@pytest.mark.parametrize(("weights", "status"), [("pets.pth", 0), ("swapped.pth", 3)])
+def test_a_new_night_uses_the_copied_baseline_as_it_is(weights, status):
+    def read_baseline():
+        return {path: path.read_bytes() for path in Path("baselines").rglob("*.parquet")}
+
+    files = read_baseline()
+    assert files
+    assert run_job_inline(*NIGHT, "out=new", f"model.weights={weights}") == status
+    assert json.loads(Path("new/verdict.json").read_text())["images"] == 12
+    assert len(read_quantities("new")) == len(read_quantities("nights"))
+    assert read_baseline() == files
