@@ -24,11 +24,10 @@ from pipeline.analysis.statistics.intervals import (
     estimate_mean,
 )
 from pipeline.analysis.statistics.paired import compare_paired
-from pipeline.curves.analysis.best_method import find_best_methods
 from pipeline.curves.analysis.comparison_groups import (
-    GROUP_LABELS,
     ComparedMethod,
     ComparisonGroup,
+    GroupLabels,
 )
 from pipeline.curves.analysis.comparisons import compare_within_group
 from pipeline.reevaluation.verdicts import (
@@ -128,7 +127,7 @@ def collect_claims(value_nM: np.ndarray, cluster_n: np.ndarray | None = None) ->
     result = compare_within_group(_build_comparison_group(value_nM, unit_n), AGGREGATION_OPTIONS)
     claims = {
         "table": any(map(_claims_difference, result.comparisons)),
-        "wins": any(not rival.tied for best in find_best_methods(result) for rival in best.rivals),
+        "wins": any(row["chosen"] and row["verdict"] == "worse" for row in result.comparisons),
         "best": max(row["probability_best"] for row in result.standings) >= CONFIDENCE,
     }
     gain_nM = (value_nM[:, :1] - value_nM[:, 1:]).clip(-1, 1)
@@ -231,7 +230,7 @@ def _build_comparison_group(value_nM: np.ndarray, cluster_n: np.ndarray) -> Comp
     """Wrap synthetic AUCs in the object that the aggregation builds from the rows of a run."""
     names = [f"m{i}" for i in range(value_nM.shape[1])]
     return ComparisonGroup(
-        labels=dict.fromkeys(GROUP_LABELS, "-"),
+        labels=GroupLabels(),
         members=[
             ComparedMethod(
                 name=GroupName(method=name, variant="", model="-"),
@@ -242,6 +241,7 @@ def _build_comparison_group(value_nM: np.ndarray, cluster_n: np.ndarray) -> Comp
             for name in names
         ],
         value_nM=value_nM,
+        mean_M=value_nM.mean(0),
         image_n=np.arange(len(value_nM)),
         cluster_n=cluster_n,
         unit_n=cluster_n.astype(np.uint64),

@@ -19,6 +19,7 @@ from ..curves.report.metric_table import collect_metric_records
 from ..curves.report.notebook import render_notebook_html
 from ..curves.report.protocol import describe_protocol
 from ..curves.report.terminal import format_main_result
+from ..curves.report.views import build_views
 from ..curves.rows import CURVES
 from ..curves.study import build_curves_table
 from ..errors import UsageError
@@ -53,13 +54,15 @@ class MethodComparison:
     """
 
     def __init__(self, aggregate: CurvesAggregate, options: AggregationOptions):
-        self._aggregate = aggregate
+        self._views = build_views(aggregate)
         run = aggregate.stored_rows.run
         self._rows = FrozenRows(run)
         summaries = [group.summary for group in aggregate.groups]
         self.out: str = run.out
         self.report: str = run.location("report", "index.html")
-        self.table: pa.Table = build_typed_table(collect_metric_records(aggregate))
+        self.table: pa.Table = build_typed_table(
+            collect_metric_records(self._views.metric_tables.values())
+        )
         self.protocol: str = "\n\n".join(
             describe_protocol(aggregate, grid) for grid in aggregate.metric_grids
         )
@@ -77,10 +80,10 @@ class MethodComparison:
         return self._rows.read().sort_by([(column, "ascending") for column in columns])
 
     def __repr__(self) -> str:
-        return format_main_result(self._aggregate)
+        return format_main_result(self._views)
 
     def _repr_html_(self) -> str:
-        return render_notebook_html(self._aggregate)
+        return render_notebook_html(self._views)
 
 
 def compare_methods(

@@ -2,37 +2,36 @@
 
 import logging
 import re
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from ..core.storage import RunDir
 from ..data import build_dataset
 from ..data.classes.class_matching import load_imagenet_spellings, match_class_synonyms
 from ..errors import UsageError
+from .analysis.stored_settings import StoredSettings
 
 if TYPE_CHECKING:
     from ..studies.base.work import Work
 
 logger = logging.getLogger(__name__)
 
-Provenance = Mapping[str, Any]
-
 NO_CLASS = -1
 _NUMBERED_NAME = re.compile(r"(label|class)?[-_ ]?(\d+)", re.IGNORECASE)
 
 
 def map_classes(
-    provenance: Provenance, reference: Provenance, plugins: Sequence[str] = ()
+    stored: StoredSettings, reference: StoredSettings, plugins: Sequence[str] = ()
 ) -> dict[int, int]:
     """Return the reference's index, or `NO_CLASS`, of each class for which it has another index.
 
     The result is empty if either model has no names, so that the indices are compared.
     """
-    if provenance.get("class_names") == reference.get("class_names"):
+    if stored.class_names == reference.class_names:
         return {}
-    names, reference_names = _read_names(provenance, plugins), _read_names(reference, plugins)
+    names, reference_names = _read_names(stored, plugins), _read_names(reference, plugins)
     matches = match_class_synonyms(names, reference_names)
-    if not any(matches) and not all(map(_has_own_names, (provenance, reference))):
+    if not any(matches) and not all(map(_has_own_names, (stored, reference))):
         return {}
     return {
         index: match[0] if match else NO_CLASS
@@ -43,14 +42,16 @@ def map_classes(
 
 def check_same_class_order(work: "Work") -> None:
     """Raise UsageError if the model of stored orders numbers a class unlike the scoring model."""
-    own = {"class_names": list(work.classes.names)}
+    own = StoredSettings(class_names=list(work.classes.names))
     stored_names = {
-        repr(stored.get("class_names")): stored.get("class_names") or work.data.names()
-        for stored in RunDir(work.source_run, work.kind).read_all_metadata()
-        if stored.get("weights_hash", "").startswith(work.names["order_weights"])
+        repr(stored.class_names): stored.class_names or work.data.names()
+        for stored in map(
+            StoredSettings.parse, RunDir(work.source_run, work.kind).read_all_metadata()
+        )
+        if stored.weights_hash.startswith(work.names["order_weights"])
     }
     for names in stored_names.values():
-        for index, own_index in map_classes({"class_names": names}, own).items():
+        for index, own_index in map_classes(StoredSettings(class_names=names), own).items():
             if own_index != NO_CLASS:
                 raise UsageError(
                     f"orders={work.source_run}: The two models have different class orders. "
@@ -59,21 +60,20 @@ def check_same_class_order(work: "Work") -> None:
                 )
 
 
-def _has_own_names(provenance: Provenance) -> bool:
+def _has_own_names(stored: StoredSettings) -> bool:
     """Return whether a model's names are neither the dataset's nor placeholders like LABEL_0."""
-    return not all(map(_NUMBERED_NAME.fullmatch, provenance.get("class_names") or ()))
+    return not all(map(_NUMBERED_NAME.fullmatch, stored.class_names or ()))
 
 
-def _read_names(provenance: Provenance, plugins: Sequence[str]) -> list[str]:
+def _read_names(stored: StoredSettings, plugins: Sequence[str]) -> list[str]:
     """Return a model's class names. They are not stored if they equal those of the dataset."""
-    names = provenance.get("class_names")
+    names = stored.class_names
     if names == "imagenet":
         return [spellings[0] for spellings in load_imagenet_spellings()]
-    dataset = provenance.get("config", {}).get("dataset")
-    if names or not dataset:
-        return names or []
+    if names or not stored.dataset:
+        return list(names or ())
     try:
-        return build_dataset({"dataset": dataset, "plugins": plugins}).names() or []
+        return build_dataset({"dataset": stored.dataset, "plugins": plugins}).names() or []
     except (UsageError, OSError):
         logger.warning(
             "The data set cannot be read, so the class names of a model are unknown. Classes are "

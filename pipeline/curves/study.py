@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -25,17 +26,16 @@ from ..studies.base.summary import Panel
 from ..studies.base.titles import shorten_title
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
-    OBJECTIVE_SPECIFIC_COLUMNS,
     CurvesAggregate,
-    GroupSummary,
     aggregate_curves,
 )
-from .analysis.comparison_groups import GROUP_LABELS
+from .analysis.comparison_groups import GroupLabels
 from .analysis.curve_sums import AUC_NAMES
 from .analysis.edits import format_edits
+from .analysis.metric_grid import GridCell
 from .analysis.paper_tables import PUBLISHED_COLUMNS
+from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
 from .build import build_metrics
-from .report.cells import build_sweep_views
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -43,11 +43,8 @@ from .report.interactions import (
     build_interaction_rows,
     collect_interaction_numbers,
 )
-from .report.maskings import build_masking_tables, describe_leads
-from .report.metric_table import build_metric_tables
 from .report.pairs import (
     build_pair_panels,
-    build_pair_tables,
     collect_pair_numbers,
     describe_pair_summaries,
 )
@@ -55,6 +52,7 @@ from .report.protocol import describe_protocol
 from .report.section import build_section
 from .report.tables import build_all_tables, format_terminal_text
 from .report.terminal import format_main_result
+from .report.views import ResultViews, build_views
 from .rows import CURVES
 
 GROUP_COLUMNS = ("title", *LABEL_COLUMNS, "objective", "fingerprint", "measure", "n", "seeds")
@@ -66,7 +64,8 @@ CHART_QUANTITIES = ("probability", "top1")
 def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     """Compute the statistics of a run, and arrange them for files, the report and trackers."""
     aggregate = aggregate_curves(run, options)
-    tables = build_all_tables(aggregate) | build_pair_tables(aggregate)
+    views = build_views(aggregate)
+    tables = {**build_all_tables(views), **views.pair_tables}
     numbers, directions = _collect_tracked_numbers(aggregate)
     extra_files: dict[str, pa.Table | None] = {"curves": build_curves_table(aggregate)}
     extra_files[STYLES_FILE_STEM] = aggregate.styles.to_table()
@@ -74,45 +73,44 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
     rows_by_file["edits"] = aggregate.edits
     for name, rows in rows_by_file.items():
         extra_files[name] = build_typed_table(rows) if rows else None
-    texts = {"answer": format_headline(aggregate)} if aggregate.sufficiency else {}
-    texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
-    if aggregate.edits:
-        texts["edits"] = format_edits(aggregate.edits)
-    if leads := describe_leads(aggregate):
-        texts["maskings/leads"] = " ".join(leads)
-    texts |= describe_pair_summaries(aggregate)
-    views = build_sweep_views(aggregate)
-    texts |= {
-        f"{name}/verdict": " ".join(view.paragraphs)
-        for name, view in views.items()
-        if view.paragraphs
-    }
-    sweep_tables = {name: view.table for name, view in views.items() if view.table.rows}
-    metric_tables = build_metric_tables(aggregate)
-    for name, table in metric_tables.items():
-        texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
-        texts[f"{name}/legend"] = table.describe_display_records()
-        if finding := table.describe_controls():
-            texts[f"{name}/controls"] = finding
-    main_tables = {name: table.build_files() for name, table in metric_tables.items()}
+    sweep_tables = {name: view.table for name, view in views.sweeps.items() if view.table.rows}
+    subject = aggregate.subject.text
+    files = {name: replace(x, subject=subject) for name, x in (sweep_tables | tables).items()}
+    files |= {name: table.build_files() for name, table in views.metric_tables.items()}
     return StudySummary(
         run=run,
         name="summary",
         rows=[group.summary for group in aggregate.groups],
-        terminal_text=format_terminal_text(aggregate, tables),
-        main_result=format_main_result(aggregate),
-        tables=sweep_tables | tables | main_tables,
-        build_section=partial(build_section, run, aggregate, options),
+        terminal_text=format_terminal_text(views, tables),
+        main_result=format_main_result(views),
+        tables=files,
+        subject=subject,
+        build_section=partial(build_section, run, views, options),
         build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
-        build_panels=partial(_build_panels, aggregate, options),
+        build_panels=partial(_build_panels, views, options),
         charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
         numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
         extra_files=extra_files,
         directions=directions,
         cell_scores=[_build_cell_score(aggregate, group) for group in aggregate.groups],
-        texts=texts,
+        texts=_collect_texts(views),
         optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
     )
+
+
+def _collect_texts(views: ResultViews) -> dict[str, str]:
+    """Return the conclusions and the legends by their names in a tracker."""
+    aggregate = views.aggregate
+    texts = {"answer": format_headline(aggregate)}
+    texts |= {f"verdict/{verdict.context}": verdict.text for verdict in aggregate.verdicts}
+    texts |= {"edits": format_edits(aggregate.edits), "maskings/leads": " ".join(views.leads)}
+    texts |= describe_pair_summaries(aggregate)
+    texts |= {f"{name}/verdict": " ".join(view.paragraphs) for name, view in views.sweeps.items()}
+    for name, table in views.metric_tables.items():
+        texts[f"{name}/protocol"] = describe_protocol(aggregate, table.grid)
+        texts[f"{name}/legend"] = table.describe_display_records()
+        texts[f"{name}/controls"] = table.describe_controls()
+    return {name: text for name, text in texts.items() if text}
 
 
 def format_headline(aggregate: CurvesAggregate) -> str:
@@ -213,30 +211,30 @@ def build_charts(aggregate: CurvesAggregate) -> list[Chart]:
 
 
 def _build_panels(
-    aggregate: CurvesAggregate, options: AggregationOptions, n_images: int
+    views: ResultViews, options: AggregationOptions, n_images: int
 ) -> dict[str, Panel]:
     """Build a tracker's tables of a sweep, the metrics, the interactions and the maskings."""
     panels = {
         f"{name}/methods": Panel("table", view.table.records)
-        for name, view in build_sweep_views(aggregate).items()
+        for name, view in views.sweeps.items()
         if view.table.records
     }
-    for name, metric_table in build_metric_tables(aggregate).items():
+    for name, metric_table in views.metric_tables.items():
         panels[f"{name}/table"] = Panel("table", metric_table.list_display_records())
         panels[f"{name}/values"] = Panel("table", metric_table.list_records())
-    panels |= build_interaction_panels(aggregate, options.plugins, n_images)
-    panels |= build_pair_panels(aggregate, options.plugins, n_images)
-    for name, table in build_masking_tables(aggregate).items():
+    panels |= build_interaction_panels(views.aggregate, options.plugins, n_images)
+    panels |= build_pair_panels(views.aggregate, options.plugins, n_images)
+    for name, table in views.masking_tables.items():
         panels[f"{name}/quality"] = Panel("table", table.records)
     return panels
 
 
-def _iter_curve_tables(group: GroupSummary, labels: Mapping[str, Any]) -> Iterator[pa.Table]:
+def _iter_curve_tables(group: GroupSummary, labels: Summary) -> Iterator[pa.Table]:
     """Yield the rows of curves.parquet for each subset and quantity of one group."""
     curves_by_subset = {group.summary["subset"]: group.curves, **group.subsets}
     for subset, curves in curves_by_subset.items():
         for quantity, band in curves.items():
-            columns: dict[str, Any] = {}
+            columns: dict[str, pa.Array | np.ndarray] = {}
             for name, value in {**labels, "subset": subset, "quantity": quantity}.items():
                 column_type = pa.int64() if name in INTEGER_COLUMNS else pa.string()
                 columns[name] = pa.repeat(pa.scalar(value, column_type), len(band.mean_G))
@@ -270,13 +268,15 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         and math.isclose(other.summary["value"], summary["value"])
         for other in aggregate.groups
     )
+    cell = aggregate.table_cells.get((summary["fingerprint"], summary["objective"]), GridCell())
     return CellScore(
         fingerprint=summary["fingerprint"],
         name=f"{summary['objective']} {measure_name}",
         value=summary["value"],
         n=summary["n"],
         more_is_better=aggregate.get_sign(summary) > 0,
-        setup=tuple(map(summary.get, GROUP_LABELS)),
+        setup=GroupLabels.from_row(summary),
+        contradicted_by=cell.contradicted_by,
         shared_name=measure_name if has_twin else "",
     )
 

@@ -25,10 +25,10 @@ from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
+from ..curves.analysis.stored_settings import read_row_settings
 from ..curves.comparison.matching import filter_rows, format_first_values
 from ..data.key_lists import format_key_list
 from ..errors import UsageError
-from ..studies.base.titles import distinguish_metrics
 
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
 CONFIGURATION_COLUMNS = ("weights", "players", "masking", "order_model")
@@ -226,14 +226,14 @@ def _find_varying_column(
 
 def _name_rows(rows: pa.Table, run: RunDir) -> tuple[tuple[str, ...], dict[str, str]]:
     """Return the `metrics` and `fingerprints` of a baseline, in which no name may occur twice."""
-    provenance = run.index_provenance()
     keys = _list_distinct(rows, ["judge", "method", "fingerprint", "curve_masking"])
-    keys = distinguish_metrics(keys, provenance)
-    names: dict[str, str] = {}
-    for key in sorted(keys, key=lambda key: (str(key["judge"]), key["method"])):
-        if listed := provenance.get(key["fingerprint"], {}).get("metric_list"):
-            names[key["judge"]] = listed["name"]
-        names.setdefault(key["judge"], str(key["judge"]))
+    labels = {key["fingerprint"]: key["judge"] for key in keys}
+    settings = read_row_settings(run.read_all_metadata(), labels)
+    keys = [key | {"judge": str(settings[key["fingerprint"]].metric.label)} for key in keys]
+    names = {
+        str(x.metric.label): next(iter(x.metric.names), str(x.metric.label))
+        for x in settings.values()
+    }
     if len(names) == 1:
         names = dict.fromkeys(names, UNNAMED)
     counts = Counter(names.values())

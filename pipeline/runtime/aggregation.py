@@ -1,7 +1,7 @@
 """From stored rows to the summary files, the HTML report and the tracker, for every study."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from shlex import quote
 from typing import Any
 
@@ -67,7 +67,8 @@ def aggregate_and_report(
     scores = [score for summary in summaries for score in summary.cell_scores]
     scored_cells = comparison.match_scores_to_cells(sweep_cells, scores)
     if scored_cells:
-        paragraphs.append(_save_sweep_table(run, scored_cells).to_text())
+        subject = " ".join(filter(None, (summary.subject for summary in summaries)))
+        paragraphs.append(_save_sweep_table(run, scored_cells, subject).to_text())
 
     table_names = [name for summary in summaries for name in summary.tables]
     _remove_other_tables(run, [*table_names, "sweep"] if scored_cells else table_names)
@@ -128,12 +129,12 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     return [line for line in lines if line]
 
 
-def _save_sweep_table(run: Storage, scored_cells: Sequence[CellScores]) -> Table:
+def _save_sweep_table(run: Storage, scored_cells: Sequence[CellScores], subject: str) -> Table:
     """Write the table of a sweep's cells as sweep.parquet, sweep.csv and in tables/.
 
     A cell is one run of a sweep, with one value for each swept setting.
     """
-    table = comparison.build_sweep_table(scored_cells)
+    table = replace(comparison.build_sweep_table(scored_cells), subject=subject)
     statistics.save_summary(run, "sweep", table.records)
     _save_table(run, "sweep", table)
     return table

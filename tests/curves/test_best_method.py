@@ -5,7 +5,6 @@ import pytest
 
 from pipeline.curves.analysis import best_method
 from pipeline.curves.analysis.aggregate import aggregate_curves
-from pipeline.curves.report.tables import _find_best_groups
 from pipeline.studies.base import registry
 from tests.support.synthetic import PREPROCESSING, make_curve_row, make_provenance, write_parts
 
@@ -29,25 +28,33 @@ def write_run(tmp_path, aucs: dict[str, list[float | None]], objective: str = "i
     return write_parts(tmp_path / "run", *parts)
 
 
+def aggregate_run(run, **options):
+    return aggregate_curves(run, registry.AggregationOptions(**SETTINGS | options))
+
+
 def find_best_methods(run, **options) -> list[best_method.BestMethod]:
-    aggregate = aggregate_curves(run, registry.AggregationOptions(**SETTINGS | options))
-    return best_method.find_best_methods(aggregate.comparisons)
+    return aggregate_run(run, **options).verdicts
+
+
+def read_marks(run) -> dict[str, str]:
+    cells = aggregate_run(run).table_cells
+    return {fingerprint: cell.mark for (fingerprint, _), cell in cells.items() if cell.mark}
 
 
 def test_small_consistent_lead_wins_despite_overlapping_intervals(tmp_path):
     spread = np.linspace(0.1, 0.9, 20)
     run = write_run(tmp_path, {"a": list(spread), "b": list(spread - 0.02), "c": list(spread / 2)})
     (best,) = find_best_methods(run)
-    assert (best.title, best.n, best.tied_rivals) == (
+    assert (best.title, best.rivals[0].n, best.tied_rivals) == (
         "a",
         20,
         [],
     )
-    assert best.probability_best >= 0.999
+    assert aggregate_run(run).comparisons.standings[0]["probability_best"] >= 0.999
     nearest, far = best.rivals
     assert nearest.title == "b" and nearest.n_worse == far.n_worse == 20
     assert (nearest.low, nearest.difference, nearest.high) == pytest.approx((0.02,) * 3)
-    assert best.marks == {"a": "best"}
+    assert read_marks(run) == {"a": "best"}
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "<b>a</b> is better than b and c" in html and "0.020 [0.020, 0.020]" in html
@@ -60,7 +67,7 @@ def test_insignificant_lead_is_reported_as_a_tie(tmp_path):
     run = write_run(tmp_path, {"a": list(0.5 + noise[0]), "b": list(0.5 + noise[1])})
     (best,) = find_best_methods(run)
     (rival,) = best.tied_rivals
-    assert rival.low <= 0 <= rival.high and best.marks[rival.title] == "tie"
+    assert rival.low <= 0 <= rival.high and read_marks(run)[rival.title] == "tie"
     (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
     html = study.build_section(0).html
     assert "cannot be told apart from" in html and html.count("≈</span>") == 1
@@ -90,8 +97,9 @@ def test_lowest_deletion_auc_is_best(tmp_path):
 
 
 def test_methods_are_compared_on_the_images_that_both_have(tmp_path):
-    (best,) = find_best_methods(write_run(tmp_path, {"a": [0.4] * 4, "b": [0.1, 0.1, 0.1, None]}))
-    assert best.n == best.rivals[0].n == 3 and best.mean == pytest.approx(0.4)
+    run = write_run(tmp_path, {"a": [0.4] * 4, "b": [0.1, 0.1, 0.1, None]})
+    ((rival,),) = [best.rivals for best in find_best_methods(run)]
+    assert rival.n == 3 and rival.difference == pytest.approx(0.3)
 
 
 def test_report_and_table_agree_for_any_reference(tmp_path):
@@ -125,12 +133,14 @@ def test_rows_that_explain_different_things_are_no_rivals(tmp_path, config, prep
         rows = [make_curve_row(key, fingerprint, method, auc_probability=auc) for key in "xyz"]
         parts.append((rows, metadata))
     run = write_parts(tmp_path, *parts)
-    aggregate = aggregate_curves(run, registry.AggregationOptions(**SETTINGS))
-    first, second = aggregate.verdicts
-    assert (first.marks, second.marks) == ({"a1": "best", "b1": "tie"}, {"b2": "best", "a2": "tie"})
-    assert second.group_label == label
-    bold = _find_best_groups(aggregate, [group.summary for group in aggregate.groups])
-    assert bold == {("a1", "insertion"), ("b2", "insertion")}
+    assert read_marks(run) == {"a1": "best", "b1": "tie", "b2": "best", "a2": "tie"}
+    assert find_best_methods(run)[1].group_label == label
+    (study,) = registry.summarize_run(SETTINGS | {"out": run.out})
+    table = study.tables["auc_probability"].for_paper
+    assert sorted(table.rows[row][column][:5] for row, column in table.bold_cells) == [
+        "0.300",
+        "0.900",
+    ]
 
 
 def test_single_method_has_no_verdict(tmp_path):
@@ -152,7 +162,7 @@ def test_equal_means_are_reported_without_a_lead(tmp_path):
 def test_method_that_always_fails_does_not_block_the_verdict(tmp_path):
     run = write_run(tmp_path, {"a": [0.5] * 8, "b": [0.4] * 8, "c": [None] * 8})
     (best,) = find_best_methods(run)
-    assert (best.title, best.outcome, best.n) == ("a", "is better than b", 8)
+    assert (best.title, best.outcome, best.rivals[0].n) == ("a", "is better than b", 8)
 
 
 def test_interval_of_a_proportion_is_clipped_at_one(tmp_path):

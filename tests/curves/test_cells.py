@@ -112,8 +112,8 @@ def test_swept_methods_share_a_column_but_sweeps_of_other_models_do_not(tmp_path
         make_cell(model, {method: 0.5}, n=1, options={"masking": "zero", "methods": f"[{method}]"})
         for model, method in ("ax", "ay", "bz")
     ]
-    columns = aggregate_cells(tmp_path, *cells).cells
-    methods = {cell.name: list(cell.get_results("insertion")) for cell in columns}
+    (ranking,) = aggregate_cells(tmp_path, *cells).cell_rankings
+    methods = {name: list(results) for name, results in ranking.results.items()}
     assert methods == {"zero, a": ["x", "y"], "zero, b": ["z"]}
 
 
@@ -128,7 +128,7 @@ def test_cells_with_the_same_rows_are_not_shown_as_agreeing(tmp_path):
 def test_a_wide_table_continues_below(tmp_path):
     names = [f"long_model_no_{number}" for number in range(6)]
     aggregate = aggregate_cells(tmp_path, *(make_cell(name, {"x": 0.5}, n=1) for name in names))
-    table, *others = format_sweep(aggregate)
+    table, *others = format_sweep(build_sweep_views(aggregate).values())
     assert all(table.count(name) == 1 for name in names)
     assert max(map(len, "\n".join([table, *others]).splitlines())) <= 100
 

@@ -6,6 +6,7 @@ import pytest
 import torch
 
 from pipeline.core.storage import RunDir
+from pipeline.curves.analysis.stored_settings import StoredSettings
 from pipeline.curves.class_orders import NO_CLASS, map_classes
 from pipeline.curves.comparison.drift import compute_drift
 from pipeline.curves.comparison.matching import match_rows
@@ -28,7 +29,8 @@ SETTINGS = (*pets.SETTINGS, "methods=[random_0,moxi_fast]")
     ],
 )
 def test_classes_are_mapped_where_both_models_have_names(names, expected):
-    assert map_classes({"class_names": names}, {"class_names": ["cat", "dog"]}) == expected
+    reference = StoredSettings(class_names=["cat", "dog"])
+    assert map_classes(StoredSettings(class_names=names), reference) == expected
 
 
 @pytest.fixture

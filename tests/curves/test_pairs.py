@@ -13,6 +13,7 @@ from pipeline.attribution.methods.pairs.details import PairDetails, StrongPair
 from pipeline.curves.analysis.aggregate import aggregate_curves
 from pipeline.curves.report import pair_links
 from pipeline.curves.report.terminal import format_main_result
+from pipeline.curves.report.views import build_views
 from pipeline.runtime import tracking
 from pipeline.runtime.sweep import CellRecord
 from pipeline.studies.base import AggregationOptions
@@ -71,7 +72,9 @@ def test_each_image_counts_once_and_only_for_the_model_that_found_its_pairs(tmp_
 def test_a_sweep_has_the_paired_differences_of_its_models(tmp_path):
     parts = make_part("a", "a", [0.1, 0.3] * 4), make_part("b", "b", [0.2, 0.4] * 4)
     cells = [CellRecord({"model": name}, {"pairs": name}) for name in "ab"]
-    text = " ".join(format_main_result(aggregate(tmp_path, *parts, cells=cells)).split())
+    text = " ".join(
+        format_main_result(build_views(aggregate(tmp_path, *parts, cells=cells))).split()
+    )
     assert "pairs add 8 20% +10% [+10%, +10%]" in text
     assert "pairs add 20% [11%, 29%] 30% [21%, 39%]" in text
 

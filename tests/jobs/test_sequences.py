@@ -18,7 +18,7 @@ import pytest
 
 from pipeline.core.storage import RunDir, open_rows
 from pipeline.curves.analysis.aggregate import aggregate_curves
-from pipeline.curves.report.metric_table import collect_metric_records
+from pipeline.curves.report.metric_table import build_metric_tables, collect_metric_records
 from pipeline.curves.rows import CURVES
 from pipeline.errors import RunError
 from pipeline.runtime.run.driver import Driver
@@ -137,7 +137,7 @@ def read_table(out):
     aggregate = aggregate_curves(
         open_rows(out, CURVES, "last"), AggregationOptions(resamples=20, grid=3)
     )
-    records = collect_metric_records(aggregate)
+    records = collect_metric_records(build_metric_tables(aggregate).values())
     assert records
     labels = [[value for value in record.values() if isinstance(value, str)] for record in records]
     return {

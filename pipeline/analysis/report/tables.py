@@ -2,13 +2,15 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import zip_longest
 from typing import Any
 
 from ...core.system.csv_text import format_csv
 from ...core.system.markdown_text import escape_markdown
 
+Record = dict[str, str | float | None]
+"""One row of a file for programs, by the names of its columns."""
 MAX_DECIMALS = 6
 LATEX_ESCAPES = {
     "\\": r"\textbackslash{}",
@@ -107,6 +109,8 @@ class Table:
         underlined_cells: The cells that Markdown and LaTeX underline.
         is_wide: Whether LaTeX sets the table in small type, across both columns of a page.
         ruled_rows: The rows above which LaTeX draws a rule.
+        subject: A sentence on the model and the data, with which Markdown and LaTeX begin the
+            caption.
     """
 
     heads: Sequence[str]
@@ -118,6 +122,7 @@ class Table:
     underlined_cells: Collection[tuple[int, int]] = ()
     is_wide: bool = False
     ruled_rows: Collection[int] = ()
+    subject: str = ""
 
     def to_text(self) -> str:
         """Return the title and the aligned columns, for the terminal."""
@@ -170,11 +175,13 @@ class Table:
 
     def to_all_formats(self) -> dict[str, str]:
         """Return the content of the table's file for each extension: txt, csv, md and tex."""
+        paper = self.for_paper or self
+        paper = replace(paper, title=f"{self.subject} {paper.title}".strip())
         return {
             "txt": f"{self.to_text()}\n",
             "csv": self.to_csv(),
-            "md": (self.for_paper or self).to_markdown(),
-            "tex": (self.for_paper or self).to_latex(),
+            "md": paper.to_markdown(),
+            "tex": paper.to_latex(),
         }
 
     def _mark_up_rows(

@@ -3,6 +3,20 @@
 from typing import Any, NotRequired, TypedDict
 
 
+class StoredMetricList(TypedDict):
+    """The place of a metric in the setting `metrics`.
+
+    Attributes:
+        name: The name of this metric.
+        names: The names of all metrics of the command.
+        inapplicable: The reason for each missing value, by metric and method.
+    """
+
+    name: str
+    names: list[str]
+    inapplicable: dict[str, dict[str, str]]
+
+
 class Provenance(TypedDict):
     """The result of `build_provenance`. Earlier releases lack the optional keys.
 
@@ -18,9 +32,10 @@ class Provenance(TypedDict):
         class_names: The model's class names, `imagenet`, or None for those of the dataset.
         n_classes: The number of the model's outputs, if it is a classifier.
         recorded_kwargs: The arguments of the network that its checkpoint records.
-        metric_traits: Whether the metric `has_curve`, and whether it `is_over_players`.
-        metric_list: If the command had `metrics`: the `name` of this metric, the `names` of all,
-            and under `inapplicable` the reason for each missing value, by metric and method.
+        metric_traits: Whether the metric `has_curve`, `is_over_players` and `smooths_heatmaps`.
+        metric_list: The metric's place in the setting `metrics`, if the command had that setting.
+        metric_names: The columns `judge` and `measure` of a user's function, under its name.
+        whole_fingerprints: For the fingerprint of each estimate, that of its whole curves.
     """
 
     config: dict[str, Any]
@@ -30,9 +45,11 @@ class Provenance(TypedDict):
     schema_version: int
     versions: dict[str, str]
     wanted: NotRequired[list[list[str]]]
-    more_is_better: NotRequired[Any]
+    more_is_better: NotRequired[dict[str, bool] | None]
     class_names: NotRequired[list[str] | str | None]
     n_classes: NotRequired[int | None]
     recorded_kwargs: NotRequired[dict[str, Any]]
     metric_traits: NotRequired[dict[str, bool]]
-    metric_list: NotRequired[dict[str, Any] | None]
+    metric_list: NotRequired[StoredMetricList | None]
+    metric_names: NotRequired[dict[str, str]]
+    whole_fingerprints: NotRequired[dict[str, str]]

@@ -1,13 +1,18 @@
 """Compute statistics from the stored rows of the main evaluation.
 
 Modules:
-    aggregate: The entry point. It summarises each group of rows and calls the other modules.
+    aggregate: The entry point. It calls the other modules, and returns the one result.
+    stored_settings: Reads the metadata, and decides which rows share a metric.
+    summaries: Computes the means and mean curves of each group of rows.
     curve_readout: Reads values off many stored curves at once.
     curve_sums: Accumulates bootstrap sums of all curves in constant memory.
     seed_pools: Finds methods that differ only in their seed.
     questions: Tells apart the rows of one model that differ in their target or preprocessing.
     comparison_groups: Arranges comparable methods as a matrix of images and methods.
     comparisons: Compares the methods of each group image by image.
+    marks: Decides which method is marked as the best, and which methods tie with it.
+    metric_grid: Arranges the means and the marks as methods by metrics.
+    subject: States the model, the target and the images of a table.
     agreement: Measures whether images and metrics agree on the ranking of methods.
     best_method: States which method is the best, and how certain that is.
     sufficiency: States how many players are enough for the model's decision.

@@ -5,108 +5,61 @@ bootstrap over images, or over clusters of images.
 """
 
 import math
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 
 from ...analysis.report import GroupName
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table
-from ...analysis.statistics import Band, group_rows
+from ...analysis.statistics import group_rows
 from ...analysis.statistics.attributes import read_attribute, read_units, select_subset
-from ...analysis.statistics.bootstrap import BootstrapSums
-from ...analysis.statistics.directions import read_metric_directions
 from ...analysis.statistics.stored_rows import StoredRows
-from ...analysis.statistics.value_ranges import get_value_range
-from ...attribution.methods.base import MethodTraits
-from ...attribution.metrics.direction import Directions, get_direction_sign
-from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
+from ...attribution.methods.base import Method, MethodTraits
+from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import GroupKey, build_group_names, distinguish_metrics
+from ...studies.base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
 from .cells import Cell, Ranking, collect_cells, rank_in_cells
-from .comparison_groups import ScoredRows, build_stored_method
+from .comparison_groups import ScoredRows, build_comparison_groups
 from .comparisons import Comparisons, compare_methods
 from .curve_sums import (
-    CORRECTNESS_NAMES,
-    CURVE_COLUMNS,
-    DEFAULT_MEASURE,
-    HIGHEST_COLUMNS,
-    MEAN_COLUMNS,
-    REMOVAL_COLUMNS,
-    RESULT_COLUMNS,
-    SCALAR_COLUMNS,
-    GroupSums,
     accumulate_sums,
 )
-from .edits import compare_with_previous_versions
+from .edits import Edit, compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
-from .metric_grid import MetricGrid, build_metric_grids, collect_metric_names, name_scored_players
+from .metric_grid import (
+    GridCell,
+    MetricGrid,
+    build_metric_grids,
+    index_cells,
+)
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
-from .paper_tables import (
-    build_paper_tables,
-    build_published_columns,
-    collect_published_entries,
-)
+from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
 from .questions import add_question_labels
-from .seed_pools import PooledSeeds, find_seed_pools
+from .seed_pools import find_seed_pools
+from .stored_settings import RowSettings, StoredSettings, read_row_settings
+from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
-
-UNIT_RANGE_COLUMNS = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
-"""The quantities that lie between 0 and 1. Their intervals are clipped to that range."""
-ANY_CORRECTNESS = tuple(CORRECTNESS_NAMES)
-CORRECT_AND_WRONG = (1, 0)
-MISSED_COLUMNS = tuple(name.replace("highest", "missed") for name in HIGHEST_COLUMNS)
-OBJECTIVE_SPECIFIC_COLUMNS = (
-    *(
-        name + suffix
-        for name in (*HIGHEST_COLUMNS, *REMOVAL_COLUMNS)
-        for suffix in ("", "_low", "_high")
-    ),
-    *MISSED_COLUMNS,
-    "n_removed",
-)
-"""The summary columns that exist only for insertion or only for deletion."""
-
-
-@dataclass(frozen=True, kw_only=True)
-class GroupSummary:
-    """The statistics of one group, or of several groups that differ only in their seed.
-
-    Attributes:
-        summary: The group's row of summary.parquet.
-        fraction_G: The x values of the mean curves.
-        curves: The mean curve of each of `CURVE_COLUMNS`.
-        subsets: The same curves for the `correct` and for the `wrong` predictions. A subset without
-            images is left out.
-        counts: The number of images with a `correct` and with a `wrong` prediction.
-    """
-
-    summary: dict[str, Any]
-    name: GroupName
-    fraction_G: np.ndarray
-    curves: Mapping[str, Band]
-    subsets: Mapping[str, Mapping[str, Band]] = field(default_factory=dict)
-    counts: Mapping[str, int] = field(default_factory=dict)
+from .summaries import GroupSummarizer, GroupSummary, Summary
 
 
 @dataclass(frozen=True, kw_only=True)
 class CurvesAggregate:
-    """All statistics of the main evaluation in one run directory.
+    """The result of one aggregation, with all its numbers and marks. Outputs only format it.
 
     Attributes:
         groups: The summary of each group, sorted by labels and objective.
         names: The display name of each fingerprint.
-        directions: The metric's declaration `more_is_better` for each fingerprint.
+        settings: What produced the rows of each fingerprint.
+        subject: The models, the targets and the images of all rows.
         paper_tables: The tables that the setting `table` describes.
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
         metric_grids: The methods by metrics, for each model and dataset.
@@ -120,12 +73,14 @@ class CurvesAggregate:
         model_comparisons: The cells that differ only in their model.
         edits: The differences of edited methods from their previous versions.
         styles: The display name and the colour of each method.
+        quantity: The column of the summary by which the methods are compared.
         confidence: The confidence level of all intervals.
     """
 
     groups: list[GroupSummary]
     names: Mapping[str, GroupName]
-    directions: Mapping[str, Directions]
+    settings: Mapping[str, RowSettings]
+    subject: Subject
     stored_rows: StoredRows
     paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
@@ -139,8 +94,9 @@ class CurvesAggregate:
     cells: list[Cell]
     cell_rankings: list[Ranking]
     model_comparisons: list[ModelComparison]
-    edits: list[dict[str, Any]]
+    edits: list[Edit]
     styles: MethodStyles
+    quantity: str
     confidence: float
 
     @property
@@ -152,6 +108,11 @@ class CurvesAggregate:
     def pooled_fingerprints(self) -> set[str]:
         """The fingerprints of the groups that are part of a pool of seeds."""
         return {fingerprint for fingerprints in self.pools for fingerprint in fingerprints}
+
+    @cached_property
+    def table_cells(self) -> dict[tuple[str, str], GridCell]:
+        """The cells of all grids by fingerprint and objective, under the first seed for a pool."""
+        return index_cells(self.metric_grids)
 
     @cached_property
     def curveless_fingerprints(self) -> set[str]:
@@ -170,9 +131,9 @@ class CurvesAggregate:
         inserted = {row["fingerprint"] for row in summaries if row["objective"] == "insertion"}
         return {(fingerprint, "deletion") for fingerprint in inserted & self.curveless_fingerprints}
 
-    def get_sign(self, summary: Mapping[str, Any], quantity: str = "value") -> int:
+    def get_sign(self, summary: Summary, quantity: str = "value") -> int:
         """Return +1 if more is better in a column of a group's summary, and -1 if less is."""
-        directions = self.directions.get(summary["fingerprint"])
+        directions = self.settings[summary["fingerprint"]].metric.directions
         return get_direction_sign(summary["measure"], summary["objective"], directions, quantity)
 
 
@@ -188,25 +149,27 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     cluster_N, unit_N = _assign_clusters(stored_rows, options)
     keys, group_N = _group_and_sort(stored_rows)
     provenance = run.read_all_metadata()
-    metadata = run.index_provenance()
-    keys = add_question_labels(distinguish_metrics(keys, metadata), provenance)
+    labels = {key["fingerprint"]: key["judge"] for key in keys}
+    settings = read_row_settings(provenance, labels, options.plugins)
+    keys = [{**key, "judge": settings[key["fingerprint"]].metric.label} for key in keys]
+    keys = add_question_labels(keys, settings)
     names = build_group_names(keys, provenance)
 
     objective_by_group = {index: key["objective"] for index, key in enumerate(keys)}
     sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, objective_by_group, options)
-    summarizer = GroupSummarizer(stored_rows, keys, group_N, unit_N, sums, options)
-    published_entries = collect_published_entries(provenance)
+    summarizer = GroupSummarizer(stored_rows, keys, settings, group_N, unit_N, sums, options)
+    commands = list(map(StoredSettings.parse, provenance))
+    published_entries = collect_published_entries(commands)
     groups: dict[tuple[str, str], GroupSummary] = {}
     for index, key in enumerate(keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
         published = build_published_columns(published_entries.get(fingerprint, {}), objective)
-        group = summarizer.summarize_group(index, names[fingerprint], published)
-        own_metadata = metadata.get(fingerprint, {})
-        group.summary["scored_over"] = name_scored_players(group.summary, own_metadata)
-        groups[fingerprint, objective] = group
+        groups[fingerprint, objective] = summarizer.summarize_group(
+            index, names[fingerprint], published
+        )
     for fingerprint in names:
         summaries = [group.summary for (other, _), group in groups.items() if other == fingerprint]
-        _add_total_cost(summaries, build_stored_method(provenance, fingerprint, options.plugins))
+        _add_total_cost(summaries, settings[fingerprint].method)
 
     scored_rows = ScoredRows(
         stored_rows=stored_rows,
@@ -217,13 +180,13 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         value_N=quantity_N,
         cluster_N=cluster_N,
         unit_N=unit_N,
-        pools=find_seed_pools(keys, names, provenance),
-        directions=read_metric_directions(provenance, options.plugins),
+        pools=find_seed_pools(keys, names, settings),
         quantity=options.quantity,
-        provenance=provenance,
+        settings=settings,
         plugins=options.plugins,
     )
-    comparisons = compare_methods(scored_rows, options)
+    comparison_groups = build_comparison_groups(scored_rows)
+    comparisons = compare_methods(scored_rows, comparison_groups, options)
     mean_forwards = {
         fingerprint: group.summary["evaluations"]
         for (fingerprint, objective), group in groups.items()
@@ -238,36 +201,49 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     pools = {pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools}
     metric_grids = build_metric_grids(
         scored_rows,
+        comparison_groups,
         [group.summary for group in groups.values()],
         [group.summary for pool in pools.values() for group in pool],
         comparisons,
-        options.confidence,
+        options,
     )
+    weak = {row_id for row_id, cell in index_cells(metric_grids).items() if cell.is_weak}
     styles = MethodStyles.load(run, methods, options.display_names)
     return CurvesAggregate(
         groups=list(groups.values()),
         names=names,
-        directions=scored_rows.directions,
+        settings=settings,
+        subject=Subject.from_rows(scored_rows, range(len(keys)), options.subset),
         stored_rows=stored_rows,
         edits=compare_with_previous_versions(scored_rows, options.confidence),
-        paper_tables=build_paper_tables(groups, provenance),
+        paper_tables=build_paper_tables(groups, commands),
         pools=pools,
         metric_grids=metric_grids,
         comparisons=comparisons,
-        verdicts=find_best_methods(comparisons, options.confidence),
+        verdicts=find_best_methods(comparison_groups, comparisons, options.confidence),
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,
-        masking_comparisons=compare_under_maskings(scored_rows, options.confidence),
+        masking_comparisons=compare_under_maskings(
+            scored_rows, comparison_groups, options.confidence
+        ),
         cells=cells,
-        cell_rankings=rank_in_cells(cells, options.confidence),
+        cell_rankings=rank_in_cells(cells, weak, options.confidence),
         model_comparisons=compare_models(cells, interactions, pairs.row_shares, options.confidence),
-        styles=replace(styles, metric_names=collect_metric_names(metric_grids)),
+        styles=replace(styles, metric_names=_collect_metric_names(settings)),
+        quantity=options.quantity,
         confidence=options.confidence,
     )
 
 
-def _add_total_cost(summaries: Sequence[dict[str, Any]], method: Any) -> None:
+def _collect_metric_names(settings: Mapping[str, RowSettings]) -> dict[str, str]:
+    """Map the label of each metric to its name, unless several metrics have that name."""
+    names = {str(row.metric.label): row.metric.name for row in settings.values()}
+    counts = Counter(names.values())
+    return {label: name for label, name in names.items() if name and counts[name] == 1}
+
+
+def _add_total_cost(summaries: Sequence[Summary], method: Method | None) -> None:
     """Add `evaluations_total`, the passes for all objectives together, to a method's summaries.
 
     A plugin that does not declare `has_separate_orders` is taken to have them if its objectives
@@ -282,224 +258,7 @@ def _add_total_cost(summaries: Sequence[dict[str, Any]], method: Any) -> None:
         summary["evaluations_total"] = total
 
 
-@dataclass(frozen=True)
-class GroupSummarizer:
-    """Turns the accumulated sums of groups into means with intervals.
-
-    Attributes:
-        keys: The labels, objective and fingerprint of each group.
-        group_N: The group index of each row.
-        unit_N: The bootstrap unit of each row.
-        sums: The accumulated sums, by group index.
-    """
-
-    stored_rows: StoredRows
-    keys: Sequence[GroupKey]
-    group_N: np.ndarray
-    unit_N: np.ndarray
-    sums: Mapping[int, GroupSums]
-    options: AggregationOptions
-
-    def summarize_group(
-        self, group: int, name: GroupName, extra_columns: Mapping[str, Any]
-    ) -> GroupSummary:
-        """Compute the summary row and the mean curves of one group.
-
-        The means are NaN if all its rows failed.
-        """
-        key = self.keys[group]
-        sums = self.sums[group]
-        ok_N = self._select_ok_rows([group])
-        summary = {
-            "title": name.title,
-            **key,
-            "subset": self.options.subset,
-            "n": int(ok_N.sum()),
-            "failed": int((self.group_N == group).sum() - ok_N.sum()),
-            "measure": self._find_measure(ok_N, key["judge"]),
-        }
-        if key["objective"] == "insertion" and sums.all_have_curves:
-            summary |= dict(zip(MISSED_COLUMNS, sums.missed_B.tolist(), strict=True))
-            summary |= self._compute_means([group], SCALAR_COLUMNS)
-        else:
-            summary |= self._compute_means([group], RESULT_COLUMNS)
-        summary |= {column: sums.compute_mean(column) for column in MEAN_COLUMNS}
-        lowest, highest = get_value_range(summary["measure"])
-        summary["value_low"] = max(summary["value_low"], lowest)
-        summary["value_high"] = min(summary["value_high"], highest)
-        summary["accuracy"] = self._compute_accuracy(ok_N)
-        return self._add_curves({**summary, **extra_columns}, name, [group])
-
-    def summarize_pool(self, pool: PooledSeeds) -> list[GroupSummary]:
-        """Average the groups of a method that ran with several seeds, for each objective."""
-        summaries = []
-        for objective in dict.fromkeys(key["objective"] for key in self.keys):
-            groups = [
-                index
-                for index, key in enumerate(self.keys)
-                if key["objective"] == objective and key["fingerprint"] in pool.fingerprints
-            ]
-            if not groups:
-                continue
-            summary = {
-                "title": pool.name.title,
-                **self.keys[groups[0]],
-                "method": pool.name.method,
-                "subset": self.options.subset,
-                "seeds": len(groups),
-                "n": self._count_images(groups),
-                **self._compute_means(groups, RESULT_COLUMNS),
-            }
-            summaries.append(self._add_curves(summary, pool.name, groups))
-        return summaries
-
-    def _select_ok_rows(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> np.ndarray:
-        """Return a mask of the successful rows of these groups that have this correctness.
-
-        The correctness is 1 for a correct prediction, 0 for a wrong one, and -1 without a label.
-        """
-        in_groups_N = np.isin(self.group_N, groups) & self.stored_rows.ok_N
-        return in_groups_N & np.isin(self.stored_rows.correct_N, correctness)
-
-    def _count_images(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> int:
-        """Count the distinct images among the successful rows of these groups."""
-        return len(np.unique(self.stored_rows.image_N[self._select_ok_rows(groups, correctness)]))
-
-    def _count_units(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> int:
-        """Count the independent images or clusters among the successful rows of these groups."""
-        return len(np.unique(self.unit_N[self._select_ok_rows(groups, correctness)]))
-
-    def _find_measure(self, ok_N: np.ndarray, metric_name: str | None) -> str:
-        """Return the name of the quantity that these rows measure, such as `auc_probability`.
-
-        If no row is selected, other rows of the same metric are used, and else `DEFAULT_MEASURE`.
-        """
-        rows = self.stored_rows.rows
-        measures = rows["measure"].filter(pa.array(ok_N)).drop_null()
-        if not len(measures):
-            has_same_metric = pc.equal(rows["judge"].cast(pa.string()), metric_name)
-            measures = rows["measure"].filter(pc.fill_null(has_same_metric, False)).drop_null()
-        return measures[0].as_py() if len(measures) else DEFAULT_MEASURE
-
-    def _compute_accuracy(self, ok_N: np.ndarray) -> float:
-        """Return the model's top-1 accuracy on these rows, or NaN if they have no labels."""
-        correct = self.stored_rows.correct_N[ok_N]
-        labelled = correct[correct >= 0]
-        return float(labelled.mean()) if len(labelled) else math.nan
-
-    def _compute_band(
-        self, groups: Sequence[int], columns: slice, correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> Band | None:
-        """Return the means and intervals of some columns of the groups' sums.
-
-        The result is None if the groups have no successful row with this correctness.
-        """
-        all_sums = [
-            self.sums[group].by_correctness[value].select_columns(columns)
-            for group in groups
-            for value in correctness
-            if value in self.sums[group].by_correctness
-        ]
-        if not all_sums:
-            return None
-        n_units = self._count_units(groups, correctness)
-        return _add_sums(all_sums).compute_band(n_units, self.options.confidence)
-
-    def _compute_partial_band(self, groups: Sequence[int], column: str) -> tuple[Band, int]:
-        """Return the mean of a value that only some rows have, and the number of those rows.
-
-        Without such rows, the result is an empty band and 0.
-        """
-        candidates = [self.sums[group].partial.get(column) for group in groups]
-        all_sums = [sums for sums in candidates if sums is not None and sums.n]
-        if not all_sums:
-            return Band.build_empty(1), 0
-        total = _add_sums(all_sums)
-        n_units = min(total.n, self._count_units(groups))
-        return total.compute_band(n_units, self.options.confidence), total.n
-
-    def _compute_means(self, groups: Sequence[int], columns: Sequence[str]) -> dict[str, float]:
-        """Return the summary columns with the means and interval bounds of these groups.
-
-        They cover `columns`, the normalised AUC, and the `REMOVAL_COLUMNS` that any row has.
-        """
-        means: dict[str, float] = {}
-        n_scalars = len(SCALAR_COLUMNS)
-        band = self._compute_band(groups, slice(n_scalars)) or Band.build_empty(n_scalars)
-        for column in columns:
-            means |= _get_mean_columns(column, band, SCALAR_COLUMNS.index(column))
-
-        band, n_rows = self._compute_partial_band(groups, NORMALISED_AUC)
-        means["n_normalised"] = n_rows
-        means |= _get_mean_columns(NORMALISED_AUC, band, 0)
-        for column in REMOVAL_COLUMNS:
-            band, n_rows = self._compute_partial_band(groups, column)
-            if n_rows:
-                means |= _get_mean_columns(column, band, 0)
-                means["n_removed"] = n_rows
-        return means
-
-    def _compute_curves(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> dict[str, Band]:
-        """Return the mean curve of each of `CURVE_COLUMNS`, or no curves if there are no rows."""
-        band = self._compute_band(groups, slice(len(SCALAR_COLUMNS), None), correctness)
-        if band is None:
-            return {}
-        curves = {}
-        for index, column in enumerate(CURVE_COLUMNS):
-            start = index * self.options.grid
-            points = slice(start, start + self.options.grid)
-            arrays = {name: values_K[points] for name, values_K in vars(band).items()}
-            if column in UNIT_RANGE_COLUMNS:
-                arrays = {name: values_G.clip(0, 1) for name, values_G in arrays.items()}
-            curves[column] = Band(**arrays)
-        return curves
-
-    def _add_curves(
-        self, summary: dict[str, Any], name: GroupName, groups: Sequence[int]
-    ) -> GroupSummary:
-        """Combine a summary row with the mean curves of all, correct and wrong predictions."""
-        subsets = {}
-        counts = {}
-        for correctness in CORRECT_AND_WRONG:
-            subset = CORRECTNESS_NAMES[correctness]
-            counts[subset] = self._count_images(groups, [correctness])
-            if subset_curves := self._compute_curves(groups, [correctness]):
-                subsets[subset] = subset_curves
-        empty_band = Band.build_empty(self.options.grid)
-        empty_curves: dict[str, Band] = dict.fromkeys(CURVE_COLUMNS, empty_band)
-        return GroupSummary(
-            summary=summary,
-            name=name,
-            fraction_G=np.linspace(0, 1, self.options.grid),
-            curves=self._compute_curves(groups) or empty_curves,
-            subsets=subsets,
-            counts=counts,
-        )
-
-
-def _add_sums(all_sums: Sequence[BootstrapSums]) -> BootstrapSums:
-    """Return the total of one or more sums. A single sum is returned itself, not copied."""
-    return sum(all_sums[1:], all_sums[0])
-
-
-def _get_mean_columns(column: str, band: Band, index: int) -> dict[str, float]:
-    """Return one point of a band as the columns `<column>`, `<column>_low` and `<column>_high`."""
-    low = float(band.low_G[index])
-    high = float(band.high_G[index])
-    if column in UNIT_RANGE_COLUMNS:
-        low, high = max(low, 0.0), min(high, 1.0)
-    return {column: float(band.mean_G[index]), f"{column}_low": low, f"{column}_high": high}
-
-
-def _group_and_sort(stored_rows: StoredRows) -> tuple[list[dict[str, Any]], np.ndarray]:
+def _group_and_sort(stored_rows: StoredRows) -> tuple[Sequence[GroupKey], np.ndarray]:
     """Return the key of each group, sorted by labels, and the group index of each row."""
     keys, group_N = group_rows(stored_rows.rows, "objective")
     order = sorted(range(len(keys)), key=lambda index: tuple(map(str, keys[index].values())))

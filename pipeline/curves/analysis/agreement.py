@@ -6,31 +6,31 @@ A way of scoring is a combination of an evaluation masking, a metric and a measu
 import math
 from collections.abc import Iterator, Sequence
 from itertools import combinations
-from typing import Any
 
 import numpy as np
 
+from ...analysis.report.tables import Record
 from ...analysis.statistics.standings import (
     compute_kendall_tau,
     compute_krippendorff_alpha,
     rank_methods,
 )
-from .comparison_groups import GROUP_LABELS, ComparisonGroup
+from .comparison_groups import ComparisonGroup, GroupLabels
 
 SCORING_LABELS = ("curve_masking", "judge", "measure")
-SHARED_LABELS = tuple(label for label in GROUP_LABELS if label not in SCORING_LABELS)
+SHARED_LABELS = tuple(label for label in GroupLabels._fields if label not in SCORING_LABELS)
 
 
-def iter_agreement_rows(groups: Sequence[ComparisonGroup]) -> Iterator[dict[str, Any]]:
+def iter_agreement_rows(groups: Sequence[ComparisonGroup]) -> Iterator[Record]:
     """Compute the rows of agreement.parquet.
 
     Yields:
         First a row per group with the agreement of its images. Then a row for each pair of groups
         that differ only in their way of scoring.
     """
-    groups_by_labels: dict[tuple[Any, ...], list[ComparisonGroup]] = {}
+    groups_by_labels: dict[tuple[str | None, ...], list[ComparisonGroup]] = {}
     for group in groups:
-        labels = {label: group.labels[label] for label in SHARED_LABELS}
+        labels = {label: getattr(group.labels, label) for label in SHARED_LABELS}
         groups_by_labels.setdefault(tuple(labels.values()), []).append(group)
         yield labels | _measure_image_agreement(group)
     for label_values, related_groups in groups_by_labels.items():
@@ -39,7 +39,7 @@ def iter_agreement_rows(groups: Sequence[ComparisonGroup]) -> Iterator[dict[str,
             yield labels | _measure_scoring_agreement(first, second)
 
 
-def _measure_image_agreement(group: ComparisonGroup) -> dict[str, Any]:
+def _measure_image_agreement(group: ComparisonGroup) -> Record:
     """Return a row with Krippendorff's alpha, treating each image as a rater of the methods.
 
     Alpha is NaN if the group has only one method.
@@ -56,7 +56,7 @@ def _measure_image_agreement(group: ComparisonGroup) -> dict[str, Any]:
     }
 
 
-def _measure_scoring_agreement(first: ComparisonGroup, second: ComparisonGroup) -> dict[str, Any]:
+def _measure_scoring_agreement(first: ComparisonGroup, second: ComparisonGroup) -> Record:
     """Compare two ways of scoring on the methods and images that they have in common.
 
     Kendall's tau compares the methods' means. Krippendorff's alpha compares their per-image ranks.
@@ -96,4 +96,4 @@ def _select_signed_values(
 
 def _format_scoring(group: ComparisonGroup) -> str:
     """Name a group's way of scoring, as in `zero, regions, auc_probability`."""
-    return ", ".join(str(group.labels[label]) for label in SCORING_LABELS)
+    return ", ".join(str(getattr(group.labels, label)) for label in SCORING_LABELS)

@@ -1,21 +1,21 @@
 """State which method is the best, by how much, and whether that would hold on further images.
 
-The statements are built from the rows of comparisons.parquet, so they always agree with the tables.
+The statements word the reference and the tests from which the marks are decided.
 """
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import get_min_sample_size
 from ...core.system.counts import format_count, format_subject
 from ...studies.base.titles import shorten_title
-from .comparison_groups import GROUP_HEADINGS, GROUP_LABELS
-from .comparisons import TOO_FEW_IMAGES, Comparisons
+from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
+from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES
+from .marks import Conflict, choose_reference
+from .subject import join_words
 
-Row = Mapping[str, Any]
 MAX_NAMED_METHODS = 3
 """A sentence names up to this many beaten methods. For more methods it gives only their number."""
 
@@ -58,27 +58,21 @@ class BestMethod:
     Attributes:
         group_label: The labels that distinguish this group from others, or an empty string.
         measure: The name of the quantity by which the methods are compared.
-        more_is_better: The direction of that quantity.
-        n: The number of images on which all methods have a value.
-        probability_best: The probability that it is also the best on further images. This agrees
-            with `Rival.tied`.
         too_few_note: A phrase that explains that the sample is too small for any conclusion, or an
             empty string if it is large enough.
         rivals: The other methods, with the closest first.
-        marks: `best` for the best method's fingerprint, and `tie` for each tied rival's.
+        has_untested: Whether any further method shares too few images with it for a comparison.
+        conflict: Why it is not marked as the best despite its mean, if that is so.
     """
 
+    labels: GroupLabels
     group_label: str
-    objective: str
     measure: str
-    more_is_better: bool
     title: str
-    mean: float
-    n: int
-    probability_best: float
     too_few_note: str
     rivals: Sequence[Rival]
-    marks: Mapping[str, str]
+    has_untested: bool
+    conflict: Conflict | None
 
     @property
     def tied_rivals(self) -> Sequence[Rival]:
@@ -98,11 +92,11 @@ class BestMethod:
         if self.too_few_note:
             return f"is ahead on these images only; {self.too_few_note}"
         beaten = [rival.title for rival in self.rivals if not rival.tied]
-        if not self.tied_rivals and len(beaten) > MAX_NAMED_METHODS:
+        if not (self.tied_rivals or self.has_untested) and len(beaten) > MAX_NAMED_METHODS:
             return f"is better than all {len(beaten)} others"
-        outcome = f"is better than {_join_names(beaten)}" if beaten else "is ahead on these images"
+        outcome = f"is better than {join_words(beaten)}" if beaten else "is ahead on these images"
         if self.tied_rivals:
-            tied_names = _join_names([rival.title for rival in self.tied_rivals])
+            tied_names = join_words([rival.title for rival in self.tied_rivals])
             outcome += f", but cannot be told apart from {tied_names} yet"
         return outcome
 
@@ -131,12 +125,15 @@ class BestMethod:
         measure = (
             "" if self.measure == "auc_probability" else AUC_NAMES.get(self.measure, self.measure)
         )
-        return ", ".join(filter(None, (self.objective, measure, self.group_label)))
+        return ", ".join(filter(None, (self.labels.objective, measure, self.group_label)))
 
     @property
     def text(self) -> str:
         """The whole conclusion as one line for the terminal."""
-        images = format_count(self.rivals[0].n, "images")
+        if self.conflict:
+            return f"{self.context}: {self.conflict.describe()}"
+        fewest, most = min(x.n for x in self.rivals), max(x.n for x in self.rivals)
+        images = f"{fewest:,} to " * (fewest < most) + format_count(most, "images")
         line = f"{self.context}, {images}: {self.title} {self.outcome}"
         if self.lead_text:
             line += f"; {self.lead_text}"
@@ -158,26 +155,23 @@ class BestMethod:
         return f"{outcome}; nor can it be told apart from {other_ties}" if other_ties else outcome
 
 
-def find_best_methods(comparisons: Comparisons, confidence: float = 0.95) -> list[BestMethod]:
-    """Describe the best method of every comparison group that has several methods.
+def find_best_methods(
+    groups: Sequence[ComparisonGroup], comparisons: Comparisons, confidence: float = 0.95
+) -> list[BestMethod]:
+    """Describe the best method of every group in which methods have been compared.
 
     Insertion groups come first. `confidence` must be the level of the comparisons.
     """
-    rows_by_group: dict[tuple[Any, ...], list[Row]] = {}
+    rows_by_group: dict[GroupLabels, list[Row]] = {}
     for row in comparisons.comparisons:
         if row["chosen"]:
-            rows_by_group.setdefault(_get_group_labels(row), []).append(row)
-    varying_labels = [
-        label
-        for label in GROUP_LABELS
-        if label in GROUP_HEADINGS and len({rows[0][label] for rows in rows_by_group.values()}) > 1
+            rows_by_group.setdefault(GroupLabels.from_row(row), []).append(row)
+    groups = [group for group in groups if group.labels in rows_by_group]
+    best_methods = [
+        _build_best_method(group, rows_by_group[group.labels], labels, confidence)
+        for group, labels in zip(groups, find_differing_labels(groups), strict=True)
     ]
-    standings = {(_get_group_labels(row), row["fingerprint"]): row for row in comparisons.standings}
-    best_methods = []
-    for group_labels, rows in rows_by_group.items():
-        standing = standings[group_labels, rows[0]["against_fingerprint"]]
-        best_methods.append(_build_best_method(standing, rows, varying_labels, confidence))
-    return sorted(best_methods, key=lambda best: best.objective != "insertion")
+    return sorted(best_methods, key=lambda best: best.labels.objective != "insertion")
 
 
 def round_to_two_digits(count: int) -> int:
@@ -185,37 +179,22 @@ def round_to_two_digits(count: int) -> int:
     return round(count, 2 - len(str(count))) if count >= 100 else count
 
 
-def _get_group_labels(row: Row) -> tuple[Any, ...]:
-    """Return the values that identify the comparison group of a result row."""
-    return tuple(row[label] for label in GROUP_LABELS)
-
-
 def _build_best_method(
-    standing: Row, comparison_rows: Sequence[Row], varying_labels: Sequence[str], confidence: float
+    group: ComparisonGroup, rows: Sequence[Row], labels: Mapping[str, str], confidence: float
 ) -> BestMethod:
-    """Combine the best method's row of the standings with the other methods' comparisons to it."""
-    label_values = [str(standing[label]) for label in varying_labels]
-    rivals = []
-    marks = {standing["fingerprint"]: "best"}
-    for row in comparison_rows:
-        rival = _build_rival(row, shorten_title(row["method"], label_values))
-        rivals.append(rival)
-        if rival.tied:
-            marks[row["fingerprint"]] = "tie"
+    """Word the comparisons of a group's other methods with its best method."""
+    means = dict(zip((x.fingerprints[0] for x in group.members), group.mean_M, strict=True))
+    rows = sorted(rows, key=lambda row: -group.sign * means[row["fingerprint"]])
+    shown, quantity = list(labels.values()), rows[0]["quantity"]
     return BestMethod(
-        group_label=", ".join(
-            f"{GROUP_HEADINGS[label]} {standing[label]}" for label in varying_labels
-        ),
-        objective=standing["objective"],
-        measure=standing["measure"] if standing["quantity"] == "value" else standing["quantity"],
-        more_is_better=standing["more_is_better"],
-        title=shorten_title(standing["method"], label_values),
-        mean=standing["mean"],
-        n=standing["n"],
-        probability_best=standing["probability_best"],
-        too_few_note=_format_too_few_note(comparison_rows, confidence),
-        rivals=sorted(rivals, key=lambda rival: rival.difference),
-        marks=marks,
+        labels=group.labels,
+        group_label=format_labels(labels),
+        measure=group.labels.measure if quantity == "value" else quantity,
+        title=shorten_title(rows[0]["against"], shown),
+        too_few_note=_format_too_few_note(rows, confidence),
+        rivals=[_build_rival(row, shorten_title(row["method"], shown)) for row in rows],
+        has_untested=len(rows) < len(group.members) - 1,
+        conflict=choose_reference(group)[1],
     )
 
 
@@ -253,8 +232,3 @@ def _format_too_few_note(rows: Sequence[Row], confidence: float) -> str:
         f"{n_clusters} clusters are too few or too unequal for a conclusion, which needs at least "
         f"{minimum} of equal size"
     )
-
-
-def _join_names(names: Sequence[str]) -> str:
-    """Join one or more names as in `a, b and c`."""
-    return names[0] if len(names) == 1 else f"{', '.join(names[:-1])} and {names[-1]}"

@@ -6,10 +6,10 @@ Cells may differ in their model, masking or metric, so methods are compared only
 import itertools
 import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any
+from typing import NamedTuple
 
 import numpy as np
 
@@ -18,6 +18,7 @@ from ...core.cell_record import CellRecord
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.cell_names import name_cells
 from .comparison_groups import GROUP_HEADINGS, ComparisonGroup, ScoredRows, build_comparison_groups
+from .marks import Conflict, check_lead, choose_reference, decide_marks
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,22 +39,23 @@ class Cell:
 
     @cached_property
     def groups(self) -> dict[str, ComparisonGroup]:
-        """The results of the methods, for each objective in which any image has all of them."""
+        """The results of the methods, for each objective in which any method has a mean."""
         groups = self.arrange(self.scored_rows.value_N)
-        return {objective: group for objective, group in groups.items() if group.complete_n.any()}
+        return {objective: group for objective, group in groups.items() if group.scored}
 
     def arrange(self, value_N: np.ndarray) -> dict[str, ComparisonGroup]:
         """Arrange one value for each row of the run as images by methods, for each objective."""
         groups = build_comparison_groups(replace(self.scored_rows, value_N=value_N))
-        return {group.labels["objective"]: group for group in groups}
+        return {group.labels.objective: group for group in groups}
 
-    def get_results(self, objective: str) -> dict[str, np.ndarray]:
-        """Return each method's values on the images that all methods of this cell have."""
-        group = self.groups.get(objective)
-        if group is None:
-            return {}
-        labels = [member.label for member in group.members]
-        return dict(zip(labels, group.value_nM[group.complete_n].T, strict=True))
+
+class CellResult(NamedTuple):
+    """The mean of one method in one cell, over the `n` images on which it has a value."""
+
+    mean: float
+    n: int
+    rank: int
+    is_best: bool
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,7 +63,8 @@ class MethodPair:
     """Two methods, and by the name of each cell that has both, how `first` fares against `second`.
 
     Attributes:
-        leads: The mean lead, which is negative where `second` is better.
+        leads: The mean lead on their common images, which is negative where `second` is better. A
+            cell is left out if the displayed means contradict that lead.
         significant: The cells in which the lead differs from 0 significantly.
     """
 
@@ -87,11 +90,18 @@ class MethodPair:
 
 @dataclass(frozen=True, kw_only=True)
 class Ranking:
-    """The methods of one objective, the best first, and their pairs that occur in several cells."""
+    """The methods of one objective, the best first, and their pairs that occur in several cells.
+
+    Attributes:
+        results: The result of each method, by the name of the cell.
+        conflicts: Why no method is marked as the best, by the name of the cell.
+    """
 
     objective: str
     methods: Sequence[str]
     pairs: Sequence[MethodPair]
+    results: Mapping[str, Mapping[str, CellResult]]
+    conflicts: Mapping[str, Conflict]
 
 
 @dataclass
@@ -99,7 +109,7 @@ class _JoinedRecords:
     """The fingerprints of the records that have the same options and labels."""
 
     options: Mapping[str, str]
-    labels: Mapping[str, Any]
+    labels: Mapping[str, str | None]
     fingerprints: dict[str, str] = field(default_factory=dict)
 
 
@@ -125,29 +135,55 @@ def collect_cells(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> lis
     return cells if len(cells) > 1 or any(cell.is_shared for cell in cells) else []
 
 
-def rank_in_cells(cells: Sequence[Cell], confidence: float) -> list[Ranking]:
-    """Compare all pairs of methods in each cell. The tests of an objective hold together."""
-    rankings = [_rank_objective(cells, objective, confidence) for objective in OBJECTIVES]
+def rank_in_cells(
+    cells: Sequence[Cell], weak: Container[tuple[str, str]], confidence: float
+) -> list[Ranking]:
+    """Compare all pairs of methods in each cell. The tests of an objective hold together.
+
+    `weak` holds the fingerprint and objective of the methods that do not beat the controls.
+    """
+    rankings = [_rank_objective(cells, objective, weak, confidence) for objective in OBJECTIVES]
     return [ranking for ranking in rankings if ranking.methods]
 
 
-def _rank_objective(cells: Sequence[Cell], objective: str, confidence: float) -> Ranking:
-    results = [cell.get_results(objective) for cell in cells]
-    methods = list(dict.fromkeys(itertools.chain(*results)))
-    n_tests = sum(math.comb(len(values), 2) for values in results)
+def _list_results(
+    group: ComparisonGroup, weak: Container[tuple[str, str]]
+) -> dict[str, CellResult]:
+    row_ids = [(member.fingerprints[0], group.labels.objective) for member in group.members]
+    marks = decide_marks(group, weak=[i for i, row_id in enumerate(row_ids) if row_id in weak])
+    return {
+        group.members[index].label: CellResult(
+            mean=float(group.mean_M[index]),
+            n=int(np.isfinite(group.value_nM[:, index]).sum()),
+            rank=1 + sum(group.compare_means(x, group.mean_M[index]) > 0 for x in group.mean_M),
+            is_best=marks[index] == "best",
+        )
+        for index in group.scored
+    }
+
+
+def _rank_objective(
+    cells: Sequence[Cell], objective: str, weak: Container[tuple[str, str]], confidence: float
+) -> Ranking:
+    groups = {cell.name: cell.groups[objective] for cell in cells if objective in cell.groups}
+    results = {name: _list_results(group, weak) for name, group in groups.items()}
+    methods = list(dict.fromkeys(itertools.chain(*results.values())))
+    n_tests = sum(math.comb(len(by_method), 2) for by_method in results.values())
     pairs, wins = [], Counter[str]()
     for first, second in itertools.combinations(methods, 2):
         leads, significant = {}, []
-        for cell, values in zip(cells, results, strict=True):
-            if first not in values or second not in values:
+        for name, group in groups.items():
+            if first not in results[name] or second not in results[name]:
                 continue
-            group = cell.groups[objective]
-            lead_n = group.sign * (values[first] - values[second])
-            lead = estimate_mean(lead_n, group.cluster_n[group.complete_n])
-            leads[cell.name] = lead.mean
+            i, j = map([member.label for member in group.members].index, (first, second))
+            if check_lead(group, i, j) or check_lead(group, j, i):
+                continue
+            difference_n, cluster_n = group.subtract(i, j)
+            lead = estimate_mean(group.sign * difference_n, cluster_n)
+            leads[name] = lead.mean
             is_unlikely = n_tests * lead.compute_p_value() < 1 - confidence
             if is_unlikely and not has_too_few_samples(lead, confidence):
-                significant.append(cell.name)
+                significant.append(name)
         if balance := sum(map(np.sign, leads.values())):
             wins[first if balance > 0 else second] += 1
         if len(leads) > 1:
@@ -155,7 +191,10 @@ def _rank_objective(cells: Sequence[Cell], objective: str, confidence: float) ->
                 MethodPair(first=first, second=second, leads=leads, significant=significant)
             )
     methods.sort(key=lambda method: -wins[method])
-    return Ranking(objective=objective, methods=methods, pairs=pairs)
+    conflicts = {name: x for name, group in groups.items() if (x := choose_reference(group)[1])}
+    return Ranking(
+        objective=objective, methods=methods, pairs=pairs, results=results, conflicts=conflicts
+    )
 
 
 def _join_records(scored_rows: ScoredRows, records: Sequence[CellRecord]) -> list[_JoinedRecords]:

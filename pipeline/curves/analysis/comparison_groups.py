@@ -1,41 +1,56 @@
 """Arrange methods that were evaluated in the same way as a matrix of images and methods.
 
-Only methods that agree in all `GROUP_LABELS` can be compared image by image. A method that ran with
+Only methods that agree in all `GroupLabels` can be compared image by image. A method that ran with
 several seeds takes one column, which holds the mean of its seeds.
 """
 
 import math
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import Any
+from typing import NamedTuple
 
 import numpy as np
 
 from ...analysis.report import GroupName
 from ...analysis.statistics.stored_rows import StoredRows
-from ...attribution.methods.base import MethodTraits
-from ...attribution.metrics.direction import Directions, get_direction_sign
-from ...core.components import build_component
-from ...errors import UsageError
+from ...attribution.methods.base import Method, MethodTraits
+from ...attribution.methods.controls import AlmostFlat, PixelNoise
+from ...attribution.metrics.direction import get_direction_sign
 from ...studies.base.titles import LABEL_HEADINGS, GroupKey
 from .seed_pools import PooledSeeds
+from .stored_settings import RowSettings
 
-GROUP_LABELS = (
-    "dataset",
-    "model",
-    "weights",
-    "players",
-    "curve_masking",
-    "judge",
-    "question",
-    "objective",
-    "measure",
-)
-"""The labels in which all methods of a comparison group agree."""
+
+class GroupLabels(NamedTuple):
+    """The labels in which all methods of a comparison group agree. They identify a table's column.
+
+    Attributes:
+        judge: The label of the `StoredMetric`, which stands for all its settings.
+        question: The target and the preprocessing, if a model of the run has several.
+    """
+
+    dataset: str | None = None
+    model: str | None = None
+    weights: str | None = None
+    players: str | None = None
+    curve_masking: str | None = None
+    judge: str | None = None
+    question: str | None = None
+    objective: str = ""
+    measure: str = ""
+
+    @classmethod
+    def from_row(cls, row: GroupKey) -> "GroupLabels":
+        """Select the labels of a summary or of a comparison."""
+        return cls(**{label: row[label] for label in cls._fields if label in row})
+
+
 GROUP_HEADINGS = {**LABEL_HEADINGS, "question": "with"}
 """The labels that can name a comparison group, with the words that precede their values."""
+
+ROUNDING_TOLERANCE = 1e-12
+"""Means whose relative difference is smaller count as equal."""
 
 _KeysByMethod = dict[tuple[str, ...], list[int]]
 """Indices into `ScoredRows.keys`, by the fingerprints of a method. There is one for each seed."""
@@ -55,9 +70,8 @@ class ScoredRows:
         cluster_N: A code for the cluster of each row. Without clusters, it is the image's number.
         unit_N: The bootstrap unit of each row.
         pools: The methods that ran with several seeds.
-        directions: The metric's declaration `more_is_better` for each fingerprint.
         quantity: The name of the column that `value_N` comes from.
-        provenance: The metadata of the run's Parquet files.
+        settings: What produced the rows of each fingerprint.
         plugins: The packages whose classes may be imported.
     """
 
@@ -70,9 +84,8 @@ class ScoredRows:
     cluster_N: np.ndarray
     unit_N: np.ndarray
     pools: Sequence[PooledSeeds]
-    directions: Mapping[str, Directions]
     quantity: str
-    provenance: Sequence[Mapping[str, Any]]
+    settings: Mapping[str, RowSettings]
     plugins: Sequence[str]
 
 
@@ -86,6 +99,7 @@ class ComparedMethod:
         own_masking: Whether the method searched under the masking with which it is scored here,
             which gives it an advantage.
         is_control: Whether the method does not use the model, as a random order does not.
+        component: The method, if it can be built from the stored settings.
     """
 
     name: GroupName
@@ -93,6 +107,7 @@ class ComparedMethod:
     fingerprints: tuple[str, ...]
     own_masking: bool
     is_control: bool = False
+    component: Method | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -100,9 +115,8 @@ class ComparisonGroup:
     """The values of M comparable methods on n images.
 
     Attributes:
-        labels: The values of `GROUP_LABELS`.
-        members: The methods.
         value_nM: The value of each method on each image. It is NaN if the row failed or is missing.
+        mean_M: The mean that tables display for each method, which covers its successful rows.
         image_n: The number of each image, in ascending order.
         cluster_n: The cluster code of each image.
         unit_n: The bootstrap unit of each image.
@@ -111,9 +125,10 @@ class ComparisonGroup:
         sign: +1 if higher values are better, and -1 if lower values are better.
     """
 
-    labels: Mapping[str, Any]
+    labels: GroupLabels
     members: Sequence[ComparedMethod]
     value_nM: np.ndarray
+    mean_M: np.ndarray
     image_n: np.ndarray
     cluster_n: np.ndarray
     unit_n: np.ndarray
@@ -124,6 +139,34 @@ class ComparisonGroup:
     def complete_n(self) -> np.ndarray:
         """Whether every method has a value, for each image."""
         return np.asarray(np.isfinite(self.value_nM).all(1))
+
+    @cached_property
+    def scored(self) -> list[int]:
+        """The indices of the members that have a mean."""
+        return np.flatnonzero(np.isfinite(self.mean_M)).tolist()
+
+    @cached_property
+    def leaders(self) -> list[int]:
+        """The indices of the members with the best mean."""
+        best = self.sign * max(self.sign * self.mean_M[self.scored], default=math.nan)
+        return [index for index in self.scored if not self.compare_means(self.mean_M[index], best)]
+
+    @property
+    def has_controls(self) -> bool:
+        """Whether the members include the preset `controls`. A random order alone is too weak."""
+        return any(isinstance(member.component, AlmostFlat | PixelNoise) for member in self.members)
+
+    def compare_means(self, first: float, second: float) -> int:
+        """Return +1 if the first mean is better, 0 if they are equal, and otherwise -1."""
+        if math.isclose(first, second, rel_tol=ROUNDING_TOLERANCE):
+            return 0
+        return 1 if self.sign * (first - second) > 0 else -1
+
+    def subtract(self, first: int, second: int) -> tuple[np.ndarray, np.ndarray]:
+        """Return `first` minus `second` on the images that both have, and their clusters."""
+        difference_n = self.value_nM[:, first] - self.value_nM[:, second]
+        is_common_n = np.isfinite(difference_n)
+        return difference_n[is_common_n], self.cluster_n[is_common_n]
 
     def find_method(self, method: str | None) -> int | None:
         """Return the index of the first member with this title, method name or label, if any."""
@@ -143,24 +186,41 @@ def build_comparison_groups(scored_rows: ScoredRows) -> list[ComparisonGroup]:
         for pool in scored_rows.pools
         for fingerprint in pool.fingerprints
     }
-    methods_by_labels: dict[tuple[Any, ...], _KeysByMethod] = {}
+    methods_by_labels: dict[GroupLabels, _KeysByMethod] = {}
     for index, key in enumerate(scored_rows.keys):
-        all_labels = {**key, "measure": scored_rows.measures[index]}
-        labels = tuple(all_labels.get(column) for column in GROUP_LABELS)
+        labels = GroupLabels.from_row({**key, "measure": scored_rows.measures[index]})
         fingerprints = pool_by_fingerprint.get(key["fingerprint"], (key["fingerprint"],))
         methods_by_labels.setdefault(labels, {}).setdefault(fingerprints, []).append(index)
     return [
-        _build_group(scored_rows, dict(zip(GROUP_LABELS, labels, strict=True)), keys_by_method)
+        _build_group(scored_rows, labels, keys_by_method)
         for labels, keys_by_method in methods_by_labels.items()
     ]
 
 
+def find_differing_labels(groups: Sequence[ComparisonGroup]) -> list[dict[str, str]]:
+    """Return each group's values in those labels of `GROUP_HEADINGS` that vary between groups."""
+    all_labels = [group.labels for group in groups]
+    if len({(x.model, x.weights) for x in all_labels}) > len({x.model for x in all_labels}):
+        all_labels = [x.labels._replace(model=x.members[0].name.model) for x in groups]
+    varying = [
+        name
+        for name in GroupLabels._fields
+        if name in GROUP_HEADINGS and len({getattr(labels, name) for labels in all_labels}) > 1
+    ]
+    return [{name: str(getattr(labels, name)) for name in varying} for labels in all_labels]
+
+
+def format_labels(labels: Mapping[str, str]) -> str:
+    """Name a group by some of its labels, as in `model resnet18, judged under blur`."""
+    return ", ".join(f"{GROUP_HEADINGS[name]} {value}" for name, value in labels.items())
+
+
 def _build_group(
-    scored_rows: ScoredRows, labels: Mapping[str, Any], keys_by_method: _KeysByMethod
+    scored_rows: ScoredRows, labels: GroupLabels, keys_by_method: _KeysByMethod
 ) -> ComparisonGroup:
     """Build the matrix of values for the methods that share these labels."""
     first_fingerprint = next(iter(keys_by_method))[0]
-    directions = scored_rows.directions.get(first_fingerprint)
+    directions = scored_rows.settings[first_fingerprint].metric.directions
     keys_by_method = _drop_methods_without_values(scored_rows, keys_by_method)
     all_key_indices = [index for indices in keys_by_method.values() for index in indices]
     in_group_N = np.isin(scored_rows.group_N, all_key_indices)
@@ -168,33 +228,32 @@ def _build_group(
 
     members = []
     value_columns = []
+    means = []
     seeds_sd = []
     for fingerprints, key_indices in keys_by_method.items():
         members.append(_build_member(scored_rows, fingerprints, scored_rows.keys[key_indices[0]]))
         values_by_seed = [_get_image_values(scored_rows, index, image_n) for index in key_indices]
-        value_columns.append(np.mean(values_by_seed, axis=0))
+        value_columns.append(np.ma.masked_invalid(values_by_seed).mean(0).filled(np.nan))
+        is_own_N = np.isin(scored_rows.group_N, key_indices) & scored_rows.stored_rows.ok_N
+        means.append(scored_rows.value_N[is_own_N].mean() if is_own_N.any() else math.nan)
         seeds_sd.append(_compute_seed_deviation(values_by_seed))
     return ComparisonGroup(
         labels=labels,
         members=_make_labels_unique(members),
         value_nM=np.stack(value_columns, 1),
+        mean_M=np.array(means),
         image_n=image_n,
         cluster_n=scored_rows.cluster_N[in_group_N][first_rows],
         unit_n=scored_rows.unit_N[in_group_N][first_rows],
         seeds_sd=seeds_sd,
-        sign=get_direction_sign(
-            str(labels["measure"]), str(labels["objective"]), directions, scored_rows.quantity
-        ),
+        sign=get_direction_sign(labels.measure, labels.objective, directions, scored_rows.quantity),
     )
 
 
 def _drop_methods_without_values(
     scored_rows: ScoredRows, keys_by_method: _KeysByMethod
 ) -> _KeysByMethod:
-    """Drop the methods that failed on every image, unless all methods did.
-
-    Such a method would leave no image on which all methods can be compared.
-    """
+    """Drop the methods that failed on every image, unless all methods did."""
     has_value_N = scored_rows.stored_rows.ok_N & np.isfinite(scored_rows.value_N)
     keys_with_values = set(scored_rows.group_N[has_value_N].tolist())
     remaining = {
@@ -215,44 +274,19 @@ def _build_member(
         if pool.fingerprints == fingerprints:
             name = pool.name
             label = pool.name.method
-    searches, is_control = _inspect_method(scored_rows, key["fingerprint"])
+    method = scored_rows.settings[key["fingerprint"]].method
+    traits = MethodTraits(method)
+    is_free = (
+        method is not None and hasattr(method, "most_forwards") and not method.most_forwards(2)
+    )
     return ComparedMethod(
         name=name,
         label=str(label),
         fingerprints=fingerprints,
-        own_masking=searches and key.get("masking") == key.get("curve_masking"),
-        is_control=is_control,
+        own_masking=bool(traits.searches) and key.get("masking") == key.get("curve_masking"),
+        is_control=is_free and not traits.is_stored,
+        component=method,
     )
-
-
-def _inspect_method(scored_rows: ScoredRows, fingerprint: str) -> tuple[bool, bool]:
-    """Return whether the method behind a fingerprint is a search, and whether it is a control.
-
-    A control is a method that does not use the model, such as a random order. Both results are
-    False if the method can no longer be built.
-    """
-    method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
-    is_free = hasattr(method, "most_forwards") and method.most_forwards(2) == 0
-    is_control = is_free and not MethodTraits(method).is_stored
-    return bool(MethodTraits(method).searches), is_control
-
-
-def build_stored_method(
-    provenance: Sequence[Mapping[str, Any]], fingerprint: str, plugins: Sequence[str]
-) -> Any:
-    """Build the method of some stored rows, or return None if its class no longer exists."""
-    with suppress(UsageError, AttributeError):
-        return build_component(_find_method_settings(provenance, fingerprint), allowed=plugins)
-    return None
-
-
-def _find_method_settings(provenance: Sequence[Mapping[str, Any]], fingerprint: str) -> Any:
-    """Return the method settings from the last metadata with this fingerprint, or None."""
-    for metadata in reversed(provenance):
-        for name, method_fingerprint in metadata.get("fingerprints", {}).items():
-            if method_fingerprint == fingerprint:
-                return metadata.get("config", {}).get("methods", {}).get(name)
-    return None
 
 
 def _get_image_values(scored_rows: ScoredRows, key_index: int, image_n: np.ndarray) -> np.ndarray:

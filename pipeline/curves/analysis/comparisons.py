@@ -1,6 +1,6 @@
 """Compare methods image by image. docs/reference/files.md explains the columns of the results."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import combinations
 from typing import Any
@@ -18,7 +18,6 @@ from ...analysis.statistics.intervals import (
 from ...analysis.statistics.paired import compare_paired, estimate_more_images
 from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...analysis.statistics.standings import (
-    Standings,
     compute_performance_profile,
     compute_standings,
 )
@@ -32,8 +31,8 @@ from .comparison_groups import (
     ComparedMethod,
     ComparisonGroup,
     ScoredRows,
-    build_comparison_groups,
 )
+from .marks import choose_reference
 
 Row = dict[str, Any]
 
@@ -42,7 +41,8 @@ MIN_COMMON_IMAGES = 3
 """Two methods are only compared if both have a value on at least this many images."""
 NOT_TOLD_APART = "not told apart"
 TOO_FEW_IMAGES = "too few images"
-"""The column `verdict` holds `better`, `worse`, `NOT_TOLD_APART` or `TOO_FEW_IMAGES`."""
+ON_COMMON_IMAGES = " on the common images"
+"""It follows a verdict of `better` or `worse` that the means over all images do not show."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -68,13 +68,14 @@ class Comparisons:
     by_attribute: list[Row] = field(default_factory=list)
 
 
-def compare_methods(scored_rows: ScoredRows, options: AggregationOptions) -> Comparisons:
+def compare_methods(
+    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], options: AggregationOptions
+) -> Comparisons:
     """Compare the methods within every comparison group of a run.
 
     Raises:
         UsageError: If `against`, `cheap` or `exact` names a method that the run does not have.
     """
-    groups = build_comparison_groups(scored_rows)
     _check_method_exists("against", options.against, groups)
     _check_method_exists("cheap", options.cheap, groups)
     _check_method_exists("exact", options.exact, groups)
@@ -95,17 +96,10 @@ def compare_within_group(group: ComparisonGroup, options: AggregationOptions) ->
     The fields `agreement` and `by_attribute` of the result stay empty.
     """
     results = Comparisons()
-    labels = {**group.labels, "subset": options.subset, "quantity": options.quantity}
-    best = None
-    if group.complete_n.any():
-        standings = compute_standings(
-            group.sign * group.value_nM[group.complete_n],
-            group.unit_n[group.complete_n],
-            resamples=options.resamples,
-            seed=options.seed,
-        )
-        best = int(standings.mean_M.argmax())
-        _add_standings(results, labels, group, standings)
+    labels: Row = {**group.labels._asdict(), "subset": options.subset, "quantity": options.quantity}
+    best, conflict = choose_reference(group)
+    if best is not None and conflict is None:
+        _add_standings(results, labels, group, options)
 
     conclusions = _test_all_pairs(group, best, options)
     for reference, is_best in ((best, True), (group.find_method(options.against), False)):
@@ -135,15 +129,6 @@ def _check_method_exists(
     )
 
 
-def _get_differences(
-    group: ComparisonGroup, first: int, second: int
-) -> tuple[np.ndarray, np.ndarray]:
-    """Return `first` minus `second` on the images that both have, and those images' clusters."""
-    difference_n = group.value_nM[:, first] - group.value_nM[:, second]
-    is_common_n = np.isfinite(difference_n)
-    return difference_n[is_common_n], group.cluster_n[is_common_n]
-
-
 def _test_all_pairs(
     group: ComparisonGroup, best: int | None, options: AggregationOptions
 ) -> dict[tuple[int, int], Conclusion]:
@@ -151,11 +136,11 @@ def _test_all_pairs(
 
     The result has both (i, j) and (j, i). `best` is the index of the leading method, or None.
     """
-    value_range = get_value_range(str(group.labels["measure"]), options.quantity)
+    value_range = get_value_range(group.labels.measure, options.quantity)
     within = get_difference_range(value_range)
     differences = {}
     for pair in combinations(range(len(group.members)), 2):
-        difference_n, cluster_n = _get_differences(group, *pair)
+        difference_n, cluster_n = group.subtract(*pair)
         if len(difference_n) >= MIN_COMMON_IMAGES:
             differences[pair] = estimate_mean(difference_n, cluster_n, within=within)
 
@@ -195,7 +180,7 @@ def _compare_with_reference(
     """
     member = group.members[method]
     reference_member = group.members[reference]
-    difference_n, cluster_n = _get_differences(group, method, reference)
+    difference_n, cluster_n = group.subtract(method, reference)
     paired = compare_paired(difference_n, cluster_n, confidence=options.confidence)
     factor = conclusion.correction_factor
     p_higher = compute_probability_above(paired.mean, 0.0, factor)
@@ -215,7 +200,7 @@ def _compare_with_reference(
         "n": paired.mean.n,
         "clusters": paired.mean.clusters,
         "design_effect": paired.mean.design_effect,
-        "verdict": _format_verdict(conclusion, more_is_better),
+        "verdict": _format_verdict(conclusion, group, method, reference),
         "difference": paired.mean.mean,
         "difference_low": conclusion.low,
         "difference_high": conclusion.high,
@@ -249,15 +234,15 @@ def _estimate_images_to_decide(
     return estimate_more_images(difference, 1 - (1 - confidence) / conclusion.correction_factor)
 
 
-def _format_verdict(conclusion: Conclusion, more_is_better: bool) -> str:
-    """Return the value of the column `verdict` for a method minus its reference.
-
-    It is `better` or `worse` for a significant difference, and otherwise `TOO_FEW_IMAGES` or
-    `NOT_TOLD_APART`.
-    """
+def _format_verdict(
+    conclusion: Conclusion, group: ComparisonGroup, method: int, reference: int
+) -> str:
+    """Return the value of the column `verdict` for a method minus its reference."""
     if not conclusion.is_significant:
         return TOO_FEW_IMAGES if conclusion.outcome == "few" else NOT_TOLD_APART
-    return "better" if (conclusion.outcome == "above") == more_is_better else "worse"
+    lead = group.sign if conclusion.outcome == "above" else -group.sign
+    is_displayed = group.compare_means(*group.mean_M[[method, reference]]) == lead
+    return ("better" if lead > 0 else "worse") + ("" if is_displayed else ON_COMMON_IMAGES)
 
 
 def _get_member_columns(member: ComparedMethod) -> Row:
@@ -266,13 +251,27 @@ def _get_member_columns(member: ComparedMethod) -> Row:
 
 
 def _add_standings(
-    results: Comparisons, labels: Mapping[str, Any], group: ComparisonGroup, standings: Standings
+    results: Comparisons, labels: Row, group: ComparisonGroup, options: AggregationOptions
 ) -> None:
-    """Append the rows of standings.parquet and ranks.parquet for one group to `results`."""
+    """Append the rows of standings.parquet and ranks.parquet, which rank the displayed means."""
+    value_nM, mean_M = group.value_nM[:, group.scored], group.mean_M[group.scored]
+    has_value_nM = np.isfinite(value_nM)
+    is_used_n, count_M = has_value_nM.any(1), has_value_nM.sum(0)
+    if not has_value_nM[is_used_n].all():
+        # These values have each method's own mean, and by the delta method also its error.
+        deviation_nM = np.where(has_value_nM, value_nM - np.nanmean(value_nM, 0), 0)
+        value_nM = mean_M + deviation_nM * is_used_n.sum() / count_M
+    standings = compute_standings(
+        group.sign * value_nM[is_used_n],
+        group.unit_n[is_used_n],
+        resamples=options.resamples,
+        seed=options.seed,
+    )
     ranks_MP = standings.ranks_MP
     best_M = standings.best_M
-    n_methods = len(group.members)
-    for index, member in enumerate(group.members):
+    n_methods = len(group.scored)
+    for index, position in enumerate(group.scored):
+        member = group.members[position]
         cumulative_P = ranks_MP[index].cumsum()
         member_columns = {**labels, **_get_member_columns(member)}
         standing = {
@@ -280,13 +279,13 @@ def _add_standings(
             "seeds": len(member.fingerprints),
             "own_masking": member.own_masking,
             "more_is_better": group.sign > 0,
-            "n": int(group.complete_n.sum()),
+            "n": int(count_M[index]),
             "mean": float(group.sign * standings.mean_M[index]),
             "probability_best": float(best_M[index]),
             "rank": float(ranks_MP[index] @ np.arange(1, n_methods + 1)),
             "rank_low": int(np.searchsorted(cumulative_P, 0.025)) + 1,
             "rank_high": min(int(np.searchsorted(cumulative_P, 0.975)) + 1, n_methods),
-            "seeds_sd": group.seeds_sd[index],
+            "seeds_sd": group.seeds_sd[position],
         }
         results.standings.append(member_columns | standing)
         for rank, probability in enumerate(ranks_MP[index].tolist(), start=1):
@@ -321,7 +320,7 @@ def _estimate_two_phase(group: ComparisonGroup, options: AggregationOptions) -> 
         return None
     exact_n = group.value_nM[:, exact]
     cheap_n = group.value_nM[:, cheap]
-    within = get_value_range(str(group.labels["measure"]), options.quantity)
+    within = get_value_range(group.labels.measure, options.quantity)
     reference = group.find_method(options.against)
     if reference is not None:
         exact_n = exact_n - group.value_nM[:, reference]

@@ -7,7 +7,28 @@ Beating all of them is a single claim, so its p value is the largest of its pair
 import numpy as np
 
 from ...analysis.statistics.intervals import apply_holm_steps, estimate_mean, has_too_few_samples
+from ...attribution.methods.base import MethodTraits
+from .comparison_groups import ComparisonGroup
 from .comparisons import MIN_COMMON_IMAGES
+
+
+def find_wins_over_controls(group: ComparisonGroup, confidence: float) -> list[bool | None]:
+    """Return whether each member beats all controls, or None if it is a control or untested.
+
+    A member whose displayed mean is no better than that of a control does not beat them.
+    """
+    wins: list[bool | None] = [None] * len(group.members)
+    if not group.has_controls:
+        return wins
+    is_control_M = np.array([MethodTraits(member.component).is_control for member in group.members])
+    value_nM = group.sign * group.value_nM
+    tested = compare_with_controls(
+        value_nM[:, ~is_control_M], value_nM[:, is_control_M], group.cluster_n, confidence
+    )
+    for index, is_win in zip(np.flatnonzero(~is_control_M), tested, strict=True):
+        leads = (group.compare_means(group.mean_M[index], x) for x in group.mean_M[is_control_M])
+        wins[index] = is_win and min(leads) > 0
+    return wins
 
 
 def compare_with_controls(

@@ -1,7 +1,7 @@
 """Compare each edited method with its previous version, image by image."""
 
 from functools import cache, partial
-from typing import Any
+from typing import TypedDict
 
 import numpy as np
 import pyarrow as pa
@@ -20,9 +20,23 @@ HEADING = "Difference from the previous version"
 _ROW_COLUMNS = ["shard", "key", "objective"]
 
 
-def compare_with_previous_versions(
-    scored_rows: ScoredRows, confidence: float
-) -> list[dict[str, Any]]:
+class Edit(TypedDict):
+    """A row of edits.parquet. `difference` is the mean of the new minus the previous values."""
+
+    title: str
+    method: str
+    fingerprint: str
+    objective: str
+    measure: str
+    n: int
+    previous: float
+    difference: float
+    low: float
+    high: float
+    outcome: str
+
+
+def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -> list[Edit]:
     """Return the rows of edits.parquet: one for each edited method, metric and objective.
 
     Only images on which both versions have succeeded with the same inputs are paired.
@@ -57,22 +71,33 @@ def compare_with_previous_versions(
         estimate = estimate_mean(new_n - old_n, cluster_n, confidence=confidence)
         low, high = estimate.compute_interval(confidence)
         measure = scored_rows.measures[index]
-        sign = get_direction_sign(measure, objective, scored_rows.directions.get(fingerprint))
+        sign = get_direction_sign(
+            measure, objective, scored_rows.settings[fingerprint].metric.directions
+        )
         outcome = "no clear difference" if (new_n != old_n).any() else "the same"
         if outcome != "the same" and has_too_few_samples(estimate, confidence):
             outcome = "too few images for a conclusion"
         elif low > 0 or high < 0:
             outcome = "better" if sign * estimate.mean > 0 else "worse"
         results.append(
-            {"title": scored_rows.names[fingerprint].title}
-            | {name: key[name] for name in ("method", "fingerprint", "objective")}
-            | {"measure": measure, "n": len(pairs), "previous": float(old_n.mean())}
-            | {"difference": estimate.mean, "low": low, "high": high, "outcome": outcome}
+            Edit(
+                title=scored_rows.names[fingerprint].title,
+                method=key["method"],
+                fingerprint=fingerprint,
+                objective=objective,
+                measure=measure,
+                n=len(pairs),
+                previous=float(old_n.mean()),
+                difference=estimate.mean,
+                low=low,
+                high=high,
+                outcome=outcome,
+            )
         )
     return results
 
 
-def describe_edits(edits: list[dict[str, Any]]) -> list[str]:
+def describe_edits(edits: list[Edit]) -> list[str]:
     """Return a line for each difference. A value that both objectives share appears once."""
     objectives_by_text: dict[tuple[str, str, str], list[str]] = {}
     for edit in sorted(edits, key=lambda edit: edit["objective"] != "insertion"):
@@ -87,7 +112,7 @@ def describe_edits(edits: list[dict[str, Any]]) -> list[str]:
     ]
 
 
-def format_edits(edits: list[dict[str, Any]]) -> str:
+def format_edits(edits: list[Edit]) -> str:
     """Format the differences as a paragraph for the terminal, which is empty without an edit."""
     return "\n  ".join([HEADING, *describe_edits(edits)]) if edits else ""
 

@@ -7,9 +7,7 @@ of an image is the mean of its insertion AUC and of 1 minus its deletion AUC.
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from functools import reduce
-from typing import Any
+from dataclasses import dataclass, field, replace
 
 import numpy as np
 
@@ -19,17 +17,16 @@ from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
-    GROUP_HEADINGS,
-    GROUP_LABELS,
+    ComparedMethod,
     ComparisonGroup,
+    GroupLabels,
     ScoredRows,
-    build_comparison_groups,
-    build_stored_method,
+    find_differing_labels,
+    format_labels,
 )
+from .control_tests import find_wins_over_controls
 from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
-
-SETUP_LABELS = tuple(name for name in GROUP_LABELS if name not in ("curve_masking", "objective"))
-"""The labels in which all rows of one comparison agree."""
+from .marks import Conflict, choose_reference, decide_marks
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -41,7 +38,8 @@ class MethodUnderMaskings:
         used_maskings: The maskings with which it found its orders.
         quality: Its mean quality by masking.
         unseen_quality: Its mean quality over the unseen maskings.
-        lead: The best method's lead in that mean, or None for the best method itself.
+        n: The number of images on which it has all curves. Its means cover these.
+        lead: The first method's lead in that mean on their common images, or None for itself.
         behind_under: The maskings under which the best method's lead is significant.
     """
 
@@ -49,6 +47,8 @@ class MethodUnderMaskings:
     used_maskings: Sequence[str]
     quality: Mapping[str, float]
     unseen_quality: float
+    n: int
+    is_best: bool
     lead: Estimate | None
     behind_under: Sequence[str]
 
@@ -60,7 +60,7 @@ class MaskingComparison:
     Attributes:
         group_label: The labels that distinguish this comparison from others, or an empty string.
         methods: The methods, the best under the unseen maskings first.
-        n: The number of images that have all these curves.
+        conflict: Why the first method is not marked as the best despite its mean, if that is so.
         is_estimate: Whether the rows were scored with `curve_points`.
     """
 
@@ -68,45 +68,41 @@ class MaskingComparison:
     maskings: Sequence[str]
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
-    n: int
+    conflict: Conflict | None
     is_estimate: bool = False
 
 
-@dataclass(frozen=True)
-class _MethodScores:
-    """The score of each image for one method, under one masking and objective."""
+@dataclass
+class _MethodCurves:
+    """One method, with its quality on each image of the run by masking and objective."""
 
-    group: ComparisonGroup
-    member: int
+    member: ComparedMethod
+    used_maskings: Sequence[str]
+    quality_I: dict[tuple[str, str], np.ndarray] = field(default_factory=dict)
 
-    @property
-    def images(self) -> np.ndarray:
-        """The images that have a value."""
-        return self.group.image_n[np.isfinite(self.group.value_nM[:, self.member])]
-
-    def get_quality(self, image_n: np.ndarray) -> np.ndarray:
-        """Return the AUC of some images, or 1 minus the AUC if less is better."""
-        auc_n = self.group.value_nM[np.searchsorted(self.group.image_n, image_n), self.member]
-        return auc_n if self.group.sign > 0 else 1 - auc_n
+    def average(self, maskings: Sequence[str]) -> np.ndarray:
+        """Return the mean quality under some maskings, or NaN for an image that lacks any curve."""
+        is_complete_I = np.isfinite(list(self.quality_I.values())).all(0)
+        columns = [self.quality_I[name, goal] for name in maskings for goal in OBJECTIVES]
+        return np.where(is_complete_I, np.mean(columns, axis=0), np.nan)
 
 
-def compare_under_maskings(scored_rows: ScoredRows, confidence: float) -> list[MaskingComparison]:
+def compare_under_maskings(
+    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], confidence: float
+) -> list[MaskingComparison]:
     """Compare the methods of each model and dataset whose AUCs exist under several maskings."""
     if len({key["curve_masking"] for key in scored_rows.keys}) < 2:
         return []
-    groups_by_setup: dict[tuple[Any, ...], list[ComparisonGroup]] = {}
-    for group in build_comparison_groups(scored_rows):
-        if group.labels["measure"] in AUC_NAMES and scored_rows.quantity == "value":
-            setup = tuple(group.labels[label] for label in SETUP_LABELS)
+    groups_by_setup: dict[GroupLabels, list[ComparisonGroup]] = {}
+    for group in groups:
+        if group.labels.measure in AUC_NAMES and scored_rows.quantity == "value":
+            setup = group.labels._replace(curve_masking=None, objective="")
             groups_by_setup.setdefault(setup, []).append(group)
-    comparisons = []
-    for setup, groups in groups_by_setup.items():
-        group_label = ", ".join(
-            f"{GROUP_HEADINGS[label]} {setup[index]}"
-            for index, label in enumerate(SETUP_LABELS)
-            if label in GROUP_HEADINGS and len({other[index] for other in groups_by_setup}) > 1
-        )
-        comparisons.append(_compare_setup(scored_rows, groups, group_label, confidence))
+    setups = [replace(own[0], labels=setup) for setup, own in groups_by_setup.items()]
+    comparisons = [
+        _compare_setup(scored_rows, own, format_labels(labels), confidence)
+        for own, labels in zip(groups_by_setup.values(), find_differing_labels(setups), strict=True)
+    ]
     return [comparison for comparison in comparisons if comparison is not None]
 
 
@@ -114,84 +110,89 @@ def _compare_setup(
     scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], group_label: str, confidence: float
 ) -> MaskingComparison | None:
     """Compare the methods of groups that differ only in their masking and their objective."""
-    maskings = sorted({str(group.labels["curve_masking"]) for group in groups})
-    columns_by_title, used_maskings = _collect_columns(scored_rows, groups)
-    titles = [
-        title
-        for title, columns in columns_by_title.items()
-        if len(columns) == len(maskings) * len(OBJECTIVES)
-    ]
-    unseen = [
-        name for name in maskings if all(name not in used_maskings[title] for title in titles)
-    ]
-    if len(maskings) < 2 or len(titles) < 2 or not unseen:
-        return None
-    all_columns = [column for title in titles for column in columns_by_title[title].values()]
-    image_n = reduce(np.intersect1d, (column.images for column in all_columns))
-    if not len(image_n):
-        return None
-    cluster_n = groups[0].cluster_n[np.searchsorted(groups[0].image_n, image_n)]
-
-    def compute_quality(title: str, names: Sequence[str]) -> np.ndarray:
-        """Return a method's quality on each image, as the mean over some maskings."""
-        columns = [columns_by_title[title][name, goal] for name in names for goal in OBJECTIVES]
-        return np.mean([column.get_quality(image_n) for column in columns], axis=0)
-
-    titles.sort(key=lambda title: -compute_quality(title, unseen).mean())
-    # The best method is chosen on the same images, so the intervals hold for all pairs together.
-    pair_confidence = 1 - (1 - confidence) / math.comb(len(titles), 2)
-
-    def estimate_lead(title: str, names: Sequence[str]) -> Estimate:
-        """Estimate the best method's lead over a method, as the mean over some maskings."""
-        lead_n = compute_quality(titles[0], names) - compute_quality(title, names)
-        return estimate_mean(lead_n, cluster_n, confidence=pair_confidence, within=(-1, 1))
-
-    def is_significant(lead: Estimate) -> bool:
-        """Check whether a lead rests on enough images, and its interval lies above 0."""
-        return lead.low > 0 and not has_too_few_samples(lead, confidence)
-
+    maskings = sorted({str(group.labels.curve_masking) for group in groups})
     methods = [
-        MethodUnderMaskings(
-            title=title,
-            used_maskings=used_maskings[title],
-            quality={name: float(compute_quality(title, [name]).mean()) for name in maskings},
-            unseen_quality=float(compute_quality(title, unseen).mean()),
-            lead=None if title == titles[0] else estimate_lead(title, unseen),
-            behind_under=[
-                name for name in maskings if is_significant(estimate_lead(title, [name]))
-            ],
-        )
-        for title in titles
+        method
+        for method in _collect_curves(scored_rows, groups)
+        if len(method.quality_I) == len(maskings) * len(OBJECTIVES)
+        and np.isfinite(method.average(maskings)).any()
     ]
+    unseen = [name for name in maskings if all(name not in x.used_maskings for x in methods)]
+    if len(maskings) < 2 or len(methods) < 2 or not unseen:
+        return None
+    methods.sort(key=lambda method: -np.nanmean(method.average(unseen)))
+    cluster_I = np.zeros(scored_rows.stored_rows.image_N.max() + 1, int)
+    cluster_I[scored_rows.stored_rows.image_N] = scored_rows.cluster_N
+
+    def arrange(names: Sequence[str]) -> ComparisonGroup:
+        """Return the comparison of the methods by their mean quality under some maskings."""
+        value_IM = np.stack([method.average(names) for method in methods], 1)
+        return replace(
+            groups[0],
+            members=[method.member for method in methods],
+            value_nM=value_IM,
+            mean_M=np.nanmean(value_IM, 0),
+            cluster_n=cluster_I,
+            sign=1,
+        )
+
+    # The best method is chosen on the same images, so the intervals hold for all pairs together.
+    pair_confidence = 1 - (1 - confidence) / math.comb(len(methods), 2)
+
+    def estimate_lead(group: ComparisonGroup, index: int) -> Estimate:
+        return estimate_mean(*group.subtract(0, index), confidence=pair_confidence, within=(-1, 1))
+
+    def is_behind(group: ComparisonGroup, index: int) -> bool:
+        """Check whether the first method's lead is displayed and significant."""
+        lead, is_displayed = estimate_lead(group, index), group.mean_M[0] > group.mean_M[index]
+        return is_displayed and lead.low > 0 and not has_too_few_samples(lead, confidence)
+
+    overall, by_masking = arrange(unseen), {name: arrange([name]) for name in maskings}
+    wins = find_wins_over_controls(overall, confidence)
+    weak = [index for index, is_win in enumerate(wins) if overall.has_controls and not is_win]
+    marks = decide_marks(overall, weak=weak)
     return MaskingComparison(
         group_label=group_label,
         maskings=maskings,
         unseen_maskings=unseen,
-        methods=methods,
-        n=len(image_n),
-        is_estimate=groups[0].labels["measure"] != DEFAULT_MEASURE,
+        methods=[
+            MethodUnderMaskings(
+                title=method.member.label,
+                used_maskings=method.used_maskings,
+                quality={name: float(group.mean_M[index]) for name, group in by_masking.items()},
+                unseen_quality=float(overall.mean_M[index]),
+                n=int(np.isfinite(overall.value_nM[:, index]).sum()),
+                is_best=marks[index] == "best",
+                lead=estimate_lead(overall, index) if index else None,
+                behind_under=[name for name in maskings if is_behind(by_masking[name], index)],
+            )
+            for index, method in enumerate(methods)
+        ],
+        conflict=choose_reference(overall)[1],
+        is_estimate=groups[0].labels.measure != DEFAULT_MEASURE,
     )
 
 
-def _collect_columns(
+def _collect_curves(
     scored_rows: ScoredRows, groups: Sequence[ComparisonGroup]
-) -> tuple[dict[str, dict[tuple[str, str], _MethodScores]], dict[str, list[str]]]:
-    """Return each method's values by masking and objective, and the maskings that it has used."""
+) -> list[_MethodCurves]:
+    """Join each method's results under all maskings. Its label is its title without the masking."""
     masking_by_fingerprint = {key["fingerprint"]: key["masking"] for key in scored_rows.keys}
-    columns_by_title: dict[str, dict[tuple[str, str], _MethodScores]] = {}
-    used_maskings: dict[str, list[str]] = {}
+    methods: dict[str, _MethodCurves] = {}
     for group in groups:
-        curve_masking, objective = str(group.labels["curve_masking"]), group.labels["objective"]
-        for index, member in enumerate(group.members):
+        masking, objective = str(group.labels.curve_masking), group.labels.objective
+        setup = group.labels._replace(curve_masking=None, objective="")
+        for member, auc_n in zip(group.members, group.value_nM.T, strict=True):
             title = member.name.title.replace(
-                f", {GROUP_HEADINGS['curve_masking']} {curve_masking}", "", 1
+                f", {format_labels({'curve_masking': masking})}", "", 1
             )
-            title = shorten_title(title, [str(group.labels[label]) for label in SETUP_LABELS])
-            columns_by_title.setdefault(title, {})[curve_masking, objective] = _MethodScores(
-                group, index
+            title = shorten_title(title, [label for label in setup if label])
+            used = list_used_maskings(
+                member.component, masking_by_fingerprint[member.fingerprints[0]]
             )
-            fingerprint = member.fingerprints[0]
-            method = build_stored_method(scored_rows.provenance, fingerprint, scored_rows.plugins)
-            used = list_used_maskings(method, masking_by_fingerprint[fingerprint])
-            used_maskings[title] = list(dict.fromkeys(map(get_component_name, used)))
-    return columns_by_title, used_maskings
+            used_names = list(dict.fromkeys(map(get_component_name, used)))
+            methods.setdefault(title, _MethodCurves(replace(member, label=title), used_names))
+            quality_I = np.full(scored_rows.stored_rows.image_N.max() + 1, np.nan)
+            quality_I[group.image_n] = auc_n if group.sign > 0 else 1 - auc_n
+            methods[title].quality_I[masking, objective] = quality_I
+    return list(methods.values())

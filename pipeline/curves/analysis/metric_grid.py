@@ -10,39 +10,41 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
-from itertools import compress
-from typing import Any, Literal, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
 
-from ...attribution.methods.base import MethodTraits, list_used_maskings
-from ...attribution.methods.controls import AlmostFlat, PixelNoise
+from ...attribution.methods.base import Method, MethodTraits, list_used_maskings
+from ...attribution.methods.controls import AlmostFlat
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
 from ...attribution.metrics.direction import (
     ESTIMATE_PREFIX,
-    is_estimated_measure,
     is_most_important_first,
 )
-from ...attribution.metrics.traits import is_measure_over_players
+from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
+from ...studies.base import AggregationOptions
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
     GROUP_HEADINGS,
-    GROUP_LABELS,
     ComparisonGroup,
+    GroupLabels,
     ScoredRows,
-    build_comparison_groups,
-    build_stored_method,
+    format_labels,
 )
 from .comparisons import Comparisons
-from .control_tests import compare_with_controls
+from .control_tests import find_wins_over_controls
 from .curve_sums import DEFAULT_MEASURE
+from .marks import Conflict, Mark, check_lead, choose_reference, decide_marks
+from .stored_settings import DEFAULT_METRIC, RowSettings, StoredMetric
+from .subject import Subject
+from .summaries import Summary
 
 SETUP_LABELS = ("dataset", "model", "weights", "players", "question")
 """The labels in which all results of a grid agree."""
-Summary = Mapping[str, Any]
+RESERVED_HEADINGS = ("setup", "method", "forwards", "is_control")
+"""The other columns of a grid's file, which no metric may overwrite."""
 MethodId = frozenset[str]
 """The order fingerprint of a method, or one for each of its pooled seeds."""
 
@@ -53,10 +55,11 @@ class GridCell:
 
     Attributes:
         summary: The row of summary.parquet, which is that of the first seed for pooled seeds.
-        mark: `best` for the best mean on the images that all methods have, and `tie` for a method
-            that is not significantly worse.
+        mark: The result of `decide_marks`.
         is_optimised: Whether the method has searched on this curve, under the same masking.
         beats_controls: Whether it is significantly better than all controls, or None if untested.
+        is_weak: Whether the grid has controls, and the method is not shown to beat them.
+        contradicted_by: The fingerprints of the methods over which it leads only by its images.
         reason: Why there is no value, or the most frequent error of the failed rows.
     """
 
@@ -66,9 +69,11 @@ class GridCell:
     high: float = math.nan
     n: int = 0
     n_failed: int = 0
-    mark: Literal["best", "tie"] | None = None
+    mark: Mark | None = None
     is_optimised: bool = False
     beats_controls: bool | None = None
+    is_weak: bool = False
+    contradicted_by: frozenset[str] = frozenset()
     reason: str | None = None
 
 
@@ -82,8 +87,9 @@ class GridColumn:
         objective: The curve, or None for a metric without curves.
         sign: +1 if more is better, -1 if less is, and 0 if no method has a value.
         over: `patches` or `regions` if the metric scores these instead of pixels.
-        labels: The values of `GROUP_LABELS`.
-        provenance: The metadata of its rows.
+        measure: The displayed quantity, without the prefix of an estimate.
+        settings: What produced the rows of its first method, or None if no method has rows.
+        conflict: Why no method is marked as the best although one has the best mean.
     """
 
     metric: str
@@ -91,9 +97,16 @@ class GridColumn:
     objective: str | None = None
     sign: int = 0
     over: str | None = None
-    labels: Mapping[str, Any] = field(default_factory=dict)
-    provenance: Mapping[str, Any] = field(default_factory=dict)
+    measure: str = ""
+    labels: GroupLabels = field(default_factory=GroupLabels)
+    settings: RowSettings | None = None
     cells: Mapping[MethodId, GridCell] = field(default_factory=dict)
+    conflict: Conflict | None = None
+
+    @property
+    def stored_metric(self) -> StoredMetric:
+        """The metric with all its settings."""
+        return self.settings.metric if self.settings else StoredMetric(names=[self.metric])
 
 
 class GridMethod(NamedTuple):
@@ -110,7 +123,7 @@ class GridMethod(NamedTuple):
     forwards: float
     n_empty: int
     cells: Sequence[GridCell]
-    component: Any = None
+    component: Method | None = None
 
     @property
     def is_control(self) -> bool:
@@ -122,20 +135,20 @@ class MetricGrid(NamedTuple):
     """The methods, sorted by the first column. `label` tells the grid from others, or is empty."""
 
     label: str
+    subject: Subject
     columns: Sequence[GridColumn]
     methods: Sequence[GridMethod]
 
     @property
     def has_several_metrics(self) -> bool:
         """Whether the columns are more than the curves of one metric."""
-        return len({(column.metric, column.labels.get("judge")) for column in self.columns}) > 1
+        return len({(column.metric, column.labels.judge) for column in self.columns}) > 1
 
     @property
     def controls(self) -> list[GridMethod]:
-        """All controls of a run with the preset `controls`. A random order alone is too weak."""
-        controls = [method for method in self.methods if method.is_control]
-        has_preset = any(isinstance(method.component, AlmostFlat) for method in controls)
-        return controls if has_preset and len(controls) < len(self.methods) else []
+        """All controls of a run with the preset `controls`."""
+        has_preset = _has_controls([method.component for method in self.methods])
+        return [method for method in self.methods if has_preset and method.is_control]
 
     @property
     def listed_methods(self) -> list[GridMethod]:
@@ -152,13 +165,7 @@ class MetricGrid(NamedTuple):
     @property
     def curve_points(self) -> list[int]:
         """The numbers of points per curve with which the estimated columns were scored."""
-        return sorted(
-            {
-                column.provenance["config"]["curve_points"]
-                for column in self.columns
-                if is_estimated_measure(column.labels.get("measure", ""))
-            }
-        )
+        return sorted({x for column in self.columns if (x := column.stored_metric.curve_points)})
 
     @property
     def n_images(self) -> int:
@@ -166,45 +173,29 @@ class MetricGrid(NamedTuple):
         return max(cell.n for method in self.methods for cell in method.cells)
 
 
-def name_scored_players(summary: Summary, metadata: Mapping[str, Any]) -> str | None:
-    """Return `patches` or `regions` if a group's metric scores its players instead of pixels."""
-    is_regions = str(summary["judge"] or "regions").partition("(")[0] == "regions"
-    for_old_rows = is_regions or is_measure_over_players(summary["measure"])
-    if not metadata.get("metric_traits", {}).get("is_over_players", for_old_rows):
-        return None
-    return "patches" if str(summary["players"]).startswith("grid") else "regions"
-
-
 def build_metric_grids(
     scored_rows: ScoredRows,
+    groups: Sequence[ComparisonGroup],
     summaries: Sequence[Summary],
     pooled_summaries: Sequence[Summary],
     comparisons: Comparisons,
-    confidence: float,
+    options: AggregationOptions,
 ) -> list[MetricGrid]:
     """Build the grids from the summary of each of `scored_rows.keys`, and of each pool of seeds."""
-    builder = _GridBuilder(scored_rows, summaries, pooled_summaries, comparisons, confidence)
-    columns = [builder.build_column(group) for group in build_comparison_groups(scored_rows)]
-    columns.sort(key=lambda column: column.labels["objective"] != "insertion")
+    builder = _GridBuilder(scored_rows, groups, summaries, pooled_summaries, comparisons, options)
+    columns = [builder.build_column(group) for group in groups]
+    columns.sort(key=lambda column: column.labels.objective != "insertion")
     families = _group_related_columns(_join_objectives(columns))
     setups = [_describe_setup(family[0], scored_rows) for family in families]
     varying = [name for name in setups[0] if len({setup[name] for setup in setups}) > 1]
-    labels = [
-        ", ".join(f"{GROUP_HEADINGS[name]} {setup[name]}" for name in varying if setup[name])
-        for setup in setups
-    ]
+    labels = [format_labels({x: setup[x] for x in varying if setup[x]}) for setup in setups]
     return [builder.build_grid(*pair) for pair in zip(labels, families, strict=True)]
 
 
-def collect_metric_names(grids: Sequence[MetricGrid]) -> dict[str, str]:
-    """Map values of the column `judge` to their names in `metrics`, unless a name is ambiguous."""
-    names = {
-        column.labels["judge"]: column.metric
-        for grid in grids
-        for column in grid.columns
-        if column.provenance.get("metric_list")
-    }
-    return names if len(set(names.values())) == len(names) else {}
+def index_cells(grids: Sequence[MetricGrid]) -> dict[tuple[str, str], GridCell]:
+    """Return all cells that have rows, by their fingerprint and objective."""
+    columns = (column for grid in grids for column in grid.columns)
+    return {_identify(cell.summary): cell for column in columns for cell in column.cells.values()}
 
 
 @dataclass
@@ -222,20 +213,18 @@ class _GridBuilder:
     def __init__(
         self,
         scored_rows: ScoredRows,
+        groups: Sequence[ComparisonGroup],
         summaries: Sequence[Summary],
         pooled_summaries: Sequence[Summary],
         comparisons: Comparisons,
-        confidence: float,
+        options: AggregationOptions,
     ):
-        self._confidence = confidence
-        self._build_component = cache(
-            partial(build_stored_method, scored_rows.provenance, plugins=scored_rows.plugins)
-        )
+        self._options = options
+        self._groups = {group.labels: group for group in groups}
         self._rows = scored_rows
         self._summaries = {_identify(summary): summary for summary in summaries}
         self._pooled = {_identify(summary): summary for summary in pooled_summaries}
         self._facts = dict(zip(self._summaries, _read_row_facts(scored_rows), strict=True))
-        self._provenance = scored_rows.stored_rows.run.index_provenance()
         self._beaten = {
             _identify(row)
             for row in comparisons.comparisons
@@ -243,50 +232,53 @@ class _GridBuilder:
         }
 
     def build_column(self, group: ComparisonGroup) -> GridColumn:
-        """Build the column of some comparable methods, including those that have always failed."""
-        labels, objective = group.labels, group.labels["objective"]
-        marks, wins = self._mark_methods(group), self._test_against_controls(group)
+        """Build the unmarked column of some methods, including those that have always failed."""
+        labels, objective = group.labels, group.labels.objective
         cells = {}
         for summary in self._summaries.values():
-            if all(summary.get(label) == labels[label] for label in GROUP_LABELS):
+            if GroupLabels.from_row(summary) == labels:
                 seeds = self._list_seeds(summary["fingerprint"])
                 row_ids = [(seed, objective) for seed in seeds if (seed, objective) in self._facts]
                 orders = (self._facts[row_id].order_fingerprint or row_id[0] for row_id in row_ids)
-                cell = self._build_cell(row_ids, marks.get(seeds[0]))
-                cells[frozenset(orders)] = replace(cell, beats_controls=wins.get(seeds[0]))
-        summary = self._summaries[group.members[0].fingerprints[0], objective]
-        provenance = self._provenance.get(summary["fingerprint"], {})
-        measure = labels["measure"] if self._rows.quantity == "value" else self._rows.quantity
+                cells[frozenset(orders)] = self._build_cell(row_ids)
+        summary = next((x for x in cells.values() if x.n), next(iter(cells.values()))).summary
+        settings = self._rows.settings[summary["fingerprint"]]
+        metric = settings.metric
+        measure = labels.measure if self._rows.quantity == "value" else self._rows.quantity
         prefix = ""
-        if is_estimated_measure(measure):
+        if metric.curve_points and self._rows.quantity == "value":
             prefix, measure = "estimated ", measure.removeprefix(ESTIMATE_PREFIX)
-        metric = (provenance.get("metric_list") or {}).get("name") or measure
-        name = measure if metric == "regions" else metric
+        is_default = metric.name == DEFAULT_METRIC and metric.has_class(Regions)
+        name = measure if is_default else metric.name or measure
         name = "AUC" if name == DEFAULT_MEASURE else name
         has_curve = self._has_curve(summary)
         return GridColumn(
-            metric=metric,
+            metric=metric.name or measure,
             heading=f"{prefix}{objective} {name}" if has_curve else name,
             objective=objective if has_curve else None,
             sign=group.sign if any(cell.n for cell in cells.values()) else 0,
             over=summary["scored_over"],
+            measure=measure,
             labels=labels,
-            provenance=provenance,
+            settings=settings,
             cells=cells,
         )
 
     def build_grid(self, label: str, columns: Sequence[GridColumn]) -> MetricGrid:
-        """Order the columns as the command has listed them, and give each gap its reason."""
+        """Mark the columns, order them as the command has listed them, and explain each gap."""
+        own = {cell.summary["fingerprint"] for column in columns for cell in column.cells.values()}
+        has_controls = _has_controls([self._rows.settings[name].method for name in own])
+        columns = [self._mark_column(column, has_controls) for column in columns]
         listed: list[str] = []
         inapplicable: dict[str, Mapping[str, str]] = {}
-        metric_lists = filter(None, (column.provenance.get("metric_list") for column in columns))
+        metric_lists = filter(None, (x.settings and x.settings.stored.metric_list for x in columns))
         for metric_list in sorted(metric_lists, key=lambda entry: -len(entry["names"])):
             listed += metric_list["names"]
             inapplicable = metric_list["inapplicable"] | inapplicable
-        scored = [column.metric for column in columns]
+        scored = [name for x in columns for name in (x.metric, *x.stored_metric.names)]
         unscored = [name for name, gaps in inapplicable.items() if gaps and name not in scored]
         columns = [*columns, *(GridColumn(metric=name, heading=name) for name in unscored)]
-        order = [*listed, DEFAULT_MEASURE, *scored]
+        order = [*listed, DEFAULT_METRIC, DEFAULT_MEASURE, *scored]
         columns.sort(key=lambda column: (order.index(column.metric), _get_other_masking(column)))
 
         method_ids = dict.fromkeys(method for column in columns for method in column.cells)
@@ -304,7 +296,9 @@ class _GridBuilder:
                 for column, cell in zip(columns, method.cells, strict=True)
             ]
         )
-        return MetricGrid(label, _name_distinctly(columns), methods)
+        indices = [index for index, key in enumerate(self._rows.keys) if key["fingerprint"] in own]
+        subject = Subject.from_rows(self._rows, indices, self._options.subset)
+        return MetricGrid(label, subject, _name_distinctly(columns), methods)
 
     def _build_method(
         self,
@@ -317,7 +311,7 @@ class _GridBuilder:
         return GridMethod(
             title=max(map(self._shorten_title, summaries), key=len),
             forwards=fullest["evaluations_total"],
-            component=self._build_component(fullest["fingerprint"]),
+            component=self._rows.settings[fullest["fingerprint"]].method,
             n_empty=self._facts[_identify(fullest)].n_empty,
             cells=[
                 column.cells.get(method) or _explain_gap(column, fullest["method"], inapplicable)
@@ -325,11 +319,12 @@ class _GridBuilder:
             ],
         )
 
-    def _build_cell(self, row_ids: Sequence[tuple[str, str]], mark: Any) -> GridCell:
+    def _build_cell(self, row_ids: Sequence[tuple[str, str]]) -> GridCell:
         """Build the cell of a method from the rows of each of its seeds."""
         first_id = next((row_id for row_id in row_ids if row_id in self._pooled), row_ids[0])
         summary = {**self._summaries[first_id], **self._pooled.get(first_id, {})}
         summary["method"] = self._summaries[first_id]["method"]
+        summary["failed"] = max(self._summaries[row_id]["failed"] for row_id in row_ids)
         errors = sum((self._facts[row_id].errors for row_id in row_ids), Counter[str]())
         quantity = self._rows.quantity
         return GridCell(
@@ -338,35 +333,39 @@ class _GridBuilder:
             low=summary[f"{quantity}_low"],
             high=summary[f"{quantity}_high"],
             n=summary["n"],
-            n_failed=max(self._summaries[row_id]["failed"] for row_id in row_ids),
-            mark=mark,
+            n_failed=summary["failed"],
             is_optimised=self._is_optimised(summary),
             reason=max(sorted(errors), key=errors.__getitem__, default=None),
         )
 
-    def _mark_methods(self, group: ComparisonGroup) -> dict[str, str]:
-        """Return `best` or `tie` for the first fingerprint of each method that is not beaten."""
-        if len(group.members) < 2 or not group.complete_n.any():
-            return {}
-        mean_M = group.sign * group.value_nM[group.complete_n].mean(0)
-        return {
-            member.fingerprints[0]: "best" if mean == mean_M.max() else "tie"
-            for member, mean in zip(group.members, mean_M, strict=True)
-            if (member.fingerprints[0], group.labels["objective"]) not in self._beaten
-        }
-
-    def _test_against_controls(self, group: ComparisonGroup) -> dict[str, bool | None]:
-        """Return `beats_controls` for the first fingerprint of each other method."""
-        fingerprints = [member.fingerprints[0] for member in group.members]
-        components = list(map(self._build_component, fingerprints))
-        is_control_M = np.array([MethodTraits(method).is_control for method in components])
-        if not any(isinstance(method, AlmostFlat | PixelNoise) for method in components):
-            return {}  # The column comes from a command without the preset.
-        value_nM = group.sign * group.value_nM
-        wins = compare_with_controls(
-            value_nM[:, ~is_control_M], value_nM[:, is_control_M], group.cluster_n, self._confidence
+    def _mark_column(self, column: GridColumn, has_controls: bool) -> GridColumn:
+        """Add the marks and the outcomes of the tests to the cells of a column."""
+        group = self._groups[column.labels]
+        objective, members = group.labels.objective, group.members
+        wins = find_wins_over_controls(group, self._options.confidence)
+        marks = decide_marks(
+            group,
+            beaten=[
+                i for i, x in enumerate(members) if (x.fingerprints[0], objective) in self._beaten
+            ],
+            weak=[i for i, is_win in enumerate(wins) if has_controls and not is_win],
         )
-        return dict(zip(compress(fingerprints, ~is_control_M), wins, strict=True))
+        if any(cell.summary["objective"] != objective for cell in column.cells.values() if cell.n):
+            marks = [None] * len(members)  # The methods of the other objective were not tested.
+        index_by_seed = {seed: i for i, x in enumerate(members) for seed in x.fingerprints}
+        cells = {}
+        for method, cell in column.cells.items():
+            cells[method] = replace(cell, is_weak=has_controls)
+            if (index := index_by_seed.get(cell.summary["fingerprint"])) is not None:
+                rivals = [x for x in group.scored if check_lead(group, index, x)]
+                cells[method] = replace(
+                    cell,
+                    mark=marks[index],
+                    beats_controls=wins[index],
+                    is_weak=has_controls and not wins[index],
+                    contradicted_by=frozenset(members[x].fingerprints[0] for x in rivals),
+                )
+        return replace(column, cells=cells, conflict=choose_reference(group)[1])
 
     def _list_seeds(self, fingerprint: str) -> tuple[str, ...]:
         pools = (pool.fingerprints for pool in self._rows.pools)
@@ -374,23 +373,22 @@ class _GridBuilder:
 
     def _has_curve(self, summary: Summary) -> bool:
         """Check whether a metric's value depends on the objective."""
-        measure, fingerprint = summary["measure"], summary["fingerprint"]
-        has_one_direction = measure in (self._rows.directions.get(fingerprint) or {})
-        if summary["n"] and has_one_direction and math.isnan(summary["auc_probability"]):
-            return measure in ("srg", "mas", "monotonicity")  # A scalar output has no such AUC.
-        traits = self._provenance.get(fingerprint, {}).get("metric_traits", {})
-        return traits.get("has_curve", True)
+        metric = self._rows.settings[summary["fingerprint"]].metric
+        # A plugin need not declare `has_curve`, and earlier releases did not store it.
+        has_one_direction = summary["measure"] in (metric.directions or {})
+        lacks_auc = summary["n"] and math.isnan(summary["auc_probability"])
+        return metric.has_curve and not (lacks_auc and has_one_direction and not metric.own_class)
 
     def _is_optimised(self, summary: Summary) -> bool:
-        rows, fingerprint = self._rows, summary["fingerprint"]
         if not self._has_curve(summary) or summary.get("order_model"):
             return False
-        method = self._build_component(fingerprint)
+        settings = self._rows.settings[summary["fingerprint"]]
+        method = settings.method
         if not MethodTraits(method).searches:
             return False
         used = map(get_component_name, list_used_maskings(method, summary["masking"]))
         return summary["curve_masking"] in used and is_most_important_first(
-            summary["measure"], summary["objective"], rows.directions.get(fingerprint)
+            summary["measure"], summary["objective"], settings.metric.directions
         )
 
     def _shorten_title(self, summary: Summary) -> str:
@@ -401,6 +399,12 @@ class _GridBuilder:
                 masking = f", {GROUP_HEADINGS['curve_masking']} {key['curve_masking']}"
                 title = title.replace(masking, "", 1)
         return shorten_title(title, [str(summary.get(label)) for label in (*SETUP_LABELS, "judge")])
+
+
+def _has_controls(methods: Sequence[Method | None]) -> bool:
+    """Check for the preset `controls` beside other methods. A random order alone is too weak."""
+    has_preset = any(isinstance(method, AlmostFlat) for method in methods)
+    return has_preset and not all(MethodTraits(method).is_control for method in methods)
 
 
 def _identify(row: Summary) -> tuple[str, str]:
@@ -424,19 +428,13 @@ def _read_row_facts(scored_rows: ScoredRows) -> list[_RowFacts]:
 
 
 def _join_objectives(columns: Sequence[GridColumn]) -> list[GridColumn]:
-    """Give a metric without curves one column, which prefers the cells of the earlier objective.
-
-    A method that has only the later objective was not tested against the others. The column then
-    has no marks.
-    """
-    joined: dict[tuple[Any, ...], GridColumn] = {}
+    """Give a metric without curves one column, which prefers the cells of the earlier objective."""
+    joined: dict[GroupLabels, GridColumn] = {}
     for column in columns:
-        key = tuple({**column.labels, "objective": column.objective}.values())
+        key = column.labels._replace(objective=column.objective or "")
         first = joined.setdefault(key, column)
         if column.cells.keys() - first.cells.keys():
-            cells = {**column.cells, **first.cells}
-            unmarked = {method: replace(cell, mark=None) for method, cell in cells.items()}
-            joined[key] = replace(first, cells=unmarked)
+            joined[key] = replace(first, cells={**column.cells, **first.cells})
     return list(joined.values())
 
 
@@ -444,7 +442,9 @@ def _group_related_columns(columns: Sequence[GridColumn]) -> list[list[GridColum
     """Group the columns of one setup that share a method, or are the curves of one metric."""
 
     def are_related(first: GridColumn, second: GridColumn) -> bool:
-        differing = {label for label in GROUP_LABELS if first.labels[label] != second.labels[label]}
+        differing = {
+            x for x, value in first.labels._asdict().items() if value != getattr(second.labels, x)
+        }
         shares_method = not first.cells.keys().isdisjoint(second.cells)
         return differing == {"objective"} or (shares_method and differing.isdisjoint(SETUP_LABELS))
 
@@ -458,17 +458,19 @@ def _group_related_columns(columns: Sequence[GridColumn]) -> list[list[GridColum
     ]
 
 
-def _describe_setup(column: GridColumn, scored_rows: ScoredRows) -> dict[str, Any]:
+def _describe_setup(column: GridColumn, scored_rows: ScoredRows) -> dict[str, str]:
     summary = next(iter(column.cells.values())).summary
-    setup = {label: summary.get(label) for label in ("dataset", "players", "masking", "question")}
+    setup = {
+        label: summary.get(label) or "" for label in ("dataset", "players", "masking", "question")
+    }
     return {"model": scored_rows.names[summary["fingerprint"]].model, **setup}
 
 
 def _get_other_masking(column: GridColumn) -> str:
     """Return a column's masking if the setting `curve_masking` has changed it, or else ""."""
-    config = column.provenance.get("config", {})
-    is_changed = config.get("curve_masking") != config.get("masking")
-    return str(column.labels["curve_masking"]) if is_changed else ""
+    stored = column.settings and column.settings.stored
+    is_changed = stored and stored.curve_masking != stored.masking
+    return str(column.labels.curve_masking) if is_changed else ""
 
 
 def _explain_gap(
@@ -477,7 +479,8 @@ def _explain_gap(
     # Any further sentences advise on a refused run, which does not suit the caption of a table.
     reason = inapplicable.get(column.metric, {}).get(method, "").partition(". ")[0]
     reason = reason.replace(f"but {method} ", "but the method ")
-    if not reason and method in column.provenance.get("fingerprints", {}) and column.objective:
+    is_requested = column.settings and method in column.settings.stored.fingerprints
+    if not reason and is_requested and column.objective:
         reason = f"There is no {column.objective} order."
     return GridCell(reason=reason or "It has not been computed.")
 
@@ -488,13 +491,14 @@ def _name_distinctly(columns: Sequence[GridColumn]) -> list[GridColumn]:
     for column in columns:
         twins = [other.labels for other in columns if other.heading == column.heading]
         differences = [
-            str(column.labels.get(label))
+            str(getattr(column.labels, label))
             for label in ("judge", "curve_masking")
-            if len({labels.get(label) for labels in twins}) > 1
+            if len({getattr(labels, label) for labels in twins}) > 1
         ]
         is_repeated = bool(differences) and differences[0].partition("(")[0] == column.heading
         headings.append(", ".join(differences if is_repeated else [column.heading, *differences]))
-    return [replace(columns[i], heading=name) for i, name in enumerate(number_twins(headings))]
+    headings = number_twins([*RESERVED_HEADINGS, *headings])[len(RESERVED_HEADINGS) :]
+    return [replace(columns[i], heading=name) for i, name in enumerate(headings)]
 
 
 def number_twins(names: Sequence[str]) -> list[str]:

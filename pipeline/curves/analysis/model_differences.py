@@ -7,9 +7,9 @@ players and pairs explain.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 
@@ -20,8 +20,9 @@ from ...inference.game import OBJECTIVES
 from ...runtime.sweep.definition import get_group_name
 from ..class_orders import map_classes
 from .cells import Cell
-from .comparison_groups import ComparisonGroup, build_stored_method
+from .comparison_groups import ComparisonGroup
 from .interactions import InteractionSummary
+from .stored_settings import StoredSettings
 from .sufficiency import has_player_steps, read_flips
 
 MIN_COVERAGE = 0.95
@@ -95,7 +96,7 @@ def compare_models(
     confidence: float,
 ) -> list[ModelComparison]:
     """Compare each set of cells whose classifiers differ, and whose other settings do not."""
-    cells_by_setup: dict[Any, list[Cell]] = {}
+    cells_by_setup: dict[tuple[Hashable, ...], list[Cell]] = {}
     for cell in cells:
         others = [item for item in cell.options.items() if get_group_name(item[0]) != "model"]
         if len(others) < len(cell.options) and np.isfinite(_read_column(cell, "prediction")).any():
@@ -175,14 +176,13 @@ def _estimate_difference(
 
 def _measure_leads(cell: Cell) -> _Measurements:
     """Return each method's lead over a random order, as the mean over its objectives."""
-    provenance, plugins = cell.scored_rows.provenance, cell.scored_rows.plugins
     leads: dict[str, list[np.ndarray]] = {}
     for group in cell.groups.values():
         values = _spread_methods(cell, group)
         controls = [
             values.pop(member.label)
             for member in group.members
-            if isinstance(build_stored_method(provenance, member.fingerprints[0], plugins), Random)
+            if isinstance(member.component, Random)
         ]
         for method, value_I in values.items() if controls else ():
             leads.setdefault(method, []).append(group.sign * (value_I - np.mean(controls, 0)))
@@ -230,17 +230,13 @@ def _spread_methods(cell: Cell, group: ComparisonGroup) -> dict[str, np.ndarray]
 
 def _read_classes(cell: Cell, reference: Cell) -> np.ndarray:
     """Return a cell's predictions and targets (2, I), as the reference's model numbers them."""
-    mapping = map_classes(
-        _find_provenance(cell), _find_provenance(reference), cell.scored_rows.plugins
-    )
+    mapping = map_classes(_get_settings(cell), _get_settings(reference), cell.scored_rows.plugins)
     columns = (_read_column(cell, column).tolist() for column in ("prediction", "target"))
     return np.array([[mapping.get(index, index) for index in column] for column in columns], float)
 
 
-def _find_provenance(cell: Cell) -> Mapping[str, Any]:
-    fingerprint = cell.scored_rows.keys[0]["fingerprint"]
-    latest_first = reversed(cell.scored_rows.provenance)
-    return next((x for x in latest_first if fingerprint in x.get("fingerprints", {}).values()), {})
+def _get_settings(cell: Cell) -> StoredSettings:
+    return cell.scored_rows.settings[cell.scored_rows.keys[0]["fingerprint"]].stored
 
 
 def _read_column(cell: Cell, column: str) -> np.ndarray:

@@ -18,7 +18,7 @@ from ...analysis.statistics.intervals import (
 )
 from ...attribution.methods.banzhaf_pairs import BanzhafPairs
 from ...attribution.methods.pairs.details import DISTANCE_BANDS, SHARES, PairDetails
-from .comparison_groups import ScoredRows, build_stored_method
+from .comparison_groups import ScoredRows
 
 READ_OBJECTIVE = "insertion"
 """The rows of both objectives hold the same pairs, so only one of them is read."""
@@ -79,12 +79,11 @@ def summarize_pairs(scored_rows: ScoredRows, confidence: float) -> PairResults:
 
 
 def _find_pair_groups(scored_rows: ScoredRows) -> list[int]:
-    provenance, plugins = scored_rows.provenance, scored_rows.plugins
     return [
         group
         for group, key in enumerate(scored_rows.keys)
         if key["objective"] == READ_OBJECTIVE
-        and isinstance(build_stored_method(provenance, key["fingerprint"], plugins), BanzhafPairs)
+        and isinstance(scored_rows.settings[key["fingerprint"]].method, BanzhafPairs)
     ]
 
 

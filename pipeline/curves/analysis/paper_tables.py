@@ -13,20 +13,26 @@ The setting `table` describes a table in the layout of a paper. It has a `title`
   fraction of the pixels, such as `top1@0.04`.
 
 Both settings are stored with the rows, but are not part of any fingerprint. Runs in one directory
-whose tables have the same title share one table, in which each dataset has its own columns.
+whose tables have the same title share one table, in which each dataset has its own columns, as
+does each model, target, metric and masking of the curves.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import product
-from typing import Any
+from typing import Any, TypedDict
 
 import numpy as np
 
-from ...analysis.report.tables import Table
+from ...analysis.report.tables import Record, Table
+from ...core.components.options import read_options
 from ...errors import UsageError
 from ...inference.game import OBJECTIVES
+from ...studies.base.titles import append_differences
+from .comparison_groups import GroupLabels
 from .curve_readout import AREA_BUDGETS_PERCENT
+from .stored_settings import StoredSettings
+from .summaries import GroupSummary
 
 PUBLISHED_VALUE_COUNTS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}
 """The number of values under each numeric key of an entry of `published`."""
@@ -40,6 +46,16 @@ REQUIRED_TABLE_KEYS = {"title", "rows", "columns"}
 
 Cell = dict[str, float]
 """The numbers of one table cell: any of `value`, `low`, `high` and `published`."""
+
+
+class PublishedEntry(TypedDict, total=False):
+    """The published results of one method."""
+
+    insertion: float
+    deletion: float
+    highest: Sequence[float]
+    cells: Mapping[str, float]
+    source: str
 
 
 def check_published(published: Mapping[str, Any]) -> None:
@@ -98,140 +114,141 @@ def has_row_for_methods(table: Any, methods: Sequence[str]) -> bool:
     return any(method in methods for row in method_rows for method in _get_row_methods(row))
 
 
-def collect_published_entries(
-    provenance: Sequence[Mapping[str, Any]],
-) -> dict[str, Mapping[str, Any]]:
+def collect_published_entries(commands: Sequence[StoredSettings]) -> dict[str, PublishedEntry]:
     """Return the stored entries of `published` by fingerprint. The last file takes precedence."""
-    entries = {}
-    for metadata in provenance:
-        published = metadata.get("config", {}).get("published") or {}
-        for method, fingerprint in metadata.get("fingerprints", {}).items():
-            if published.get(method):
-                entries[fingerprint] = published[method]
-    return entries
+    return {
+        fingerprint: entry
+        for stored in commands
+        for method, fingerprint in stored.fingerprints.items()
+        if (entry := (stored.published or {}).get(method))
+    }
 
 
-def build_published_columns(entry: Mapping[str, Any], objective: str) -> dict[str, Any]:
+def build_published_columns(entry: PublishedEntry, objective: str) -> Record:
     """Return the `PUBLISHED_COLUMNS` for which a method's entry of `published` has a value."""
     highest = entry.get("highest") if objective == "insertion" else None
     values = (entry.get(objective), *(highest or ()))
-    columns: dict[str, Any] = {
+    columns: Record = {
         name: float(value)
         for name, value in zip(PUBLISHED_COLUMNS, values, strict=False)
         if value is not None
     }
-    if columns and entry.get("source"):
-        columns["published_source"] = entry["source"]
+    if columns and (source := entry.get("source")):
+        columns["published_source"] = source
     return columns
 
 
 def build_paper_tables(
-    groups: Mapping[tuple[str, str], Any], provenance: Sequence[Mapping[str, Any]]
+    groups: Mapping[tuple[str, str], GroupSummary], commands: Sequence[StoredSettings]
 ) -> list[Table]:
     """Fill the tables that the stored settings of a run describe.
 
-    `groups` holds the `GroupSummary` of each fingerprint and objective. There is one table per
-    title, unless it has no row for the run's methods.
+    `groups` is indexed by fingerprint and objective. There is one table per title, unless it has no
+    row for the run's methods.
     """
-    with_tables = [metadata for metadata in provenance if metadata.get("config", {}).get("table")]
-    datasets = {str(metadata["config"]["dataset"].get("name")) for metadata in with_tables}
+    datasets = {str(stored.dataset.get("name")) for stored in commands if stored.table}
     builders: dict[str, _TableBuilder] = {}
-    for metadata in with_tables:
-        config = metadata["config"]
-        title = config["table"]["title"]
-        heading_prefix = f"{config['dataset']['name']} " if len(datasets) > 1 else ""
-        builders.setdefault(title, _TableBuilder(title)).add_run(metadata, groups, heading_prefix)
+    for stored in commands:
+        if stored.table:
+            layout = read_options(_Layout, stored.table)
+            prefix = f"{stored.dataset['name']} " if len(datasets) > 1 else ""
+            builder = builders.setdefault(layout.title, _TableBuilder(layout.title, groups))
+            builder.add_run(stored, layout, prefix)
     return [builder.build() for builder in builders.values() if builder.row_names]
+
+
+@dataclass(frozen=True)
+class _Layout:
+    """The setting `table`."""
+
+    title: str
+    rows: Sequence[Mapping[str, Any]]
+    columns: Sequence[Mapping[str, str]]
+    source: str = ""
 
 
 @dataclass
 class _TableBuilder:
     """Collects the cells of one table from all runs whose tables have its title.
 
-    A row's ID is the names of its methods. `cells` is indexed by row ID and column heading.
+    A row's ID is the names of its methods. `columns` holds the cells by heading, by the labels of
+    their rows, and by row ID. `published` is indexed by heading and row ID.
     """
 
     title: str
+    groups: Mapping[tuple[str, str], GroupSummary]
     source: str = ""
     row_names: dict[str, str] = field(default_factory=dict)
-    headings: list[str] = field(default_factory=list)
-    cells: dict[tuple[str, str], Cell] = field(default_factory=dict)
+    columns: dict[str, dict[GroupLabels, dict[str, Cell]]] = field(default_factory=dict)
+    published: dict[tuple[str, str], Cell] = field(default_factory=dict)
 
-    def add_run(
-        self,
-        metadata: Mapping[str, Any],
-        groups: Mapping[tuple[str, str], Any],
-        heading_prefix: str,
-    ) -> None:
+    def add_run(self, stored: StoredSettings, layout: _Layout, heading_prefix: str) -> None:
         """Add the table cells of the methods that one file's metadata lists."""
-        table = metadata["config"]["table"]
-        self.source = self.source or table.get("source", "")
-        methods = set(metadata["fingerprints"])
-        rows = [row for row in table["rows"] if not methods.isdisjoint(_get_row_methods(row))]
-        for row, column in product(rows, table["columns"]):
-            row_id = "+".join(_get_row_methods(row))
-            heading = f"{heading_prefix}{column['head']}" if heading_prefix else column["head"]
-            heading += " (estimate)" if metadata["config"].get("curve_points") else ""
+        self.source = self.source or layout.source
+        for row, column in product(layout.rows, layout.columns):
+            methods = _get_row_methods(row)
+            if stored.fingerprints.keys().isdisjoint(methods):
+                continue
+            row_id = "+".join(methods)
+            heading = f"{heading_prefix}{column['head']}" + " (estimate)" * bool(
+                stored.curve_points
+            )
             self.row_names[row_id] = row["name"]
-            if heading not in self.headings:
-                self.headings.append(heading)
-            if cell := _build_cell(metadata, groups, row, column):
-                self.cells[row_id, heading] = cell
+            by_labels = self.columns.setdefault(heading, {})
+            for method in methods:
+                entry: PublishedEntry = (stored.published or {}).get(method) or {}
+                if (number := entry.get("cells", {}).get(column["head"])) is not None:
+                    self.published[heading, row_id] = {"published": number}
+                group = self.groups.get((stored.fingerprints.get(method, ""), column["objective"]))
+                if group and (cell := _read_result(column["read"], group)):
+                    # A paper may compare methods that divide the image differently.
+                    labels = GroupLabels.from_row(group.summary)._replace(players=None)
+                    by_labels.setdefault(labels, {})[row_id] = cell
 
     def build(self) -> Table:
         """Return the table, with formatted rows for people and numeric records for programs."""
-        rows = []
-        records = []
-        for row_id, name in self.row_names.items():
-            cells = {heading: self.cells.get((row_id, heading), {}) for heading in self.headings}
-            rows.append([name, *map(_format_cell, cells.values())])
-            record: dict[str, Any] = {"method": name}
-            for heading, cell in cells.items():
-                for kind, number in cell.items():
-                    record[f"{heading}" if kind == "value" else f"{heading} {kind}"] = number
-            records.append(record)
+        heads = ["method"]
+        rows = [[name] for name in self.row_names.values()]
+        records: list[Record] = [{"method": name} for name in self.row_names.values()]
+        for heading, by_labels in self.columns.items():
+            by_labels = by_labels or {GroupLabels(): {}}
+            names = append_differences(
+                [heading] * len(by_labels), [[x._asdict()] for x in by_labels]
+            )
+            for name, cells in zip(map(str, names), by_labels.values(), strict=True):
+                heads.append(name)
+                for row_id, row, record in zip(self.row_names, rows, records, strict=True):
+                    cell = cells.get(row_id, {}) | self.published.get((heading, row_id), {})
+                    row.append(_format_cell(cell))
+                    record |= {name if x == "value" else f"{name} {x}": cell[x] for x in cell}
         title = f"{self.title}; in parentheses {self.source}" if self.source else self.title
-        return Table(heads=["method", *self.headings], rows=rows, title=title, records=records)
+        return Table(heads=heads, rows=rows, title=title, records=records)
 
 
-def _build_cell(
-    metadata: Mapping[str, Any],
-    groups: Mapping[tuple[str, str], Any],
-    row: Mapping[str, Any],
-    column: Mapping[str, Any],
-) -> Cell:
-    """Collect our result and the published number for one cell of a table."""
-    published = metadata["config"].get("published") or {}
-    cell: Cell = {}
-    for method in _get_row_methods(row):
-        group = groups.get((metadata["fingerprints"].get(method), column["objective"]))
-        cell |= _read_result(column["read"], group)
-        published_value = (published.get(method) or {}).get("cells", {}).get(column["head"])
-        if published_value is not None:
-            cell["published"] = published_value
-    return cell
-
-
-def _read_result(read: str, group: Any) -> Cell:
+def _read_result(read: str, group: GroupSummary) -> Cell:
     """Read a summary column or a point of a mean curve from a group, with its interval.
 
-    The result is empty if the group is None, has no images, or lacks the column.
+    The result is empty if the group has no images or no such value.
 
     `read` is a column name or `<curve>@<fraction>`. The result has the key `value`, and the keys
     `low` and `high` only if there is an interval.
     """
-    if group is None or not group.summary["n"]:
+    if not group.summary["n"]:
         return {}
     name, at_sign, fraction = read.partition("@")
     if at_sign and name in group.curves:
         band = group.curves[name]
         curves = {"value": band.mean_G, "low": band.low_G, "high": band.high_G}
-        return {
-            kind: float(np.interp(float(fraction), group.fraction_G, y_G))
-            for kind, y_G in curves.items()
-        }
+        return (
+            {}
+            if np.isnan(band.mean_G).all()
+            else {
+                kind: float(np.interp(float(fraction), group.fraction_G, y_G))
+                for kind, y_G in curves.items()
+            }
+        )
     summary = group.summary
-    if summary.get(name) is None:
+    if summary.get(name) is None or np.isnan(summary[name]):
         return {}
     columns = {"value": name, "low": f"{name}_low", "high": f"{name}_high"}
     return {kind: float(summary[column]) for kind, column in columns.items() if column in summary}

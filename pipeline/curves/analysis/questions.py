@@ -4,22 +4,17 @@ The target and the preprocessing have no label column, although they change what
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 from ...studies.base.titles import GroupKey
+from .stored_settings import RowSettings, StoredSettings
 
 
 def add_question_labels(
-    keys: Sequence[GroupKey], provenance: Sequence[Mapping[str, Any]]
+    keys: Sequence[GroupKey], settings: Mapping[str, RowSettings]
 ) -> list[GroupKey]:
     """Add the label `question`, such as `target=label`. It is None if no model has several."""
-    settings_by_fingerprint = {
-        fingerprint: _select_question_settings(metadata)
-        for metadata in provenance
-        for fingerprint in metadata.get("fingerprints", {}).values()
-    }
-    questions = [settings_by_fingerprint.get(key["fingerprint"], {}) for key in keys]
-    first_by_model: dict[tuple[Any, ...], Mapping[str, Any]] = {}
+    questions = [_select_question_settings(settings[key["fingerprint"]].stored) for key in keys]
+    first_by_model: dict[tuple[str | None, ...], Mapping[str, object]] = {}
     varying: set[str] = set()
     for key, question in zip(keys, questions, strict=True):
         model = tuple(map(key.get, ("dataset", "model", "weights")))
@@ -32,15 +27,13 @@ def add_question_labels(
     return [{**key, "question": label} for key, label in zip(keys, labels, strict=True)]
 
 
-def _select_question_settings(metadata: Mapping[str, Any]) -> dict[str, Any]:
+def _select_question_settings(stored: StoredSettings) -> dict[str, object]:
     """Return the settings that determine the model's input and the value that is explained."""
-    config = metadata.get("config", {})
-    answer = dict(config.get("answer") or {})
-    preprocessing = metadata.get("preprocessing") or {}
+    answer = dict(stored.answer or {})
     return {
-        "target": config.get("target"),
+        "target": stored.target,
         "answer": answer.pop("_target_", "").rpartition(".")[2] or None,
         **{f"answer.{name}": value for name, value in answer.items()},
-        **{f"model.preprocessing.{name}": value for name, value in preprocessing.items()},
-        "dataset.window": config.get("dataset", {}).get("window"),
+        **{f"model.preprocessing.{name}": value for name, value in stored.preprocessing.items()},
+        "dataset.window": stored.dataset.get("window"),
     }

@@ -7,10 +7,10 @@ import json
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 from ...analysis.report import GroupName
 from ...studies.base.titles import GroupKey
+from .stored_settings import ComponentSettings, RowSettings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,22 +22,14 @@ class PooledSeeds:
 
 
 def find_seed_pools(
-    keys: Sequence[GroupKey],
-    names: Mapping[str, GroupName],
-    provenance: Sequence[Mapping[str, Any]],
+    keys: Sequence[GroupKey], names: Mapping[str, GroupName], settings: Mapping[str, RowSettings]
 ) -> list[PooledSeeds]:
     """Find the sets of two or more groups whose settings differ only in the method's `seed`."""
-    settings_by_fingerprint = {
-        fingerprint: metadata["config"]["methods"][method]
-        for metadata in provenance
-        for method, fingerprint in metadata.get("fingerprints", {}).items()
-        if method in metadata.get("config", {}).get("methods", {})
-    }
-    seeds_by_identity: dict[str, dict[str, Any]] = {}
+    seeds_by_identity: dict[str, dict[str, int]] = {}
     for key in keys:
         fingerprint = key["fingerprint"]
-        method_settings = settings_by_fingerprint.get(fingerprint)
-        if isinstance(method_settings, Mapping) and "seed" in method_settings:
+        method_settings = settings[fingerprint].method_settings
+        if "seed" in method_settings:
             identity = _describe_without_seed(key, method_settings, names[fingerprint])
             seeds_by_identity.setdefault(identity, {})[fingerprint] = method_settings["seed"]
     return [
@@ -51,7 +43,7 @@ def find_seed_pools(
 
 
 def _describe_without_seed(
-    key: GroupKey, method_settings: Mapping[str, Any], name: GroupName
+    key: GroupKey, method_settings: ComponentSettings, name: GroupName
 ) -> str:
     """Return a text that is equal for two groups exactly if they differ only in their seed."""
     other_settings = {field: value for field, value in method_settings.items() if field != "seed"}

@@ -16,14 +16,15 @@ import pyarrow.compute as pc
 
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.metrics.direction import is_most_important_first
+from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.storage.parts import to_float_array
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
-    GROUP_HEADINGS,
-    GROUP_LABELS,
     ComparisonGroup,
     ScoredRows,
     build_comparison_groups,
+    find_differing_labels,
+    format_labels,
 )
 
 
@@ -142,13 +143,9 @@ def measure_sufficiency(
         for group in all_groups
         if group.complete_n.any() and has_player_steps(scored_rows, group)
     ]
-    varying_labels = [
-        label
-        for label in GROUP_LABELS
-        if label in GROUP_HEADINGS and len({group.labels[label] for group in groups}) > 1
-    ]
     results = [
-        _measure_group(scored_rows, group, flips, mean_forwards, varying_labels) for group in groups
+        _measure_group(scored_rows, group, flips, mean_forwards, labels)
+        for group, labels in zip(groups, find_differing_labels(groups), strict=True)
     ]
     return sorted(results, key=lambda result: -len(result.methods))
 
@@ -184,10 +181,9 @@ def read_flips(stored_rows: StoredRows) -> Flips:
 
 def has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
     """Return whether a group's curves take one player per step, the most important first."""
-    if str(group.labels["judge"] or "").startswith("pixel_steps"):
-        return False
-    directions = scored_rows.directions.get(group.members[0].fingerprints[0])
-    return is_most_important_first(str(group.labels["measure"]), "insertion", directions)
+    metric = scored_rows.settings[group.members[0].fingerprints[0]].metric
+    is_forward = is_most_important_first(group.labels.measure, "insertion", metric.directions)
+    return is_forward and not metric.has_class(PixelSteps)
 
 
 def _measure_group(
@@ -195,7 +191,7 @@ def _measure_group(
     group: ComparisonGroup,
     flips: Flips,
     mean_forwards: Mapping[str, float],
-    varying_labels: Sequence[str],
+    labels: Mapping[str, str],
 ) -> Sufficiency:
     """Find the method of a group that needs the fewest players, and its median number.
 
@@ -204,7 +200,6 @@ def _measure_group(
     A control, such as a random order, is chosen only if the group has no other method. A tie goes
     to the method with fewer forward passes.
     """
-    labels = {label: str(group.labels[label]) for label in varying_labels}
     is_blank_n = (group.value_nM == 0).any(1)
     is_common_n = group.complete_n & ~is_blank_n
     if not is_common_n.any():
@@ -223,10 +218,10 @@ def _measure_group(
     ]
     is_best_N = np.isin(scored_rows.group_N, best_key_indices)
     is_counted_N = is_best_N & (flips.needed_N > 0)
-    explains_answers = any(metadata["config"].get("answer") for metadata in scored_rows.provenance)
-    is_grid = str(group.labels["players"]).startswith(("grid", "patch"))
+    explains_answers = scored_rows.settings[best.fingerprints[0]].stored.answer
+    is_grid = str(group.labels.players).startswith(("grid", "patch"))
     return Sufficiency(
-        group_label=", ".join(f"{GROUP_HEADINGS[name]} {value}" for name, value in labels.items()),
+        group_label=format_labels(labels),
         answer_noun="answer" if explains_answers else "decision",
         players_noun="patches" if is_grid else "regions",
         players_needed=int(needed_n[len(needed_n) // 2]) if len(needed_n) else 0,

@@ -10,9 +10,10 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from ...analysis.statistics.directions import read_metric_directions
 from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
+from ...attribution.metrics.pixel_steps import PixelSteps
+from ..analysis.stored_settings import read_row_settings
 from ..class_orders import map_classes
 from ..rows import hide_sampled_curves
 from .matching import (
@@ -128,8 +129,8 @@ class _RunColumns:
         self._flat_orders = orders.flatten().to_numpy(zero_copy_only=False)
         self._order_offsets = np.concatenate([[0], np.cumsum(order_lengths)])
         self._has_curve = np.asarray(rows["fraction"].is_valid())
-        self.metric_directions = read_metric_directions(side.run.read_all_metadata())
-        self._provenance = side.run.index_provenance()
+        labels = dict(zip(self["fingerprint"], self["judge"], strict=True))
+        self.settings = read_row_settings(side.run.read_all_metadata(), labels)
         self._class_maps: dict[tuple[str, str], dict[int, int]] = {}
 
     def __getitem__(self, column: str) -> list[Any]:
@@ -151,7 +152,7 @@ class _RunColumns:
         pair = self["fingerprint"][index], other["fingerprint"][other_index]
         if pair not in self._class_maps:
             self._class_maps[pair] = map_classes(
-                self._provenance.get(pair[0], {}), other._provenance.get(pair[1], {})
+                self.settings[pair[0]].stored, other.settings[pair[1]].stored
             )
         prediction = self["prediction"][index]
         return self._class_maps[pair].get(prediction, prediction)
@@ -177,11 +178,11 @@ class _RunColumns:
         The result is None unless the curve takes one step per player, most important player first.
         Otherwise it is a view of the shared array of orders, so do not write to it.
         """
-        if not self._has_curve[index] or (self["judge"][index] or "").startswith("pixel_steps"):
+        metric = self.settings[self["fingerprint"][index]].metric
+        if not self._has_curve[index] or metric.has_class(PixelSteps):
             return None
-        directions = self.metric_directions.get(self["fingerprint"][index])
         measure = self["measure"][index] or ""
-        if not is_most_important_first(measure, self["objective"][index], directions):
+        if not is_most_important_first(measure, self["objective"][index], metric.directions):
             return None
         return self.get_order(index)[: self["flip"][index]]
 
@@ -212,7 +213,7 @@ def _compare_pair(
     row |= {"measure": measure, "value": value, "against_value": against_value}
     if measure == against_measure and value is not None and against_value is not None:
         row["difference"] = value - against_value
-        directions = run.metric_directions.get(row["fingerprint"])
+        directions = run.settings[row["fingerprint"]].metric.directions
         sign = get_direction_sign(str(measure), row["objective"], directions)
         row["loss"] = 0.0 - sign * row["difference"]  # Subtracting from 0.0 avoids -0.0.
 

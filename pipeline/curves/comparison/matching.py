@@ -23,6 +23,7 @@ from ...data.content import (
     list_heatmap_hashes,
 )
 from ...errors import UsageError
+from ..analysis.stored_settings import read_row_settings
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
@@ -174,8 +175,15 @@ def match_rows(
             or if there are no pairs.
     """
     key_columns = _select_key_columns(across)
-    side = _read_side(run, where[0], key_columns, "where")
-    against_side = _read_side(against_run, where[1], key_columns, "against_where")
+    runs, options = (run, against_run), ("where", "against_where")
+    tables = [
+        filter_rows(source.read(list(REQUIRED_COLUMNS)), wanted, f"{option} of {source.out}")
+        for source, wanted, option in zip(runs, where, options, strict=True)
+    ]
+    side, against_side = (
+        _index_side(source, rows, key_columns, option)
+        for source, rows, option in zip(runs, _label_metrics(runs, tables), options, strict=True)
+    )
     shared_keys = side.index_by_key.keys() & against_side.index_by_key.keys()
     if not shared_keys:
         raise UsageError(
@@ -269,17 +277,37 @@ def _get_sort_key(key: MatchKey) -> tuple[Any, ...]:
     return (*map(str, group), *image)
 
 
-def _read_side(
-    run: RunDir, where: Mapping[str, Any], key_columns: Sequence[str], option: str
-) -> RunRows:
-    """Read and filter the rows of a run, and index the successful rows by `key_columns`.
+def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
+    """Give each metric its own `judge` in all tables, if a run has several under one `judge`.
 
-    Failed rows are only counted.
+    Otherwise, metrics are paired by their stored `judge`, so that a folder of masks may have moved.
+    """
+    sides = [
+        dict(zip(rows["fingerprint"].to_pylist(), rows["judge"].to_pylist(), strict=True))
+        for rows in tables
+    ]
+    provenance = [metadata for run in runs for metadata in run.read_all_metadata()]
+    settings = read_row_settings(provenance, sides[0] | sides[1])
+    labels = {fingerprint: row.metric.label for fingerprint, row in settings.items()}
+    if all(len({(side[x], labels[x]) for x in side}) == len(set(side.values())) for side in sides):
+        return tables
+    fingerprints, judges = pa.array(labels.keys()), pa.array(labels.values(), pa.string())
+    return [
+        rows.set_column(
+            rows.column_names.index("judge"),
+            "judge",
+            judges.take(pc.index_in(rows["fingerprint"], value_set=fingerprints)),
+        )
+        for rows in tables
+    ]
+
+
+def _index_side(run: RunDir, rows: pa.Table, key_columns: Sequence[str], option: str) -> RunRows:
+    """Index the successful rows of a run by `key_columns`, and count the failed rows.
 
     Raises:
-        UsageError: If `where` is invalid or leaves no row, or if a key has two fingerprints.
+        UsageError: If a key has two fingerprints.
     """
-    rows = filter_rows(run.read(list(REQUIRED_COLUMNS)), where, f"{option} of {run.out}")
     ok_rows = rows.filter(pc.equal(rows["status"], "ok"))
     fingerprints = ok_rows["fingerprint"].to_pylist()
     keys = zip(*(ok_rows[column].to_pylist() for column in key_columns), strict=True)

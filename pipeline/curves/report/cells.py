@@ -2,10 +2,10 @@
 
 import math
 import textwrap
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from typing import NamedTuple
 
-from ...analysis.report.tables import Table, choose_number_format, format_text_table
+from ...analysis.report.tables import Record, Table, choose_number_format, format_text_table
 from ...analysis.statistics.intervals import Estimate
 from ...attribution.methods.pairs.details import SHARES
 from ...core.system.counts import format_count
@@ -13,6 +13,7 @@ from ..analysis.aggregate import CurvesAggregate
 from ..analysis.cells import Cell, MethodPair, Ranking
 from ..analysis.curve_sums import AUC_NAMES
 from ..analysis.model_differences import ModelComparison
+from ..analysis.summaries import Summary
 
 TEXT_WIDTH = 100
 N_LABEL_COLUMNS = 2
@@ -53,10 +54,10 @@ def build_sweep_views(aggregate: CurvesAggregate) -> dict[str, SweepView]:
     return views
 
 
-def format_sweep(aggregate: CurvesAggregate) -> list[str]:
+def format_sweep(views: Iterable[SweepView]) -> list[str]:
     """Format the views of a sweep as paragraphs that fit into `TEXT_WIDTH` columns."""
     paragraphs = []
-    for view in build_sweep_views(aggregate).values():
+    for view in views:
         if view.table.rows:
             paragraphs.append(format_wide_table(view.table, N_LABEL_COLUMNS))
         if view.paragraphs:
@@ -73,28 +74,30 @@ def _build_cell_table(aggregate: CurvesAggregate) -> Table:
         objective = ranking.objective
         signs = frozenset(cell.groups[objective].sign for cell in cells if objective in cell.groups)
         arrow = "" if len(signs) > 1 else " ↑" if 1 in signs else " ↓"
-        results = [cell.get_results(objective) for cell in cells]
         for method in ranking.methods:
             row = [aggregate.styles.format_title(method), objective + arrow]
-            record: dict[str, Any] = {"method": method, "objective": objective}
-            for cell, values in zip(cells, results, strict=True):
-                if method not in values:
+            record: Record = {"method": method, "objective": objective}
+            for cell in cells:
+                if (result := ranking.results.get(cell.name, {}).get(method)) is None:
                     row.append("-")
                     continue
-                mean, sign = float(values[method].mean()), cell.groups[objective].sign
-                rank = 1 + sum(bool(sign * (other.mean() - mean) > 0) for other in values.values())
-                if rank == 1 and len(values) > 1 and objective in shown:
+                if result.is_best and objective in shown:
                     bold_cells.add((len(rows), len(row)))
-                row.append(f"{mean:{choose_number_format([mean], '.3f')}} ({rank})")
-                numbers = {"value": mean, "rank": rank, "n": len(values[method])}
+                spec = choose_number_format([result.mean], ".3f")
+                row.append(f"{result.mean:{spec}} ({result.rank})")
+                numbers = {"value": result.mean, "rank": result.rank, "n": result.n}
                 record |= {f"{name}/{cell.name}": number for name, number in numbers.items()}
             if objective in shown:
                 rows.append(row)
             records.append(record)
-    rows.append(["images", "", *map(_format_image_counts, cells)])
+    rows.append(["images", "", *(_format_image_counts(aggregate, cell) for cell in cells)])
     caption = (
         f"Mean {_name_measure(aggregate)} of each method in each cell, with its rank in that cell."
     )
+    for ranking in _select_rankings(aggregate):
+        for name, conflict in ranking.conflicts.items():
+            note = conflict.describe(aggregate.styles.format_title)
+            caption += f" In {name}, {ranking.objective}: {note}"
     headings = ["method", "curve", *(cell.name for cell in cells)]
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
 
@@ -107,9 +110,10 @@ def _select_rankings(aggregate: CurvesAggregate) -> list[Ranking]:
     return [ranking for ranking in aggregate.cell_rankings if ranking.objective in objectives]
 
 
-def _format_image_counts(cell: Cell) -> str:
-    counts = sorted({int(group.complete_n.sum()) for group in cell.groups.values()})
-    return " to ".join(map(str, counts))
+def _format_image_counts(aggregate: CurvesAggregate, cell: Cell) -> str:
+    results = (ranking.results.get(cell.name, {}) for ranking in aggregate.cell_rankings)
+    counts = [result.n for by_method in results for result in by_method.values()]
+    return " to ".join(map(str, sorted({min(counts), max(counts)})))
 
 
 def _name_measure(aggregate: CurvesAggregate) -> str:
@@ -123,7 +127,7 @@ def _name_measure(aggregate: CurvesAggregate) -> str:
     return " or ".join(sorted(names))
 
 
-def name_measure(summary: Mapping[str, Any]) -> str:
+def name_measure(summary: Summary) -> str:
     """Name the value of a row of summary.parquet, as in `AUC over patches`."""
     name = AUC_NAMES.get(summary["measure"]) or summary["measure"]
     return f"{name} over {over}" if (over := summary.get("scored_over")) else name

@@ -2,11 +2,16 @@
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any
+from functools import cache
+from typing import NamedTuple
 
-from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_estimated_measure
-from ...runtime.config.composition import list_presets
+import yaml
+
+from ...attribution.metrics.function import FunctionMetric
+from ...attribution.metrics.pixel_steps import PixelSteps
+from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
 from ..analysis.metric_grid import GridColumn, number_twins
+from ..analysis.stored_settings import ComponentSettings
 
 PRESET_TITLES = {
     "chefer_positive": "positive perturbation AUC",
@@ -30,6 +35,26 @@ CURVE_MEASURE = re.compile("(auc|mean)_(probability|log_odds|logit|top1|accuracy
 QUANTITY_NAMES = {"log_odds": "log-odds", "top1": "top-1"}
 
 
+class Preset(NamedTuple):
+    """A preset of a metric. Its first comment defines it."""
+
+    definition: str
+    class_name: str
+    settings: ComponentSettings
+
+
+@cache
+def read_presets() -> dict[str, Preset]:
+    """Return the presets of all metrics by name, with the defaults of their classes."""
+    presets = {}
+    for path in sorted((CONF_DIR / "judge").glob("*.yaml")):
+        text = read_text(path)
+        settings = yaml.safe_load(fill_in_defaults(text))
+        class_name = settings.get("_target_", "").rpartition(".")[2]
+        presets[path.stem] = Preset(text.splitlines()[0].removeprefix("# "), class_name, settings)
+    return presets
+
+
 def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
     """Return distinct titles. Equal titles get only what tells their columns apart."""
     titles = list(map(_name_column, columns))
@@ -38,32 +63,24 @@ def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
     return number_twins(titles)
 
 
-def read_metric_settings(column: GridColumn) -> dict[str, Any]:
-    """Return the stored settings of a column's metric, which old rows may lack."""
-    return column.provenance.get("config", {}).get("judge") or {}
-
-
 def has_own_name(column: GridColumn) -> bool:
-    """Check whether the user has named the metric, instead of only choosing a preset."""
-    is_listed = bool(column.provenance.get("metric_list")) or not column.labels
-    is_function = "function" in read_metric_settings(column)
-    return is_function or (is_listed and column.metric not in list_presets("judge"))
-
-
-def is_curve_over_pixels(column: GridColumn) -> bool:
-    """Check whether a column holds the area under such a curve."""
-    return str(column.labels.get("judge")).startswith("pixel_steps")
+    """Check whether the user has named the metric, even if after a preset that it is not."""
+    metric, preset = column.stored_metric, read_presets().get(column.metric)
+    if metric.has_class(FunctionMetric) or not metric.names or not preset:
+        return metric.has_class(FunctionMetric) or bool(metric.names)
+    measure = preset.settings.get("measure")
+    is_preset = metric.own_class == preset.class_name
+    return bool(column.cells) and not (
+        is_preset and metric.settings.get("measure", measure) == measure
+    )
 
 
 def _name_column(column: GridColumn) -> str:
-    measure = column.labels.get("measure", "")
-    prefix = "estimated " if is_estimated_measure(measure) else ""
-    unit = "pixels" if is_curve_over_pixels(column) else column.over
+    prefix = "estimated " if column.stored_metric.curve_points else ""
+    unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
     name = column.metric
     if not has_own_name(column):
-        curve = CURVE_MEASURE.match(name) or CURVE_MEASURE.match(
-            measure.removeprefix(ESTIMATE_PREFIX)
-        )
+        curve = CURVE_MEASURE.match(column.measure)
         if name in PRESET_TITLES and curve and curve[2] == "accuracy":
             return prefix + PRESET_TITLES[name]
         name = _name_area(curve) if curve else PRESET_TITLES.get(name, name.replace("_", " "))
@@ -79,16 +96,16 @@ def _name_area(measure: re.Match[str]) -> str:
 
 
 def _describe_fill(column: GridColumn) -> dict[str, str]:
-    return {"fill": str(column.labels.get("curve_masking")).partition("(")[0]}
+    return {"fill": str(column.labels.curve_masking).partition("(")[0]}
 
 
 def _describe_preset(column: GridColumn) -> dict[str, str]:
-    return {"preset": column.metric, "class": str(column.labels.get("judge")).partition("(")[0]}
+    return {"preset": column.metric, "class": str(column.labels.judge).partition("(")[0]}
 
 
 def _describe_settings(column: GridColumn) -> dict[str, str]:
     """Return the settings in the names of the metric and the fill, such as `tolerance=0`."""
-    names = f"{column.labels.get('judge')}, {column.labels.get('curve_masking')}"
+    names = f"{column.labels.judge}, {column.labels.curve_masking}"
     pattern = r"(\w+)=(\([^()]*\)|\[[^\]]*\]|[^,()]+)"
     settings = {name: f"{name} {value}" for name, value in re.findall(pattern, names)}
     points = re.search(r"at \d+ points", names)

@@ -1,9 +1,8 @@
 """Present the comparison of methods under several maskings as a table and in sentences."""
 
 import math
-from typing import Any
 
-from ...analysis.report.tables import Table, format_interval
+from ...analysis.report.tables import Record, Table, format_interval
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
@@ -38,6 +37,9 @@ def describe_leads(aggregate: CurvesAggregate) -> list[str]:
                 for outcome, names in rivals_by_outcome.items()
             ),
         ]
+        if comparison.conflict:
+            note = comparison.conflict.describe(format_title)
+            sentences = [f"Under the maskings that no method has used{context}: {note}"]
         paragraphs.append(" ".join(sentences))
     return paragraphs
 
@@ -67,19 +69,25 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         for method, record in zip(comparison.methods, records, strict=True)
     ]
     context = f" ({comparison.group_label})" if comparison.group_label else ""
+    counts = [method.n for method in comparison.methods]
+    images = f"{min(counts):,} to " * (min(counts) < max(counts)) + format_count(
+        max(counts), "images"
+    )
     caption = (
         "Mean of the insertion AUC and of 1 minus the deletion AUC under each masking, on "
-        f"{format_count(comparison.n, 'images')}{context}. A star marks a masking that a method "
+        f"{images}{context}. A star marks a masking that a method "
         f"used. The unseen maskings are {' and '.join(comparison.unseen_maskings)}."
     )
     if comparison.is_estimate:
         caption += " The AUCs are estimates from some points of each curve."
+    if comparison.conflict:
+        caption += f" {comparison.conflict.describe(aggregate.styles.format_title)}"
     headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
-    bold_cells = {(0, len(headings) - 2)}
+    bold_cells = {(row, len(headings) - 2) for row, x in enumerate(comparison.methods) if x.is_best}
     return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
 
 
-def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) -> dict[str, Any]:
+def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) -> Record:
     """Return a method's unformatted values, for the CSV file and for trackers."""
     lead = method.lead
     return {
@@ -91,5 +99,5 @@ def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) ->
         "lead_low": lead.low if lead else math.nan,
         "lead_high": lead.high if lead else math.nan,
         "behind_under_all": len(method.behind_under) == len(comparison.maskings),
-        "n": comparison.n,
+        "n": method.n,
     }

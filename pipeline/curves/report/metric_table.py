@@ -3,21 +3,32 @@
 import math
 import re
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import zip_longest
-from typing import Any, Literal
+from typing import Literal
 
-from ...analysis.report.tables import Table, choose_number_format, format_interval, format_number
+from ...analysis.report.tables import (
+    Record,
+    Table,
+    choose_number_format,
+    format_interval,
+    format_number,
+)
+from ...attribution.metrics.boxes import Boxes
+from ...attribution.metrics.complexity import Complexity
+from ...attribution.metrics.confidence import Confidence
+from ...attribution.metrics.masks import Masks
+from ...attribution.metrics.pixel_steps import PixelSteps
+from ...attribution.metrics.stability import Stability
 from ...core.system.counts import format_count
 from ...core.system.error_messages import end_sentence
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.best_method import BestMethod
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from .cells import TEXT_WIDTH, format_wide_table, wrap_text
-from .column_titles import build_column_titles, is_curve_over_pixels
-from .protocol import name_dataset
+from .column_titles import build_column_titles
 
 TEXT_MARKS = {"best": "*", "tie": "~", None: ""}
 OPTIMISED_MARK = "†"
@@ -25,12 +36,13 @@ ARROWS = {1: " ↑", -1: " ↓", 0: ""}
 MIN_HEADING_WIDTH = 7
 MAX_WIDE_COLUMNS = 2
 """With more columns, a paper's table has each interval below its mean."""
-CONTROL_ROW = "best control"
-GAMEABLE_MEASURE = re.compile(
-    r"pointing|energy|(pooled_)?mask_\w+|average_drop|confidence_increase|sparseness|entropy"
-    r"|max_sensitivity|relative_stability"
+PARTIAL_MEANS_NOTE = (
+    "Each mean covers the images on which its method has a value, and two methods are compared on "
+    "the images that both have."
 )
-"""Matches the measures in which a heatmap that never asks the model can beat real methods."""
+CONTROL_ROW = "best control"
+GAMEABLE_METRICS = (Boxes, Masks, Confidence, Complexity, Stability)
+"""The metrics in which a heatmap that never asks the model can beat real methods."""
 Intervals = Literal["brackets", "beside", "below", "footer"]
 """Where a layout puts the intervals. A footer has only the widest of each column."""
 
@@ -46,6 +58,12 @@ class MetricTable:
     def titles(self) -> list[str]:
         """The heading of each column."""
         return build_column_titles(self.grid.columns)
+
+    @property
+    def subject(self) -> str:
+        """The beginning of each caption, with whatever else tells the table from others."""
+        text, label = self.grid.subject.text, self.grid.label
+        return f"{text.removesuffix('.')} ({label})." if label else text
 
     def format_text(self) -> str:
         """Lay out the table in `TEXT_WIDTH` columns, with its legend and its notes below it."""
@@ -84,29 +102,24 @@ class MetricTable:
         """Build the table that is written as text, CSV, Markdown and LaTeX."""
         text, paper = self._build_text_table(), self.build_for_paper()
         finding = self.describe_controls()
-        text = replace(text, title=_join(text.title, finding, *self.list_notes()))
+        text = replace(text, title=_join(self.subject, text.title, finding, *self.list_notes()))
         paper = replace(
             paper, title=_join(paper.title, finding, *self.list_notes(with_errors=False))
         )
-        return replace(text, records=self.list_records(), for_paper=paper)
+        return replace(text, records=self.list_records(), for_paper=paper, subject=self.subject)
 
     def build_for_paper(self, *, wraps_headings: bool = True) -> Table:
         """Build the table in which the best means are bold, and their rivals are underlined."""
         intervals = "below" if len(self.grid.columns) > MAX_WIDE_COLUMNS else "brackets"
-        table = self._lay_out(intervals, is_text=False, wraps_headings=wraps_headings)
-        labels = next(column.labels for column in self.grid.columns if column.labels)
-        setup = self.grid.label or labels["model"] + name_dataset(" on ", labels["dataset"])
-        return replace(table, title=f"Results for {setup}. {table.title}")
+        return self._lay_out(intervals, is_text=False, wraps_headings=wraps_headings)
 
-    def list_records(self) -> list[dict[str, Any]]:
+    def list_records(self) -> list[Record]:
         """Return the unformatted values, with one record for each method and each control."""
         records = []
         for method in self.grid.methods:
-            record: dict[str, Any] = {"setup": self.grid.label} if self.grid.label else {}
+            record: Record = {"setup": self.grid.label} if self.grid.label else {}
             record["method"] = method.title
-            details: dict[str, Any] = (
-                {"is_control": method.is_control} if self.grid.controls else {}
-            )
+            details: Record = {"is_control": method.is_control} if self.grid.controls else {}
             for index, column in enumerate(self.grid.columns):
                 cell = method.cells[index]
                 name = column.heading + (f" over {column.over}" if column.over else "")
@@ -131,7 +144,7 @@ class MetricTable:
     def describe_display_records(self) -> str:
         """Return the legend and the notes of the displayed table."""
         legend = self._lay_out("brackets", is_text=True).title
-        return _join(legend, self.describe_controls(), *self.list_notes())
+        return _join(self.subject, legend, self.describe_controls(), *self.list_notes())
 
     def list_notes(self, *, with_errors: bool = True) -> list[str]:
         """Explain each dash and each mean over fewer images, and count the empty heatmaps."""
@@ -150,11 +163,23 @@ class MetricTable:
             f"{subject} in {'; '.join(heads)}: {note}"
             for (subject, note), heads in headings_by_note.items()
         ]
-        return notes + [
-            f"{self._name(method)}: The heatmap is empty for "
-            f"{format_count(method.n_empty, 'images')}, which the means include."
-            for method in self.grid.methods
-            if method.n_empty
+        return (
+            notes
+            + self.list_conflicts()
+            + [
+                f"{self._name(method)}: The heatmap is empty for "
+                f"{format_count(method.n_empty, 'images')}, which the means include."
+                for method in self.grid.methods
+                if method.n_empty
+            ]
+        )
+
+    def list_conflicts(self, measure: str | None = None) -> list[str]:
+        """Explain each column whose best mean has no mark because of its images."""
+        return [
+            f"In {title}: {column.conflict.describe(self.aggregate.styles.format_title)}"
+            for title, column in zip(self.titles, self.grid.columns, strict=True)
+            if column.conflict and measure in (None, column.labels.measure)
         ]
 
     def _describe_gap(self, cell: GridCell, *, with_errors: bool) -> str:
@@ -191,7 +216,7 @@ class MetricTable:
         for index, column in enumerate(self.grid.columns):
             cells = [method.cells[index] for method in methods]
             for number, cell in enumerate(cells):
-                marked[self._choose_mark(cell)].add((number, len(columns)))
+                marked[cell.mark].add((number, len(columns)))
             texts = self._format_column(index, intervals, is_text=is_text)
             columns.append((self.titles[index] + ARROWS[column.sign], texts))
             published = [cell.summary.get("published_auc_probability", math.nan) for cell in cells]
@@ -221,10 +246,8 @@ class MetricTable:
         cells = [method.cells[index] for method in self.grid.listed_methods]
         texts = []
         for cell in cells:
-            marks = (
-                TEXT_MARKS[self._choose_mark(cell)] * is_text + OPTIMISED_MARK * cell.is_optimised
-            )
-            texts.append(_format_cell(cell, intervals, marks, is_weak=self._is_weak(cell)))
+            marks = TEXT_MARKS[cell.mark] * is_text + OPTIMISED_MARK * cell.is_optimised
+            texts.append(_format_cell(cell, intervals, marks, is_weak=cell.is_weak))
         if best := self.grid.find_best_control(index):
             cells.append(best.cells[index])
             texts.append(f"{_format_cell(cells[-1], intervals)}\n{self._name(best)}")
@@ -234,13 +257,6 @@ class MetricTable:
             texts.append(_format_radius(max(cells, key=_measure_radius)))
         return texts
 
-    def _is_weak(self, cell: GridCell) -> bool:
-        return bool(self.grid.controls) and not cell.beats_controls
-
-    def _choose_mark(self, cell: GridCell) -> str | None:
-        """Return a cell's mark. A method that does not beat the controls gets none."""
-        return None if self._is_weak(cell) else cell.mark
-
     def _iter_legend(self, intervals: Intervals, *, is_text: bool) -> Iterator[str]:
         cells = [cell for method in self.grid.listed_methods for cell in method.cells]
         images = format_count(self.grid.n_images, "images")
@@ -249,12 +265,14 @@ class MetricTable:
             yield f"Means of {images} with {level} intervals."
         else:
             yield f"Means of {images} ± the longer side of their {level} intervals."
+        if any(0 < cell.n < self.grid.n_images or (cell.n and cell.n_failed) for cell in cells):
+            yield PARTIAL_MEANS_NOTE
         if points := " or ".join(map(str, self.grid.curve_points)):
             yield f"The estimates use about {points} points of each curve."
         if self.grid.controls:
             yield "Controls are maps that ignore the model, such as a spot in the centre."
             yield "Parentheses mark a method that paired tests cannot show to beat every control."
-        marks = set(map(self._choose_mark, cells))
+        marks = {cell.mark for cell in cells}
         if "tie" in marks:
             yield (
                 "* is the best, and ~ cannot be told from it."
@@ -278,38 +296,33 @@ def build_metric_tables(aggregate: CurvesAggregate) -> dict[str, MetricTable]:
     }
 
 
-def collect_metric_records(aggregate: CurvesAggregate) -> list[dict[str, Any]]:
+def collect_metric_records(tables: Iterable[MetricTable]) -> list[Record]:
     """Return the records of all tables. If there are several, the key `setup` tells them apart."""
-    tables = build_metric_tables(aggregate).values()
     return [record for table in tables for record in table.list_records()]
 
 
 def list_stated_verdicts(aggregate: CurvesAggregate) -> list[BestMethod]:
     """Return the best methods that get a sentence. Otherwise, the marks say it better."""
-    shown = {
-        (cell.summary["fingerprint"], column.labels["objective"])
+    marked = {
+        column.labels
         for grid in aggregate.metric_grids
         if not grid.has_several_metrics and not grid.controls
         for column in grid.columns
-        for cell in column.cells.values()
+        if any(cell.mark for cell in column.cells.values())
     }
-    return [
-        verdict.rename(aggregate.styles.format_title)
-        for verdict in aggregate.verdicts
-        if any((fingerprint, verdict.objective) in shown for fingerprint in verdict.marks)
-    ]
+    format_title = aggregate.styles.format_title
+    return [x.rename(format_title) for x in aggregate.verdicts if x.labels in marked]
 
 
-def suggest_controls(aggregate: CurvesAggregate) -> str:
+def suggest_controls(tables: Iterable[MetricTable]) -> str:
     """Return advice to add `controls` if a heatmap that ignores the model may win a metric."""
-    for table in build_metric_tables(aggregate).values():
+    for table in tables:
         if table.grid.controls or all(method.is_control for method in table.grid.methods):
             continue
         for column, title in zip(table.grid.columns, table.titles, strict=True):
-            is_deletion = is_curve_over_pixels(column) and column.objective == "deletion"
-            if GAMEABLE_MEASURE.fullmatch(column.labels.get("measure", "")) or (
-                is_deletion and column.sign < 0
-            ):
+            metric = column.stored_metric
+            is_deletion = metric.has_class(PixelSteps) and column.objective == "deletion"
+            if metric.has_class(*GAMEABLE_METRICS) or (is_deletion and column.sign < 0):
                 return f'Add `controls` to methods: a map that ignores the model may win "{title}".'
     return ""
 

@@ -5,16 +5,13 @@ from pathlib import Path
 from ...analysis.report import figures, paper
 from ...analysis.report.templates import render_template
 from ..analysis import edits
-from ..analysis.aggregate import CurvesAggregate
-from .cells import build_sweep_views
-from .maskings import build_masking_tables
-from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
-from .pairs import build_pair_tables
 from .section import collect_mean_curves
+from .views import ResultViews
 
 
-def render_notebook_html(aggregate: CurvesAggregate) -> str:
+def render_notebook_html(views: ResultViews) -> str:
     """Render the tables, the best methods and the mean curves of the probability."""
+    aggregate = views.aggregate
     curves = [
         curve
         for curve in collect_mean_curves(aggregate)
@@ -27,14 +24,7 @@ def render_notebook_html(aggregate: CurvesAggregate) -> str:
         Path(__file__).with_suffix(".html"),
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
-        sweep_views=build_sweep_views(aggregate),
-        metric_tables=build_metric_tables(aggregate).values(),
-        suggestion=suggest_controls(aggregate),
-        tables=[
-            *build_masking_tables(aggregate).values(),
-            *build_pair_tables(aggregate).values(),
-        ],
-        verdicts=list_stated_verdicts(aggregate),
+        views=views,
         charts=[figures.render_svg(drawn[name], name, "Mean curves") for name in shown],
     )
     return str(html)

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator, Sequence
 from itertools import islice, pairwise
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow.compute as pc
@@ -25,6 +25,14 @@ class _Example(NamedTuple):
     key: str
     picture_HWC: np.ndarray
     caption: str
+
+
+class PairView(NamedTuple):
+    """What section.html shows of one summary. An example is a key, a picture and a caption."""
+
+    name: str
+    text: str
+    examples: Sequence[tuple[str, str, str]]
 
 
 def build_pair_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
@@ -68,17 +76,17 @@ def collect_pair_numbers(aggregate: CurvesAggregate) -> dict[str, float]:
     }
 
 
-def build_pair_views(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[dict[str, Any]]:
+def build_pair_views(aggregate: CurvesAggregate, gallery: Gallery | None) -> list[PairView]:
     """Return what section.html shows of each summary. Without a gallery, it shows no image."""
     return [
-        {
-            "name": aggregate.styles.format_title(summary.name.title),
-            "text": _describe(summary),
-            "examples": [
+        PairView(
+            name=aggregate.styles.format_title(summary.name.title),
+            text=_describe(summary),
+            examples=[
                 (example.key, encode_rgb_image(example.picture_HWC), example.caption)
                 for example in (_draw_examples(aggregate, summary, gallery) if gallery else ())
             ],
-        }
+        )
         for summary in aggregate.pairs
     ]
 

@@ -1,18 +1,16 @@
 """Describe how a table of methods by metrics was measured, in a paragraph for a paper."""
 
-import re
 from collections.abc import Iterator, Sequence
 
 from ...attribution.methods.base import MethodTraits, uses_masking
 from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
 from ...attribution.methods.random import Random
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
-from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
-from .metric_sentences import describe_fill, describe_metrics, join_words
+from ..analysis.subject import join_words
+from .metric_sentences import describe_fill, describe_metrics
 
-TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
 CONTROL_DESCRIPTIONS: dict[type, str] = {
     Random: "a random order",
     CenterGaussian: "a Gaussian in the centre whose deviation is {sigma:g} of the side",
@@ -34,38 +32,21 @@ def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
     return " ".join(sentences)
 
 
-def name_dataset(prefix: str, name: str) -> str:
-    """Return a data set's name after a prefix, or "" for a folder's name such as `images`."""
-    is_generic = re.fullmatch(r"(?i)(image|img|photo|picture|data|dataset)s?", name)
-    return "" if is_generic else prefix + name
-
-
 def _describe_setup(grid: MetricGrid, names: Sequence[str]) -> Iterator[str]:
     column = next(column for column in grid.columns if column.cells)
-    labels, provenance = column.labels, column.provenance
+    assert column.settings is not None
+    labels, stored, subject = column.labels, column.settings.stored, grid.subject
     summaries = [cell.summary for cell in column.cells.values()]
-    version = provenance.get("versions", {}).get("pixel-quorum", "")
-    subset = "" if summaries[0]["subset"] == "all" else f" (subset {summaries[0]['subset']})"
-    yield (
-        f"We evaluated {join_words(names)} on {format_count(grid.n_images, 'images')}"
-        f"{name_dataset(' of ', labels['dataset'])}{subset} with "
-        f"{f'Pixel Quorum {version}'.strip()}."
-    )
-    size = provenance.get("preprocessing", {}).get("input_size")
+    software = f"Pixel Quorum {stored.versions.get('pixel-quorum', '')}".strip()
+    yield f"We evaluated {join_words(names)} on {subject.images} with {software}."
+    size = stored.preprocessing.get("input_size")
     pixels = f" at {size[1]} x {size[2]} pixels" if size else ""
-    config = provenance.get("config", {})
-    target = str(config.get("target", "prediction"))
-    explained = TARGET_NAMES.get(target, f"the class {target}")
-    if config.get("answer"):
-        explained = f"its answer ({config['answer']['_target_'].rpartition('.')[2].lower()})"
-    yield f"The model was {labels['model']}{pixels}, and we explained {explained}."
+    yield f"The model was {subject.models}{pixels}, and we explained {subject.targets}."
     if sources := sorted({row["order_model"] for row in summaries if row.get("order_model")}):
         yield f"Orders were taken from {' and '.join(sources)}."
     if any(column.over for column in grid.columns) or any(map(_ranks_players, grid.methods)):
-        side = str(labels["players"]).removeprefix("grid")
-        players = (
-            f"{side} x {side} patches" if side.isdigit() else f"regions by {labels['players']}"
-        )
+        side = str(labels.players).removeprefix("grid")
+        players = f"{side} x {side} patches" if side.isdigit() else f"regions by {labels.players}"
         yield f"Each image was divided into {players}."
     methods = zip(names, grid.listed_methods, strict=True)
     if masked := [name for name, method in methods if uses_masking(method.component)]:
@@ -75,8 +56,7 @@ def _describe_setup(grid: MetricGrid, names: Sequence[str]) -> Iterator[str]:
 
 def _describe_readings(grid: MetricGrid) -> Iterator[str]:
     """Say how the metrics have read the results of the methods."""
-    traits = (column.provenance.get("metric_traits", {}) for column in grid.columns)
-    if any(trait.get("smooths_heatmaps") for trait in traits):
+    if any(column.stored_metric.smooths_heatmaps for column in grid.columns):
         if not all(map(_ranks_players, grid.methods)):
             yield "For metrics over pixels, coarse heatmaps were enlarged bilinearly."
         if any(map(_ranks_players, grid.methods)):

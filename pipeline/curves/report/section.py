@@ -6,13 +6,12 @@ The section has the table of methods by metrics, the curves, the interactions, a
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
 from itertools import compress
 from pathlib import Path
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
+from markupsafe import Markup
 
 from ...analysis.report import MeanCurve, Section
 from ...analysis.report.gallery import Gallery
@@ -25,19 +24,16 @@ from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import LABEL_HEADINGS
 from ..analysis import edits
-from ..analysis.aggregate import CurvesAggregate, GroupSummary
+from ..analysis.aggregate import CurvesAggregate
 from ..analysis.curve_sums import CURVE_COLUMNS
-from .cells import build_sweep_views
+from ..analysis.summaries import GroupSummary, Summary
 from .gallery_tiles import build_tiles
 from .interactions import build_interaction_views, list_example_images
-from .maskings import build_masking_tables, describe_leads
 from .method_pictures import PictureLine, draw_images_by_methods
-from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
 from .pair_links import LINKS_LEGEND
-from .pairs import build_pair_tables, build_pair_views
+from .pairs import PairView, build_pair_views
 from .protocol import describe_protocol
 from .tables import (
-    Summary,
     build_auc_table,
     build_changes_table,
     build_confidence_table,
@@ -45,6 +41,7 @@ from .tables import (
     format_constant_labels,
     format_published_sources,
 )
+from .views import ResultViews
 
 AUC_HEADINGS = {"auc_probability": "AUC probability", "auc_top1": "AUC top-1"}
 MAX_PICTURED_GRIDS = 4
@@ -53,7 +50,7 @@ MAX_PICTURED_GRIDS = 4
 
 def build_section(
     run: RunDir,
-    aggregate: CurvesAggregate,
+    views: ResultViews,
     options: AggregationOptions,
     n_gallery_images: int,
     linked_images: Sequence[tuple[str, ...]] = (),
@@ -64,9 +61,8 @@ def build_section(
     `linked_images`, which are the (dataset, shard, key) that other sections link to. Its entries
     are built when they are iterated.
     """
+    aggregate = views.aggregate
     stored_rows = aggregate.stored_rows
-    summaries = [group.summary for group in aggregate.groups]
-    summaries.sort(key=partial(_get_sort_key, aggregate))
     n_images = len(np.unique(stored_rows.image_N))
     examples = list_example_images(aggregate) if n_gallery_images else []
     first_images = stored_rows.get_first_images(n_gallery_images)
@@ -81,9 +77,9 @@ def build_section(
         for number, grid in enumerate(aggregate.metric_grids)
     ]
     return Section(
-        html=_render_html(aggregate, summaries, options, n_images, gallery, pair_views, pictures),
+        html=_render_html(views, options, n_images, gallery, pair_views, pictures),
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
-        datasets=list(dict.fromkeys(str(summary["dataset"]) for summary in summaries)),
+        datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in aggregate.groups)),
         run=run,
         curves=[_name_metric(curve, aggregate.styles) for curve in collect_mean_curves(aggregate)],
         methods=_describe_method_styles(aggregate),
@@ -154,27 +150,24 @@ def _iter_group_curves(group: GroupSummary) -> Iterator[MeanCurve]:
 
 
 def _render_html(
-    aggregate: CurvesAggregate,
-    summaries: Sequence[Summary],
+    views: ResultViews,
     options: AggregationOptions,
     n_images: int,
     gallery: Gallery,
-    pair_views: Sequence[dict[str, Any]],
+    pair_views: Sequence[PairView],
     picture_lines: Sequence[Sequence[PictureLine]],
-) -> Any:
-    """Fill the template section.html. `summaries` are in the order of the AUC table."""
-    without_curve = aggregate.curveless_fingerprints
-    summaries = [row for row in summaries if row["fingerprint"] not in without_curve] or summaries
-    repeated = aggregate.repeated_groups
-    summaries = [row for row in summaries if (row["fingerprint"], row["objective"]) not in repeated]
+) -> Markup:
+    """Fill the template section.html."""
+    aggregate, without_curve = views.aggregate, views.aggregate.curveless_fingerprints
+    cells = sorted(
+        aggregate.table_cells.values(), key=lambda x: _get_sort_key(aggregate, x.summary)
+    )
+    cells = [cell for cell in cells if cell.summary["fingerprint"] not in without_curve] or cells
+    summaries = [cell.summary for cell in cells]
     auc_table = build_auc_table(summaries)
-    marks = {
-        (verdict.objective, fingerprint): mark
-        for verdict in aggregate.verdicts
-        for fingerprint, mark in verdict.marks.items()
-    }
     return render_template(
         Path(__file__).with_name("section.html"),
+        views=views,
         n_images=n_images,
         subset=options.subset,
         accuracies=_format_accuracies(aggregate.groups),
@@ -182,36 +175,32 @@ def _render_html(
         sufficiency=aggregate.sufficiency,
         name_metrics=aggregate.styles.name_metrics,
         format_title=aggregate.styles.format_title,
-        verdicts=[verdict.rename(aggregate.styles.format_title) for verdict in aggregate.verdicts],
-        stated_verdicts=list_stated_verdicts(aggregate),
-        metric_tables=list(build_metric_tables(aggregate).values()),
-        suggestion=suggest_controls(aggregate),
+        verdicts=[
+            verdict.rename(aggregate.styles.format_title)
+            for verdict in aggregate.verdicts
+            if not verdict.conflict
+        ],
         has_curves=bool(collect_mean_curves(aggregate)),
         picture_lines=picture_lines,
         protocols=[describe_protocol(aggregate, grid) for grid in aggregate.metric_grids],
         edits_heading=edits.HEADING,
         edit_lines=edits.describe_edits(aggregate.edits),
-        sweep_views=build_sweep_views(aggregate),
-        masking_tables=list(build_masking_tables(aggregate).values()),
-        masking_leads=describe_leads(aggregate),
         interactions=build_interaction_views(aggregate, gallery),
         pair_views=pair_views,
-        pair_table=build_pair_tables(aggregate).get("pairs"),
         links_legend=LINKS_LEGEND,
         confidence_percent=100 * options.confidence,
         least_first_titles=_list_least_first_titles(aggregate, summaries),
         auc_table=auc_table,
-        row_marks=[marks.get((row["objective"], row["fingerprint"]), "") for row in summaries],
+        row_marks=[cell.mark or "" for cell in cells],
         marked_heading=_get_compared_heading(auc_table, options.quantity),
         confidence_table=build_confidence_table(aggregate),
         changes_table=build_changes_table(aggregate),
         two_phase_table=build_two_phase_table(aggregate),
-        paper_tables=aggregate.paper_tables,
         published_sources=format_published_sources(summaries),
     )
 
 
-def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[Any, ...]:
+def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[bool, str, bool, float]:
     """Return the key that sorts a summary into the AUC table.
 
     Insertion comes first. Within a measure, groups go from best to worst, and failed groups are
@@ -220,7 +209,7 @@ def _get_sort_key(aggregate: CurvesAggregate, summary: Summary) -> tuple[Any, ..
     objective = summary["objective"]
     signed_value = aggregate.get_sign(summary) * summary["value"]
     has_failed = math.isnan(signed_value)
-    return objective != "insertion", objective, summary["measure"], has_failed, -signed_value
+    return objective != "insertion", summary["measure"], has_failed, -signed_value
 
 
 def _get_compared_heading(auc_table: Table, quantity: str) -> str:
@@ -244,7 +233,7 @@ def _list_least_first_titles(aggregate: CurvesAggregate, summaries: Sequence[Sum
     """Return the titles of the groups whose curves take the least important players first."""
     titles = []
     for summary in summaries:
-        directions = aggregate.directions.get(summary["fingerprint"])
+        directions = aggregate.settings[summary["fingerprint"]].metric.directions
         if not is_most_important_first(summary["measure"], summary["objective"], directions):
             titles.append(f"{summary['title']} ({summary['objective']})")
     return list(dict.fromkeys(titles))

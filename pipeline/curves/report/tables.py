@@ -6,7 +6,6 @@ The headings become the column names of CSV files, which users' scripts may read
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
 
 import pyarrow.compute as pc
 
@@ -15,7 +14,8 @@ from ...analysis.report.tables import Table, format_image_count, format_interval
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import LABEL_HEADINGS, find_varying_labels
 from ..analysis.aggregate import CurvesAggregate
-from ..analysis.comparison_groups import GROUP_LABELS
+from ..analysis.comparison_groups import GroupLabels
+from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
 from ..analysis.curve_sums import (
     AUC_NAMES,
@@ -24,18 +24,18 @@ from ..analysis.curve_sums import (
     REMOVAL_COLUMNS,
 )
 from ..analysis.edits import format_edits
+from ..analysis.metric_grid import GridCell
+from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
-from .maskings import build_masking_tables, describe_leads
-from .metric_table import build_metric_tables
-
-Summary = Mapping[str, Any]
-"""One row of summary.parquet."""
+from .metric_table import ARROWS, PARTIAL_MEANS_NOTE
+from .views import ResultViews
 
 
-def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
+def build_all_tables(views: ResultViews) -> dict[str, Table]:
     """Build every table that is printed and written to `<out>/tables`, by its file stem."""
+    aggregate = views.aggregate
     tables = {
-        measure: _build_measure_files(aggregate, summaries)
+        measure: _build_measure_files(views, summaries)
         for measure, summaries in group_by_measure(aggregate).items()
     }
     optional_tables = {
@@ -45,7 +45,7 @@ def build_all_tables(aggregate: CurvesAggregate) -> dict[str, Table]:
         "two_phase": build_two_phase_table(aggregate),
     }
     tables |= {name: table for name, table in optional_tables.items() if table}
-    tables |= build_masking_tables(aggregate)
+    tables |= views.masking_tables
     titles_without_source = (table.title.partition(";")[0] for table in aggregate.paper_tables)
     names = slugify_distinctly(titles_without_source, taken=tables)
     return tables | dict(zip(names, aggregate.paper_tables, strict=True))
@@ -59,25 +59,25 @@ def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
     return summaries_by_measure
 
 
-def format_terminal_text(aggregate: CurvesAggregate, tables: Mapping[str, Table]) -> str:
+def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
-    main_tables = build_metric_tables(aggregate).values()
-    columns = [column for table in main_tables for column in table.grid.columns]
-    if not any(column.provenance.get("metric_list") for column in columns):
+    aggregate = views.aggregate
+    if not any(settings.metric.names for settings in aggregate.settings.values()):
         # Scripts may read the released text for `judge=`, which always has both objectives.
         by_measure = group_by_measure(aggregate)
         tables = {**tables, **{name: build_measure_table(x) for name, x in by_measure.items()}}
     paragraphs = [
         table.format_text()
-        for table in main_tables
-        if table.grid.has_several_metrics or table.grid.controls
+        for table in views.metric_tables.values()
+        if table.grid.has_several_metrics or table.grid.controls or table.list_conflicts()
     ]
-    paragraphs += [*format_sweep(aggregate), *(table.to_text() for table in tables.values())]
+    paragraphs += format_sweep(views.sweeps.values())
+    paragraphs += [table.to_text() for table in tables.values()]
     if aggregate.edits:
         paragraphs.append(format_edits(aggregate.edits))
     if aggregate.verdicts:
         paragraphs.append("\n".join(verdict.text for verdict in aggregate.verdicts))
-    paragraphs += describe_leads(aggregate)
+    paragraphs += views.leads
     if aggregate.interactions:
         paragraphs.append(
             "\n".join(f"{summary.name.title}: {summary.text}" for summary in aggregate.interactions)
@@ -123,20 +123,15 @@ def build_auc_table(summaries: Sequence[Summary]) -> Table:
     return Table(headings, rows)
 
 
-def _build_measure_files(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
+def _build_measure_files(views: ResultViews, summaries: Sequence[Summary]) -> Table:
     """Build a measure's table, whose records have both objectives even if it has no curve."""
-    table, repeated = build_measure_table(summaries), aggregate.repeated_groups
+    table, repeated = build_measure_table(summaries), views.aggregate.repeated_groups
     shown = [row for row in summaries if (row["fingerprint"], row["objective"]) not in repeated]
-    if len(shown) == len(summaries) or any(row["objective"] == "deletion" for row in shown):
-        return replace(table, for_paper=build_result_table(aggregate, summaries))
-    once, for_paper = (
-        replace(part, heads=[heading.removeprefix("insertion ") for heading in part.heads])
-        for part in (
-            build_measure_table(shown, ["insertion"]),
-            build_result_table(aggregate, shown),
-        )
-    )
-    return replace(once, records=table.records, for_paper=for_paper)
+    if len(shown) < len(summaries) and all(row["objective"] == "insertion" for row in shown):
+        once = build_measure_table(shown, ["insertion"])
+        heads = [heading.removeprefix("insertion ") for heading in once.heads]
+        table = replace(once, heads=heads, records=table.records)
+    return replace(table, for_paper=_build_paper_layout(views, summaries[0]["measure"]))
 
 
 def build_measure_table(
@@ -178,80 +173,66 @@ def build_measure_table(
     return Table(headings, rows, title, records=records)
 
 
-def build_result_table(aggregate: CurvesAggregate, summaries: Sequence[Summary]) -> Table:
-    """Build the table for a paper from summaries of one measure, with the best method first.
-
-    It has display names, the direction of each column and a caption. The best value of each set of
-    comparable methods is bold.
-    """
-    measure = summaries[0]["measure"]
-    measure_name = AUC_NAMES.get(measure, measure)
-    first_by_objective = {
-        objective: summary
-        for objective in OBJECTIVES
-        for summary in summaries[::-1]
-        if summary["objective"] == objective
-    }
+def _build_paper_layout(views: ResultViews, measure: str) -> Table:
+    """Show the cells of the main tables that have one measure, with the best method first."""
+    aggregate = views.aggregate
+    # The option `quantity` makes the marks refer to another number than the one shown here.
+    has_marks = aggregate.quantity == "value"
+    lines: dict[str, dict[str | None, GridCell]] = {}
+    signs: dict[str | None, set[int]] = {}
+    notes = []
+    for table in views.metric_tables.values():
+        notes += table.list_conflicts(measure) if has_marks else []
+        for column in (x for x in table.grid.columns if x.labels.measure == measure):
+            for cell in column.cells.values():
+                lines.setdefault(cell.summary["fingerprint"], {})[column.objective] = cell
+                signs.setdefault(column.objective, set()).add(aggregate.get_sign(cell.summary))
+    summaries = [cell.summary for line in lines.values() for cell in line.values()]
     published = {summary["objective"] for summary in summaries if _has_published_auc([summary])}
+    objectives = [objective for objective in (*OBJECTIVES, None) if objective in signs]
     headings = ["method"]
-    for objective, summary in first_by_objective.items():
-        arrow = "↑" if aggregate.get_sign(summary) > 0 else "↓"
+    for objective in objectives:
+        name = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)]))
         headings += [
-            f"{objective} {measure_name} {arrow}",
+            name + ARROWS[sum(signs[objective])],
             *["published"] * (objective in published),
         ]
 
+    def get_sort_key(line: Mapping[str | None, GridCell]) -> tuple[bool, bool, float]:
+        """Put methods without the first column after the others, and failed methods last."""
+        summary = next(line[objective] for objective in objectives if objective in line).summary
+        signed_value = aggregate.get_sign(summary) * summary["value"]
+        return math.isnan(signed_value), objectives[0] not in line, -signed_value
+
     rows: list[list[str]] = []
     bold_cells = set()
-    best_groups = _find_best_groups(aggregate, summaries)
-    for by_objective in rank_methods(aggregate, summaries):
-        first = next(iter(by_objective.values()))
-        cells = [aggregate.styles.format_title(first["title"])]
-        for objective in first_by_objective:
-            summary = by_objective.get(objective, {})
-            if (first["fingerprint"], objective) in best_groups:
-                bold_cells.add((len(rows), len(cells)))
-            cells.append(_format_optional_interval(summary, "value"))
+    for line in sorted(lines.values(), key=get_sort_key):
+        first = next(iter(line.values())).summary
+        question = first["question"] if str(first["question"]) not in first["title"] else None
+        row = [aggregate.styles.format_title(", ".join(filter(None, [first["title"], question])))]
+        for objective in objectives:
+            cell = line.get(objective, GridCell())
+            if has_marks and cell.mark == "best":
+                bold_cells.add((len(rows), len(row)))
+            row.append(_format_optional_interval(cell.summary, "value"))
             if objective in published:
-                cells.append(_format_published(summary, "auc_probability"))
+                row.append(_format_published(cell.summary, "auc_probability"))
         cost = format_number(first["evaluations_total"], ",.0f")
-        rows.append([*cells, cost, format_image_count(first)])
-    full_names = " or ".join(sorted(set(map(name_measure, summaries))))
-    caption = _format_caption(aggregate, summaries, full_names)
-    return Table([*headings, "forwards/image", "images"], rows, caption, bold_cells=bold_cells)
-
-
-def rank_methods(
-    aggregate: CurvesAggregate, summaries: Sequence[Summary]
-) -> list[dict[str, Summary]]:
-    """Return each method's summaries by objective, sorted by its result for insertion."""
-
-    def get_sort_key(by_objective: Mapping[str, Summary]) -> tuple[bool, bool, float]:
-        """Put methods without insertion after the others, and failed methods last."""
-        summary = by_objective.get("insertion") or by_objective["deletion"]
-        signed_value = aggregate.get_sign(summary) * summary["value"]
-        return math.isnan(signed_value), "insertion" not in by_objective, -signed_value
-
-    return sorted(_pair_objectives(summaries), key=get_sort_key)
-
-
-def _find_best_groups(
-    aggregate: CurvesAggregate, summaries: Sequence[Summary]
-) -> set[tuple[str, str]]:
-    """Return the fingerprint and objective of the best mean in each set of comparable methods."""
-    rivals_by_labels: dict[tuple[Any, ...], list[Summary]] = {}
-    for summary in summaries:
-        if not math.isnan(summary["value"]):
-            rivals_by_labels.setdefault(tuple(map(summary.get, GROUP_LABELS)), []).append(summary)
-    best_groups = set()
-    for rivals in (rivals for rivals in rivals_by_labels.values() if len(rivals) > 1):
-        values = [aggregate.get_sign(summary) * summary["value"] for summary in rivals]
-        best_groups |= {
-            (summary["fingerprint"], summary["objective"])
-            for summary, value in zip(rivals, values, strict=True)
-            if value == max(values)
-        }
-    return best_groups
+        rows.append([*row, cost, format_image_count(first)])
+    sentences = [
+        f"Mean {' or '.join(sorted(set(map(name_measure, summaries))))} with "
+        f"{100 * aggregate.confidence:g}% confidence intervals "
+        f"({', '.join(format_constant_labels(summaries))}).",
+        *["The best mean is bold."] * bool(bold_cells),
+        *["Only a method that beats all controls can be bold."]
+        * any(cell.is_weak for line in lines.values() for cell in line.values()),
+        "The forward passes are those of all orders of a method together, without its curves.",
+        *[PARTIAL_MEANS_NOTE] * any(summary["failed"] for summary in summaries),
+        *notes,
+    ]
+    return Table(
+        [*headings, "forwards/image", "images"], rows, " ".join(sentences), bold_cells=bold_cells
+    )
 
 
 def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
@@ -261,18 +242,6 @@ def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
         for label, heading in LABEL_HEADINGS.items()
         if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
     ]
-
-
-def _format_caption(
-    aggregate: CurvesAggregate, summaries: Sequence[Summary], measure_name: str
-) -> str:
-    """Describe a result table's protocol, its intervals and its cost."""
-    labels = [*format_constant_labels(summaries), f"{summaries[0]['subset']} images"]
-    return (
-        f"Mean {measure_name} with {100 * aggregate.confidence:g}% confidence intervals "
-        f"({', '.join(labels)}). The best mean is bold. The forward passes are those of all "
-        "orders of a method together, without its curves."
-    )
 
 
 def _format_split_cost(by_objective: Mapping[str, Summary]) -> str:
@@ -312,7 +281,7 @@ def build_changes_table(aggregate: CurvesAggregate) -> Table | None:
     The answer is the model output that is explained, such as a class, a box or a mask. The table is
     None if the run explains only classes.
     """
-    if not any(settings.get("answer") for settings in aggregate.stored_rows.run.list_settings()):
+    if not any(settings.stored.answer for settings in aggregate.settings.values()):
         return None
     rows = []
     for by_objective in _pair_objectives([group.summary for group in aggregate.groups]):
@@ -342,10 +311,9 @@ def build_comparison_table(aggregate: CurvesAggregate) -> Table | None:
     if not comparisons:
         return None
     label_columns = find_varying_labels(comparisons)
-    comparisons_by_group: dict[tuple[Any, ...], list[Mapping[str, Any]]] = {}
+    comparisons_by_group: dict[GroupLabels, list[Row]] = {}
     for comparison in comparisons:
-        group_labels = tuple(comparison[label] for label in GROUP_LABELS)
-        comparisons_by_group.setdefault(group_labels, []).append(comparison)
+        comparisons_by_group.setdefault(GroupLabels.from_row(comparison), []).append(comparison)
 
     rows = []
     for group_comparisons in comparisons_by_group.values():
@@ -417,7 +385,7 @@ def _pair_objectives(summaries: Sequence[Summary]) -> list[dict[str, Summary]]:
     return list(by_fingerprint.values())
 
 
-def _format_comparison(comparison: Mapping[str, Any], labels: Sequence[str]) -> list[str]:
+def _format_comparison(comparison: Row, labels: Sequence[str]) -> list[str]:
     """Return the table cells for one row of comparisons.parquet, including its group's labels."""
     more_images = comparison["more_images"]
     return [

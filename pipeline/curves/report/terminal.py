@@ -6,34 +6,34 @@ from ...runtime.sweep.definition import get_group_name
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.edits import format_edits
 from .cells import format_sweep, format_wide_table
-from .maskings import build_masking_tables, describe_leads
-from .metric_table import build_metric_tables, list_stated_verdicts, suggest_controls
-from .pairs import build_pair_tables
+from .metric_table import build_metric_tables
+from .views import ResultViews
 
 ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "±": "+"}
 
 
-def format_main_result(aggregate: CurvesAggregate) -> str:
+def format_main_result(views: ResultViews) -> str:
     """Format the result of a run or a sweep. The report has the details.
 
     The methods of all cells share one ranking only if the sweep changes nothing but the methods.
     """
+    aggregate = views.aggregate
     swept = {get_group_name(option) for cell in aggregate.cells for option in cell.options}
     has_one_ranking = swept <= {"methods"}
     paragraphs = [
         table.format_text()
-        for table in build_metric_tables(aggregate).values()
+        for table in views.metric_tables.values()
         if has_one_ranking or table.grid.has_several_metrics or table.grid.controls
     ]
     paragraphs += [
-        suggest_controls(aggregate),
+        views.suggestion,
         format_edits(aggregate.edits),
-        *format_sweep(aggregate),
+        *format_sweep(views.sweeps.values()),
     ]
-    paragraphs += [_format_findings(aggregate)] if has_one_ranking else []
-    paragraphs += map(format_wide_table, build_masking_tables(aggregate).values())
-    paragraphs += describe_leads(aggregate)
-    paragraphs += map(format_wide_table, build_pair_tables(aggregate).values())
+    paragraphs += [_format_findings(views)] if has_one_ranking else []
+    paragraphs += map(format_wide_table, views.masking_tables.values())
+    paragraphs += views.leads
+    paragraphs += map(format_wide_table, views.pair_tables.values())
     return _join_paragraphs(paragraphs)
 
 
@@ -49,12 +49,13 @@ def _join_paragraphs(paragraphs: list[str]) -> str:
     return text if _can_print("".join(ASCII_SIGNS)) else text.translate(str.maketrans(ASCII_SIGNS))
 
 
-def _format_findings(aggregate: CurvesAggregate) -> str:
+def _format_findings(views: ResultViews) -> str:
     """State the best methods and the share of interactions, for a run with one metric."""
+    aggregate = views.aggregate
     if any(grid.has_several_metrics for grid in aggregate.metric_grids):
         return ""
     sentences_by_heading = {
-        "Best method": [verdict.text for verdict in list_stated_verdicts(aggregate)],
+        "Best method": [verdict.text for verdict in views.stated_verdicts],
         "Interactions (at the flip, the prediction appears or is lost)": [
             f"{aggregate.styles.format_title(summary.name.title)}: {summary.text}"
             for summary in aggregate.interactions

@@ -215,11 +215,15 @@ def _find_best_cells(cells: Sequence[CellScores], title: str) -> list[int]:
                 x for x in cell.options.items() if get_group_name(x[0]) in QUESTION_SETTINGS
             ]
             rivals_by_setup.setdefault((score.setup, frozenset(question)), {})[index] = score
-    return [
-        max(rivals, key=lambda i: rivals[i].value * (1 if rivals[i].more_is_better else -1))
-        for rivals in rivals_by_setup.values()
-        if len({score.value for score in rivals.values()}) > 1
-    ]
+    best_cells = []
+    for rivals in rivals_by_setup.values():
+        best = max(rivals, key=lambda i: rivals[i].value * (1 if rivals[i].more_is_better else -1))
+        is_borne_out = all(
+            x.fingerprint not in rivals[best].contradicted_by for x in rivals.values()
+        )
+        if is_borne_out and len({score.value for score in rivals.values()}) > 1:
+            best_cells.append(best)
+    return best_cells
 
 
 def _get_score(cell: CellScores, title: str) -> float:

@@ -61,6 +61,8 @@ class CellScore:
         more_is_better: Whether a higher value is better.
         setup: The labels in which two scores must agree to be comparable.
         shared_name: The heading without the objective, if both objectives have this value.
+        contradicted_by: The fingerprints of the scores over which this score leads only because it
+            covers other images.
     """
 
     fingerprint: str
@@ -70,6 +72,7 @@ class CellScore:
     more_is_better: bool
     setup: tuple[Any, ...] = ()
     shared_name: str = ""
+    contradicted_by: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,6 +104,7 @@ class StudySummary:
             gallery must contain these images.
         named_numbers: The keys of `numbers` that hold the name of a class, a group or an image.
         results: The study's own form of its results, from which the verdict is built.
+        subject: A sentence on the models and the data, for the caption of a sweep's table.
     """
 
     run: RunDir
@@ -122,6 +126,7 @@ class StudySummary:
     linked_images: Sequence[tuple[str, ...]] = ()
     results: Any = None
     named_numbers: Collection[str] = ()
+    subject: str = ""
 
     @property
     def anonymous_numbers(self) -> dict[str, float]:

@@ -12,8 +12,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ...analysis.report import GroupName
-from ...core.components import compute_fingerprint
-from ...core.components.user_code.functions import is_function_settings
 
 GroupKey = Mapping[str, Any]
 """The label columns and the fingerprint of a group of rows."""
@@ -97,36 +95,25 @@ def build_group_names(
     return names
 
 
-def distinguish_metrics(
-    keys: Sequence[GroupKey], provenance: Mapping[str, Mapping[str, Any]]
-) -> list[dict[str, Any]]:
-    """Append to each group's `judge` the settings in which metrics of that name differ.
+def append_differences(
+    labels: Sequence[str | None], candidates: Sequence[Sequence[Mapping[str, Any] | None]]
+) -> list[str | None]:
+    """Append to equal labels the settings that tell them apart, as in `kept(share=0.1)`.
 
-    Our own metrics have their settings in their name, but a function or a plugin may not.
-    `provenance` is indexed by fingerprint.
+    `candidates` holds some nested settings for each label, of which the earlier are tried first.
     """
-    settings: list[_FlatSettings] = []
-    for key in keys:
-        metric = provenance.get(key["fingerprint"], {}).get("config", {}).get("judge") or {}
-        nodes: list[Any] = (
-            [] if metric.get("_target_", "pipeline.").startswith("pipeline.") else [metric]
-        )
-        if is_function_settings(metric):
-            options = {name: metric.get(name) for name in ("seed", "better", "folder", "member")}
-            code = {"code": metric.get("code_version") or metric["snapshot"]}
-            nodes = [metric.get("arguments"), options, code]
-        nodes.append({"id": compute_fingerprint(nodes)[:HASH_PREFIX_LENGTH]})  # For long values.
-        settings.append(
-            {
-                _SettingKey(priority, name): value
-                for priority, node in enumerate(nodes)
-                for name, value in _iter_leaves("", node)
-            }
-        )
-    suffixes = _find_distinguishing_settings([(str(key.get("judge")),) for key in keys], settings)
+    settings = [
+        {
+            _SettingKey(priority, name): value
+            for priority, node in enumerate(nodes)
+            for name, value in _iter_leaves("", node)
+        }
+        for nodes in candidates
+    ]
+    suffixes = _find_distinguishing_settings([(str(label),) for label in labels], settings)
     return [
-        {**key, "judge": f"{key['judge']}({', '.join(suffix)})"} if suffix else dict(key)
-        for key, suffix in zip(keys, suffixes, strict=True)
+        f"{label}({', '.join(suffix)})" if suffix else label
+        for label, suffix in zip(labels, suffixes, strict=True)
     ]
 
 

@@ -1,0 +1,197 @@
+"""Read the metadata of stored rows into typed values, and decide which rows share a metric.
+
+Earlier releases stored less, so every field has a default. What such rows lack is derived here.
+"""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from typing import Any, Self
+
+from ...analysis.statistics.directions import read_metric_directions
+from ...attribution.methods.base import Method
+from ...attribution.metrics.direction import Directions
+from ...attribution.metrics.estimated import Estimated, apply_curve_points
+from ...attribution.metrics.function import FunctionMetric
+from ...attribution.metrics.protocol import MetricTraits
+from ...attribution.metrics.regions import Regions
+from ...core.components import build_component, compute_fingerprint, describe_component
+from ...core.components.building import PROJECT_PACKAGES
+from ...core.components.options import read_options
+from ...core.storage.provenance import Provenance, StoredMetricList
+from ...errors import UsageError
+from ...studies.base.titles import append_differences
+
+ComponentSettings = Mapping[str, Any]
+"""The `_target_` of a component and the arguments of that class."""
+DEFAULT_METRIC = "regions"
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredSettings:
+    """The metadata of one result file. The fields are keys of `Provenance` and of its `config`."""
+
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+    weights_hash: str = ""
+    preprocessing: Mapping[str, Any] = field(default_factory=dict)
+    versions: Mapping[str, str] = field(default_factory=dict)
+    class_names: Sequence[str] | str | None = None
+    metric_traits: Mapping[str, bool] = field(default_factory=dict)
+    metric_list: StoredMetricList | None = None
+    dataset: ComponentSettings = field(default_factory=dict)
+    methods: Mapping[str, ComponentSettings] = field(default_factory=dict)
+    players: ComponentSettings = field(default_factory=dict)
+    masking: ComponentSettings | None = None
+    curve_masking: ComponentSettings | None = None
+    judge: ComponentSettings | None = None
+    curve_points: int | None = None
+    target: str | int = "prediction"
+    answer: ComponentSettings | None = None
+    published: Mapping[str, Any] | None = None
+    table: Mapping[str, Any] | None = None
+
+    @classmethod
+    def parse(cls, provenance: Provenance) -> Self:
+        """Read the metadata of a file."""
+        return read_options(cls, {**provenance.get("config", {}), **provenance})
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredMetric:
+    """One metric with all its settings, however many names the commands have given it.
+
+    Attributes:
+        label: Its value in the column `judge` of all summaries, which no other metric has.
+        names: Its names in the setting `metrics`, the latest first.
+        own_class: The name of its class, or an empty string for the class of a plugin.
+        directions: Its declaration `more_is_better`, if that is known.
+        curve_points: The number of points from which its area was estimated, if it was.
+    """
+
+    label: str | None = None
+    names: Sequence[str] = ()
+    own_class: str = ""
+    settings: ComponentSettings = field(default_factory=dict)
+    directions: Directions | None = None
+    curve_points: int | None = None
+    has_curve: bool = True
+    is_over_players: bool = False
+    smooths_heatmaps: bool = False
+
+    def has_class(self, *classes: type) -> bool:
+        """Check whether the metric is of one of our classes, even if it cannot be built."""
+        return any(metric_class.__name__ == self.own_class for metric_class in classes)
+
+    @property
+    def name(self) -> str | None:
+        """Its latest name. The default metric has the name of its preset even without a list."""
+        return next(iter(self.names), DEFAULT_METRIC if self.has_class(Regions) else None)
+
+    @property
+    def function_measure(self) -> str | None:
+        """The measure of a user's function, which changes with the function's name."""
+        return next(iter(self.directions or ()), None) if self.has_class(FunctionMetric) else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class RowSettings:
+    """What produced the rows of one fingerprint. `stored` is the last metadata that lists it."""
+
+    stored: StoredSettings
+    metric: StoredMetric
+    method_settings: ComponentSettings
+    plugins: Sequence[str]
+
+    @cached_property
+    def method(self) -> Method | None:
+        """The method, or None if its class no longer exists or may not be imported."""
+        with suppress(UsageError, AttributeError):
+            return build_component(self.method_settings, allowed=self.plugins)
+        return None
+
+
+def read_row_settings(
+    provenance: Sequence[Provenance], labels: Mapping[str, str | None], plugins: Sequence[str] = ()
+) -> dict[str, RowSettings]:
+    """Return the settings of each fingerprint in `labels`, which holds its stored `judge`.
+
+    Fingerprints share their `metric` exactly if they share its computation. The stored `judge`
+    cannot decide that, because it omits some settings, and is only a name for a function.
+    """
+    sources: dict[str, tuple[StoredSettings, str]] = {}
+    identities: dict[str, str] = {}
+    metrics: dict[str, StoredMetric] = {}
+    directions = read_metric_directions(provenance, plugins)
+    unlisted = StoredSettings(fingerprints={fingerprint: fingerprint for fingerprint in labels})
+    for stored in [unlisted, *map(StoredSettings.parse, provenance)]:
+        for method, fingerprint in stored.fingerprints.items():
+            if fingerprint not in labels:
+                continue
+            label = labels[fingerprint]
+            identity, metric = _read_metric(stored, label, directions.get(fingerprint), plugins)
+            earlier_names = metrics[identity].names if identity in metrics else ()
+            names = tuple(dict.fromkeys([*metric.names, *earlier_names]))
+            metrics[identity] = replace(metric, names=names)
+            sources[fingerprint], identities[fingerprint] = (stored, method), identity
+    metrics = _label_distinctly({identity: metrics[identity] for identity in identities.values()})
+    return {
+        fingerprint: RowSettings(
+            stored=stored,
+            metric=metrics[identities[fingerprint]],
+            method_settings=stored.methods.get(method) or {},
+            plugins=plugins,
+        )
+        for fingerprint, (stored, method) in sources.items()
+    }
+
+
+def _read_metric(
+    stored: StoredSettings, label: str | None, directions: Directions | None, plugins: Sequence[str]
+) -> tuple[str, StoredMetric]:
+    """Return the identity and the description of the metric in some metadata."""
+    settings = stored.judge or {}
+    package, *_, class_name = str(settings.get("_target_", ".")).split(".")
+    component, computation = None, settings  # A report need not load the class of a plugin.
+    with suppress(UsageError, AttributeError, OSError):
+        component = apply_curve_points(
+            build_component(settings, "judge", plugins), stored.curve_points
+        )
+        computation = describe_component(component)
+    if not settings and label in (None, DEFAULT_METRIC):  # The first releases had no other metric.
+        package, class_name, component = PROJECT_PACKAGES[0], Regions.__name__, Regions()
+    is_function = isinstance(component, FunctionMetric)
+    declared, traits = MetricTraits(component), stored.metric_traits
+    is_estimate = isinstance(component, Estimated) or (
+        component is None and package in PROJECT_PACKAGES
+    )
+    identity = compute_fingerprint([computation, None if is_function else label])
+    return identity, StoredMetric(
+        label=str(component) if is_function else label,
+        names=[stored.metric_list["name"]] if stored.metric_list else [],
+        own_class=class_name if package in PROJECT_PACKAGES else "",
+        settings=settings,
+        directions=directions,
+        curve_points=stored.curve_points if is_estimate else None,
+        has_curve=traits.get("has_curve", declared.has_curve),
+        is_over_players=traits.get("is_over_players", declared.is_over_players),
+        smooths_heatmaps=traits.get("smooths_heatmaps", False),
+    )
+
+
+def _label_distinctly(metrics: Mapping[str, StoredMetric]) -> dict[str, StoredMetric]:
+    """Append to equal labels the settings in which their metrics differ, or else an ID."""
+    candidates = []
+    for identity, metric in metrics.items():
+        settings, code = dict(metric.settings), None
+        arguments = None
+        if metric.has_class(FunctionMetric):
+            arguments, snapshot = settings.pop("arguments", None), settings.pop("snapshot", None)
+            code = settings.pop("code_version", None) or snapshot
+            del settings["function"]  # The path does not matter.
+        candidates.append([arguments, settings, {"code": code}, {"id": identity[:8]}])
+    labels = append_differences([metric.label for metric in metrics.values()], candidates)
+    return {
+        identity: replace(metric, label=label)
+        for (identity, metric), label in zip(metrics.items(), labels, strict=True)
+    }

@@ -1,0 +1,62 @@
+"""State what a table is about: the model, the explained target and the images."""
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple, Self
+
+import numpy as np
+
+from ...core.system.counts import format_count
+from .comparison_groups import ScoredRows
+from .stored_settings import StoredSettings
+
+TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
+SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}
+
+
+class Subject(NamedTuple):
+    """The models, the targets and the images of some rows, each as a phrase."""
+
+    models: str
+    targets: str
+    images: str
+
+    @classmethod
+    def from_rows(cls, scored_rows: ScoredRows, indices: Sequence[int], subset: str) -> Self:
+        """Describe some of `scored_rows.keys`. Images without a successful row do not count."""
+        keys = [scored_rows.keys[index] for index in indices]
+        fingerprints = [key["fingerprint"] for key in keys]
+        is_counted_N = np.isin(scored_rows.group_N, indices) & scored_rows.stored_rows.ok_N
+        n_images = len(np.unique(scored_rows.stored_rows.image_N[is_counted_N]))
+        datasets = join_words([_name_dataset(str(key["dataset"])) for key in keys])
+        images = f"{format_count(n_images, SUBSET_NOUNS.get(subset, 'images'))} of {datasets}"
+        attribute, _, value = subset.rpartition(":")
+        return cls(
+            models=join_words([scored_rows.names[name].model for name in fingerprints]),
+            targets=join_words(
+                [_name_target(scored_rows.settings[name].stored) for name in fingerprints], "or"
+            ),
+            images=f"{images} whose {attribute} is {value}" if attribute else images,
+        )
+
+    @property
+    def text(self) -> str:
+        """The sentence with which a caption begins."""
+        return f"Results for {self.models}, explaining {self.targets}, on {self.images}."
+
+
+def join_words(words: Sequence[str], conjunction: str = "and") -> str:
+    """Return "a, b and c", with each word once."""
+    words = list(dict.fromkeys(words))
+    return f" {conjunction} ".join(filter(None, [", ".join(words[:-1]), *words[-1:]]))
+
+
+def _name_target(stored: StoredSettings) -> str:
+    if stored.answer:
+        return f"its answer ({stored.answer['_target_'].rpartition('.')[2].lower()})"
+    return TARGET_NAMES.get(str(stored.target), f"the class {stored.target}")
+
+
+def _name_dataset(name: str) -> str:
+    is_generic = re.fullmatch(r"(?i)(image|img|photo|picture|data|dataset)s?", name)
+    return f"the data set {name}" if is_generic else name
