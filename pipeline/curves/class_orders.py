@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from ..core.storage import RunDir
+from ..core.storage.provenance import StoredSettings
 from ..data import build_dataset
 from ..data.classes.class_matching import load_imagenet_spellings, match_class_synonyms
 from ..errors import UsageError
-from .analysis.stored_settings import StoredSettings
 
 if TYPE_CHECKING:
     from ..studies.base.work import Work

@@ -25,7 +25,7 @@ from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
-from ..curves.analysis.stored_settings import read_row_settings
+from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.matching import filter_rows, format_first_values
 from ..data.key_lists import format_key_list
 from ..errors import UsageError

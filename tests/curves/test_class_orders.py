@@ -6,7 +6,7 @@ import pytest
 import torch
 
 from pipeline.core.storage import RunDir
-from pipeline.curves.analysis.stored_settings import StoredSettings
+from pipeline.core.storage.provenance import StoredSettings
 from pipeline.curves.class_orders import NO_CLASS, map_classes
 from pipeline.curves.comparison.drift import compute_drift
 from pipeline.curves.comparison.matching import match_rows

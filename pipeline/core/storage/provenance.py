@@ -1,6 +1,13 @@
 """The record that is stored with each Parquet file of rows, and says what produced them."""
 
-from typing import Any, NotRequired, TypedDict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NotRequired, Self, TypedDict
+
+from ..components.options import read_options
+
+ComponentSettings = Mapping[str, Any]
+"""The `_target_` of a component and the arguments of that class."""
 
 
 class StoredMetricList(TypedDict):
@@ -53,3 +60,32 @@ class Provenance(TypedDict):
     metric_list: NotRequired[StoredMetricList | None]
     metric_names: NotRequired[dict[str, str]]
     whole_fingerprints: NotRequired[dict[str, str]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredSettings:
+    """A typed view of a `Provenance` and its `config`, with defaults for what old files lack."""
+
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+    weights_hash: str = ""
+    preprocessing: Mapping[str, Any] = field(default_factory=dict)
+    versions: Mapping[str, str] = field(default_factory=dict)
+    class_names: Sequence[str] | str | None = None
+    metric_traits: Mapping[str, bool] = field(default_factory=dict)
+    metric_list: StoredMetricList | None = None
+    dataset: ComponentSettings = field(default_factory=dict)
+    methods: Mapping[str, ComponentSettings] = field(default_factory=dict)
+    players: ComponentSettings = field(default_factory=dict)
+    masking: ComponentSettings | None = None
+    curve_masking: ComponentSettings | None = None
+    judge: ComponentSettings | None = None
+    curve_points: int | None = None
+    target: str | int = "prediction"
+    answer: ComponentSettings | None = None
+    published: Mapping[str, Any] | None = None
+    table: Mapping[str, Any] | None = None
+
+    @classmethod
+    def parse(cls, provenance: Provenance) -> Self:
+        """Build the view of one file's metadata."""
+        return read_options(cls, {**provenance.get("config", {}), **provenance})

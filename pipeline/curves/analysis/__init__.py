@@ -2,7 +2,7 @@
 
 Modules:
     aggregate: The entry point. It calls the other modules, and returns the one result.
-    stored_settings: Reads the metadata, and decides which rows share a metric.
+    row_settings: Reads the metadata, and decides which rows share a metric.
     summaries: Computes the means and mean curves of each group of rows.
     curve_readout: Reads values off many stored curves at once.
     curve_sums: Accumulates bootstrap sums of all curves in constant memory.

@@ -21,6 +21,7 @@ from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
+from ...core.storage.provenance import StoredSettings
 from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import GroupKey, build_group_names
@@ -44,8 +45,8 @@ from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
 from .questions import add_question_labels
+from .row_settings import RowSettings, read_row_settings
 from .seed_pools import find_seed_pools
-from .stored_settings import RowSettings, StoredSettings, read_row_settings
 from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
 from .summaries import GroupSummarizer, GroupSummary, Summary

@@ -18,8 +18,8 @@ from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.methods.controls import AlmostFlat, PixelNoise
 from ...attribution.metrics.direction import get_direction_sign
 from ...studies.base.titles import LABEL_HEADINGS, GroupKey
+from .row_settings import RowSettings
 from .seed_pools import PooledSeeds
-from .stored_settings import RowSettings
 
 
 class GroupLabels(NamedTuple):

@@ -37,7 +37,7 @@ from .comparisons import Comparisons
 from .control_tests import find_wins_over_controls
 from .curve_sums import DEFAULT_MEASURE
 from .marks import Conflict, Mark, check_lead, choose_reference, decide_marks
-from .stored_settings import DEFAULT_METRIC, RowSettings, StoredMetric
+from .row_settings import DEFAULT_METRIC, RowSettings, StoredMetric
 from .subject import Subject
 from .summaries import Summary
 

@@ -16,13 +16,13 @@ import numpy as np
 from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_few_samples
 from ...attribution.methods.random import Random
 from ...core.storage.parts import to_float_array
+from ...core.storage.provenance import StoredSettings
 from ...inference.game import OBJECTIVES
 from ...runtime.sweep.definition import get_group_name
 from ..class_orders import map_classes
 from .cells import Cell
 from .comparison_groups import ComparisonGroup
 from .interactions import InteractionSummary
-from .stored_settings import StoredSettings
 from .sufficiency import has_player_steps, read_flips
 
 MIN_COVERAGE = 0.95

@@ -26,12 +26,12 @@ import numpy as np
 
 from ...analysis.report.tables import Record, Table
 from ...core.components.options import read_options
+from ...core.storage.provenance import StoredSettings
 from ...errors import UsageError
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import append_differences
 from .comparison_groups import GroupLabels
 from .curve_readout import AREA_BUDGETS_PERCENT
-from .stored_settings import StoredSettings
 from .summaries import GroupSummary
 
 PUBLISHED_VALUE_COUNTS = {"insertion": 1, "deletion": 1, "highest": len(AREA_BUDGETS_PERCENT)}

@@ -5,8 +5,9 @@ The target and the preprocessing have no label column, although they change what
 
 from collections.abc import Mapping, Sequence
 
+from ...core.storage.provenance import StoredSettings
 from ...studies.base.titles import GroupKey
-from .stored_settings import RowSettings, StoredSettings
+from .row_settings import RowSettings
 
 
 def add_question_labels(

@@ -9,8 +9,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from ...analysis.report import GroupName
+from ...core.storage.provenance import ComponentSettings
 from ...studies.base.titles import GroupKey
-from .stored_settings import ComponentSettings, RowSettings
+from .row_settings import RowSettings
 
 
 @dataclass(frozen=True, kw_only=True)

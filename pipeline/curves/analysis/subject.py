@@ -6,9 +6,9 @@ from typing import NamedTuple, Self
 
 import numpy as np
 
+from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import format_count
 from .comparison_groups import ScoredRows
-from .stored_settings import StoredSettings
 
 TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
 SUBSET_NOUNS = {"correct": "correctly classified images", "wrong": "misclassified images"}

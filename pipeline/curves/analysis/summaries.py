@@ -28,8 +28,8 @@ from .curve_sums import (
     SCALAR_COLUMNS,
     GroupSums,
 )
+from .row_settings import RowSettings
 from .seed_pools import PooledSeeds
-from .stored_settings import RowSettings
 
 Summary = dict[str, Any]
 """One row of summary.parquet, whose columns depend on the objective and on the metric."""

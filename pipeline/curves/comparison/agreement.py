@@ -3,17 +3,17 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...analysis.report.tables import Table, format_number
+from ...analysis.report.tables import Record, Table, format_number
 from ...analysis.statistics.intervals import compute_difference_interval
 from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
 from ...core.storage import Storage, parts
 from ...core.storage.parts import to_float_array
+from ...studies.base.titles import GroupKey
 from .drift import VARIABLE_COLUMNS
 from .matching import GAME_COLUMNS
 
@@ -57,7 +57,7 @@ class Agreement:
         right: The number of labelled images that only the `out` run classifies correctly.
     """
 
-    labels: Mapping[str, Any]
+    labels: Mapping[str, str | None]
     method: str
     objective: str
     measure: str
@@ -86,9 +86,7 @@ def summarize_agreement(drift: pa.Table, *, confidence: float) -> list[Agreement
     return sorted(agreements, key=lambda item: (str(item.labels), item.method, item.objective))
 
 
-def iter_groups(
-    drift: pa.Table, columns: Sequence[str]
-) -> Iterator[tuple[dict[str, Any], pa.Table]]:
+def iter_groups(drift: pa.Table, columns: Sequence[str]) -> Iterator[tuple[GroupKey, pa.Table]]:
     """Yield each combination of values in `columns` with its rows. Null counts as a value."""
     groups = drift.select(list(columns)).group_by(list(columns), use_threads=False).aggregate([])
     for group in groups.to_pylist():
@@ -99,7 +97,7 @@ def iter_groups(
         yield group, rows
 
 
-def _summarize_group(group: Mapping[str, Any], rows: pa.Table, confidence: float) -> Agreement:
+def _summarize_group(group: GroupKey, rows: pa.Table, confidence: float) -> Agreement:
     """Summarise the drift rows of one game, method, objective and metric."""
     differences = to_float_array(rows["difference"])
     differences = differences[np.isfinite(differences)]
@@ -177,7 +175,7 @@ def _format_cells(agreement: Agreement, labels: Sequence[str]) -> list[str]:
     ]
 
 
-def _to_record(agreement: Agreement) -> dict[str, Any]:
+def _to_record(agreement: Agreement) -> Record:
     """Flatten a summary into one row of `drift.csv`."""
     record = {**agreement.labels, **vars(agreement), **agreement.similarities}
     del record["labels"], record["similarities"]

@@ -5,15 +5,16 @@ the same number with its sign chosen so that larger is worse. See docs/reference
 """
 
 from collections import defaultdict
-from typing import Any
+from typing import Any, TypedDict
 
 import numpy as np
 import pyarrow as pa
 
+from ...analysis.report.tables import Record
 from ...analysis.statistics.pooled_ratios import linearise_ratios
 from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
 from ...attribution.metrics.pixel_steps import PixelSteps
-from ..analysis.stored_settings import read_row_settings
+from ..analysis.row_settings import read_row_settings
 from ..class_orders import map_classes
 from ..rows import hide_sampled_curves
 from .matching import (
@@ -58,13 +59,27 @@ COPIED_COLUMNS = (
 )
 COPIED_AGAINST_COLUMNS = (*VARIABLE_COLUMNS, "fingerprint", "prediction", "target")
 AUC_DIFFERENCE_COLUMNS = {"auc_probability": "auc_difference", "auc_top1": "auc_top1_difference"}
-DISPLAY_COLUMNS = (
-    *("shard", "key", "method", "objective", "fingerprint", "against_fingerprint", "measure"),
-    *("difference", "iou", "same_picks", "flipped", "prediction", "against_prediction"),
-)
-"""The columns that are needed to rank a row by its drift and to show it in the report."""
 
-DriftedImage = tuple[tuple[str, str], list[dict[str, Any]]]
+
+class DisplayedDrift(TypedDict):
+    """The columns that are needed to rank a row by its drift and to show it in the report."""
+
+    shard: str
+    key: str
+    method: str
+    objective: str
+    fingerprint: str
+    against_fingerprint: str
+    measure: str | None
+    difference: float | None
+    iou: float | None
+    same_picks: float
+    flipped: bool | None
+    prediction: int | None
+    against_prediction: int | None
+
+
+DriftedImage = tuple[tuple[str, str], list[DisplayedDrift]]
 """The (shard, key) of an image and its drift rows, the most drifted row first."""
 
 
@@ -91,11 +106,10 @@ def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
     """Rank the images that changed by their most drifted row.
 
     A larger metric difference ranks first. Ties are broken by the smaller IoU of the players up to
-    the flip, and then by the smaller fraction of equal picks. The rows have only the
-    `DISPLAY_COLUMNS`.
+    the flip, and then by the smaller fraction of equal picks.
     """
-    rows_by_image: dict[tuple[str, str], list[dict[str, Any]]] = {}
-    for row in drift.select(list(DISPLAY_COLUMNS)).to_pylist():
+    rows_by_image: dict[tuple[str, str], list[DisplayedDrift]] = {}
+    for row in drift.select(list(DisplayedDrift.__annotations__)).to_pylist():
         rows_by_image.setdefault((row["shard"], row["key"]), []).append(row)
     magnitudes = {}
     for image, rows in sorted(rows_by_image.items()):
@@ -107,7 +121,7 @@ def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
     return [(image, rows_by_image[image]) for image in ranked_images[:limit]]
 
 
-def _get_drift_magnitude(row: dict[str, Any]) -> tuple[float, float, float]:
+def _get_drift_magnitude(row: DisplayedDrift) -> tuple[float, float, float]:
     """Return a sort key that grows with a row's drift and is all zeros for an unchanged row."""
     iou = row["iou"] if row["iou"] is not None else 1.0
     return abs(row["difference"] or 0.0), 1 - iou, 1 - row["same_picks"]
@@ -189,7 +203,7 @@ class _RunColumns:
 
 def _compare_pair(
     run: _RunColumns, index: int, against: _RunColumns, against_index: int, top: float
-) -> dict[str, Any]:
+) -> Record:
     """Build the drift row of one pair. Columns that cannot be computed stay null."""
     row = {name: run[name][index] for name in COPIED_COLUMNS}
     row |= {f"against_{name}": against[name][against_index] for name in COPIED_AGAINST_COLUMNS}
@@ -230,6 +244,6 @@ def _nan_to_none(value: float | None) -> float | None:
     return None if value is None or np.isnan(value) else value
 
 
-def _compare_if_known(value: Any, other_value: Any) -> bool | None:
+def _compare_if_known(value: int | None, other_value: int | None) -> bool | None:
     """Return whether two values are equal, or None if either value is missing."""
     return None if value is None or other_value is None else value == other_value

@@ -7,7 +7,7 @@ distinguishes them. Rows without a partner are counted.
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -23,7 +23,7 @@ from ...data.content import (
     list_heatmap_hashes,
 )
 from ...errors import UsageError
-from ..analysis.stored_settings import read_row_settings
+from ..analysis.row_settings import read_row_settings
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
@@ -48,8 +48,10 @@ REQUIRED_COLUMNS = (
 )
 MAX_LISTED_VALUES = 3
 
-MatchKey = tuple[Any, ...]
+MatchKey = tuple[str | int | None, ...]
 """A row's values in the columns that must be equal in both runs. The image comes first."""
+RowFilter = Mapping[str, str | int | Sequence[str | int]]
+"""The value, or the list of values, that some columns must have."""
 
 
 class RowType(NamedTuple):
@@ -163,7 +165,7 @@ def match_rows(
     against_run: RunDir,
     *,
     across: Sequence[str] = (),
-    where: tuple[Mapping[str, Any], Mapping[str, Any]] = ({}, {}),
+    where: tuple[RowFilter, RowFilter] = ({}, {}),
 ) -> MatchedRows:
     """Pair the successful rows of a run and of a reference run, which may be the same directory.
 
@@ -216,10 +218,10 @@ def match_rows(
     )
 
 
-def filter_rows(rows: pa.Table, where: Mapping[str, Any], option: str) -> pa.Table:
+def filter_rows(rows: pa.Table, where: RowFilter, option: str) -> pa.Table:
     """Keep the rows that have the requested values.
 
-    `where` maps a column to a value or a list of values. `option` starts every error message.
+    `option` starts every error message.
 
     Raises:
         UsageError: If a column does not exist, a value has the wrong type, or no row is left.
@@ -270,11 +272,11 @@ def _select_key_columns(across: Sequence[str]) -> list[str]:
     return [column for column in all_columns if column not in free_columns]
 
 
-def _get_sort_key(key: MatchKey) -> tuple[Any, ...]:
+def _get_sort_key(key: MatchKey) -> tuple[str, ...]:
     """Return a key that sorts by game, method and objective first, and by image last."""
     image = key[: len(IMAGE_COLUMNS)]
     group = key[len(IMAGE_COLUMNS) :]
-    return (*map(str, group), *image)
+    return tuple(map(str, (*group, *image)))
 
 
 def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequence[pa.Table]:

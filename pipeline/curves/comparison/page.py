@@ -2,16 +2,17 @@
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Literal
 
 import pyarrow as pa
 
 from ...analysis.report import GroupName, Section, encoding
 from ...analysis.report.gallery import DrawItems, Gallery
+from ...analysis.report.image_reader import GalleryRow
 from ...analysis.report.templates import render_template
 from ...core.storage import RunDir, parts
 from .agreement import Agreement, build_agreement_table
-from .drift import DriftedImage, find_most_drifted_images
+from .drift import DisplayedDrift, DriftedImage, find_most_drifted_images
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""
@@ -60,7 +61,7 @@ def iter_image_comparisons(
     names: tuple[str, str],
     draw: DrawItems,
     plugins: Sequence[str],
-) -> Iterator[dict[str, Any]]:
+) -> Iterator[dict[str, str | list[str] | list[dict[str, str]]]]:
     """Draw the results of both runs side by side for each image.
 
     Yields:
@@ -96,7 +97,7 @@ class _TilePainter:
         self,
         run: RunDir,
         name: str,
-        fingerprint_column: str,
+        fingerprint_column: Literal["fingerprint", "against_fingerprint"],
         draw: DrawItems,
         plugins: Sequence[str],
     ):
@@ -108,7 +109,7 @@ class _TilePainter:
         self._group_names: dict[str, GroupName] = {}
         self._gallery = Gallery(run, self._group_names, plugins)
 
-    def draw_tiles(self, drift_row: Mapping[str, Any]) -> tuple[list[dict[str, str]], list[str]]:
+    def draw_tiles(self, drift_row: DisplayedDrift) -> tuple[list[dict[str, str]], list[str]]:
         """Return the tiles of the plain image and of the row's order, and any error messages."""
         fingerprint = drift_row[self._fingerprint_column]
         where = {column: drift_row[column] for column in ("shard", "key", "objective")}
@@ -129,14 +130,14 @@ class _TilePainter:
         return tiles, list(entry.errors)
 
 
-def _read_row(run: RunDir, where: Mapping[str, Any]) -> dict[str, Any]:
+def _read_row(run: RunDir, where: Mapping[str, str]) -> GalleryRow:
     """Read all columns of the first row that has the given values."""
     tables = run.map_part_paths(lambda path: (path, run.read_part(path, where=where)))
     (row,) = parts.merge_tables(tables, run.kind.schema).slice(0, 1).to_pylist()
     return row
 
 
-def _describe_change(row: Mapping[str, Any]) -> str:
+def _describe_change(row: DisplayedDrift) -> str:
     """Summarise a drift row in one line, for the heading of its image."""
     changes = [f"{row['method']}, {row['objective']}"]
     if row["difference"] is not None:

@@ -2,9 +2,9 @@
 
 import json
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from copy import copy
-from typing import Any
+from dataclasses import dataclass, field
 
 import matplotlib
 import numpy as np
@@ -14,6 +14,7 @@ from ...analysis.projection import get_original_size, project_to_original
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...core.components import build_component
 from ...core.storage import RunDir
+from ...core.storage.provenance import StoredSettings
 from ...core.system.error_messages import end_sentence
 from ...data.decoding.images import read_sample_image
 from ...errors import UsageError
@@ -30,8 +31,13 @@ OVERLAY_IMAGE_WEIGHT = 0.5
 OVERLAY_BLUR_PER_PLAYER_SIZE = 0.4
 """The standard deviation of an overlay's blur, relative to the side length of an average player."""
 
-ImageCache = dict[str, Any]
-"""The readers and regions of one image, which all rows of that image share."""
+
+@dataclass
+class ImageCache:
+    """The readers and regions of one image, which all rows of that image share."""
+
+    readers: dict[str, RunImageReader] = field(default_factory=dict)
+    regions: dict[str, np.ndarray] = field(default_factory=dict)
 
 
 class MapRenderer:
@@ -42,10 +48,12 @@ class MapRenderer:
 
     def __init__(self, run: RunDir, what: str, size: str, plugins: Sequence[str]):
         self._provenance = run.index_provenance()
+        self._settings = {name: StoredSettings.parse(x) for name, x in self._provenance.items()}
         self._what = what
         self._uses_original_size = size == "image"
         self._plugins = plugins
-        self._shared_cache: dict[str, Any] = {}
+        self._fixed_regions: dict[str, np.ndarray | None] = {}
+        self._readers: dict[str, RunImageReader] = {}
         self._lock = threading.Lock()
 
     def image(
@@ -59,7 +67,7 @@ class MapRenderer:
         Raises:
             UsageError: If the problem affects all images, such as a dataset that cannot be opened.
         """
-        cache: ImageCache = {}
+        cache = ImageCache()
         for row in rows:
             try:
                 result = self._draw_map(row, cache)
@@ -99,7 +107,7 @@ class MapRenderer:
         """Return the row's heatmap at the input size, or else a heatmap of its players' ranks."""
         if row["heat"] is None:
             return convert_order_to_heat(row)[self._get_regions(row, cache)]
-        input_hw = self._provenance[row["fingerprint"]]["preprocessing"]["input_size"][1:]
+        input_hw = self._settings[row["fingerprint"]].preprocessing["input_size"][1:]
         return upsample_heatmap(decode_heatmap(row["heat"]), input_hw).numpy()
 
     def _draw_overlay(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
@@ -124,26 +132,25 @@ class MapRenderer:
         """
         if row["regions"] is not None:
             return decode_regions(row["regions"]).numpy()
-        provenance = self._provenance[row["fingerprint"]]
-        players_settings = provenance["config"]["players"]
-        fixed_regions_hw = self._get_shared(
-            [players_settings, provenance["preprocessing"]["input_size"]],
-            lambda: self._compute_fixed_regions(provenance),
-        )
-        if fixed_regions_hw is not None:
+        stored = self._settings[row["fingerprint"]]
+        cache_key = json.dumps([stored.players, stored.preprocessing], sort_keys=True)
+        with self._lock:
+            if cache_key not in self._fixed_regions:
+                self._fixed_regions[cache_key] = self._compute_fixed_regions(stored)
+        if (fixed_regions_hw := self._fixed_regions[cache_key]) is not None:
             return fixed_regions_hw
         reader = self._read_image(row, cache)
-        cache_key = f"{id(reader)} {json.dumps(players_settings, sort_keys=True)}"
-        if cache_key not in cache:
-            cache[cache_key] = reader.compute_regions(row)
-        return cache[cache_key]
+        cache_key = f"{id(reader)} {cache_key}"
+        if cache_key not in cache.regions:
+            cache.regions[cache_key] = reader.compute_regions(row)
+        return cache.regions[cache_key]
 
-    def _compute_fixed_regions(self, provenance: Mapping[str, Any]) -> np.ndarray | None:
+    def _compute_fixed_regions(self, stored: StoredSettings) -> np.ndarray | None:
         """Return the regions if they are the same for every image, as in a grid, or else None."""
-        players = build_component(provenance["config"]["players"], "players", self._plugins)
+        players = build_component(stored.players, "players", self._plugins)
         if not PlayersTraits(players).alike:
             return None
-        return players(build_blank_view(provenance["preprocessing"])).numpy()
+        return players(build_blank_view(stored.preprocessing)).numpy()
 
     def _read_image(self, row: GalleryRow, cache: ImageCache) -> RunImageReader:
         """Return a reader whose current image is the row's image.
@@ -151,14 +158,15 @@ class MapRenderer:
         Raises:
             UsageError: If the run's dataset cannot be opened.
         """
-        provenance = self._provenance[row["fingerprint"]]
-        reader_settings = [provenance["config"]["dataset"], provenance["preprocessing"]]
-        cache_key = json.dumps(reader_settings, sort_keys=True)
-        if cache_key not in cache:
-            shared_reader = self._get_shared(
-                cache_key,
-                lambda: RunImageReader(row["fingerprint"], self._provenance, self._plugins),
-            )
+        stored = self._settings[row["fingerprint"]]
+        cache_key = json.dumps([stored.dataset, stored.preprocessing], sort_keys=True)
+        if cache_key not in cache.readers:
+            with self._lock:
+                if cache_key not in self._readers:
+                    self._readers[cache_key] = RunImageReader(
+                        row["fingerprint"], self._provenance, self._plugins
+                    )
+            shared_reader = self._readers[cache_key]
             if shared_reader.open_error:
                 raise UsageError(
                     "This export needs the run's images, but the dataset cannot be opened: "
@@ -167,16 +175,8 @@ class MapRenderer:
                 )
             reader = copy(shared_reader)  # A reader has a current image, so each thread needs one.
             reader.read(row["shard"], row["key"])
-            cache[cache_key] = reader
-        return cache[cache_key]
-
-    def _get_shared(self, key: Any, create: Callable[[], Any]) -> Any:
-        """Return the value for a JSON-compatible key, creating it only once for all threads."""
-        cache_key = json.dumps(key, sort_keys=True)
-        with self._lock:
-            if cache_key not in self._shared_cache:
-                self._shared_cache[cache_key] = create()
-            return self._shared_cache[cache_key]
+            cache.readers[cache_key] = reader
+        return cache.readers[cache_key]
 
 
 def convert_order_to_heat(row: GalleryRow) -> np.ndarray:

@@ -8,14 +8,16 @@ import posixpath
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.report.image_reader import GalleryRow
 from ...core.storage import RunDir
+from ...core.storage.provenance import Provenance
 from ...core.system.file_names import escape_name
-from ...studies.base.titles import LABEL_HEADINGS, build_group_names
+from ...studies.base.titles import LABEL_HEADINGS, GroupKey, build_group_names
 
 GROUP_COLUMNS = [
     *("method", *LABEL_HEADINGS, "weights", "objective"),
@@ -25,8 +27,6 @@ GROUP_COLUMNS = [
 MAP_COLUMNS = ["order", "heat"]
 """The columns that a map is drawn from."""
 ROWS_PER_BATCH = 256
-Group = Mapping[str, Any]
-"""The values of the `GROUP_COLUMNS`."""
 
 
 class MapFolder(NamedTuple):
@@ -43,8 +43,8 @@ class MapFolder(NamedTuple):
 
 def assign_folders(
     run: RunDir,
-    metadata: Sequence[Mapping[str, Any]],
-    groups: Sequence[Group],
+    metadata: Sequence[Provenance],
+    groups: Sequence[GroupKey],
     *,
     split_by_metric: bool,
 ) -> list[MapFolder]:
@@ -54,7 +54,7 @@ def assign_folders(
     masking or objective differs.
     """
     map_ids = [_get_map_id(group, split_by_metric) for group in groups]
-    first_groups: dict[str, Group] = {}
+    first_groups: dict[str, GroupKey] = {}
     objectives = defaultdict[str, set[str]](set)
     for map_id, group in zip(map_ids, groups, strict=True):
         first_groups.setdefault(map_id, group)
@@ -82,7 +82,7 @@ def assign_folders(
     return folders
 
 
-def _get_map_id(group: Group, split_by_metric: bool) -> str:
+def _get_map_id(group: GroupKey, split_by_metric: bool) -> str:
     """Return the fingerprint that all rows with the same map have in common.
 
     This is normally the fingerprint of the order. An order from another model is not shared with
@@ -93,7 +93,7 @@ def _get_map_id(group: Group, split_by_metric: bool) -> str:
     return group["order_fingerprint"] or group["fingerprint"]
 
 
-def _find_shared_maps(run: RunDir, groups: Sequence[Group], candidates: set[str]) -> set[str]:
+def _find_shared_maps(run: RunDir, groups: Sequence[GroupKey], candidates: set[str]) -> set[str]:
     """Return the candidate map IDs whose objectives have the same map for every image."""
     all_map_ids = {group["fingerprint"]: _get_map_id(group, False) for group in groups}
     map_ids = {
@@ -120,7 +120,7 @@ def _compare_objectives(
     different: set[str] = set()
     rows = _iter_successful_rows(run, posixpath.basename(path), list(map_ids))
     for _, image_rows in groupby(rows, lambda row: (row["shard"], row["key"])):
-        maps = defaultdict[str, dict[str, Any]](dict)
+        maps = defaultdict[str, dict[str, list[list[int] | bytes | None]]](dict)
         for row in image_rows:
             map_id = map_ids[row["fingerprint"]]
             maps[map_id][row["objective"]] = [row[column] for column in MAP_COLUMNS]
@@ -135,7 +135,7 @@ def _compare_objectives(
 
 def _iter_successful_rows(
     run: RunDir, part_name: str, fingerprints: list[str]
-) -> Iterator[dict[str, Any]]:
+) -> Iterator[GalleryRow]:
     """Yield the successful rows of a result file that have one of the fingerprints."""
     columns = ["shard", "key", "fingerprint", "objective", "status", *MAP_COLUMNS]
     value_set = pa.array(fingerprints)

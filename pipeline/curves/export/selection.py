@@ -16,7 +16,8 @@ from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.storage.parts import dictionary_encode
 from ...errors import RunError, UsageError
-from .folders import GROUP_COLUMNS, Group, MapFolder, assign_folders
+from .folders import GROUP_COLUMNS, MapFolder, assign_folders
+from ...studies.base.titles import GroupKey
 
 ROWS_PER_BATCH = 64
 NOT_EXPORTED = -1
@@ -168,7 +169,7 @@ def _get_preference_key(group: Group) -> tuple[bool, bool, str]:
 
 
 def _number_folders(
-    folders: Sequence[MapFolder], groups: Sequence[Group], only: Sequence[str]
+    folders: Sequence[MapFolder], groups: Sequence[GroupKey], only: Sequence[str]
 ) -> np.ndarray:
     """Return a folder index for each group, or `NOT_EXPORTED` if its folder was not requested."""
     index_by_name: dict[str, int] = {}

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 from PIL import Image
 
+from ...analysis.report.image_reader import GalleryRow
 from ...core.storage import Storage
 from ...core.system.file_names import escape_name, key_to_path, shard_to_name
 from ...errors import UsageError
@@ -31,7 +32,7 @@ class FileSink:
         self._destination = destination
         self._extension = extension
 
-    def choose_path(self, row: Mapping[str, Any], index: MapIndex) -> str:
+    def choose_path(self, row: GalleryRow, index: MapIndex) -> str:
         """Return the path of a row's map, relative to the destination.
 
         If an earlier release has written the map under a fully escaped key, that path is kept.
@@ -96,7 +97,7 @@ class ZarrSink:
         self._pending = defaultdict[str, list[PendingMap]](list)
         self._lock = threading.Lock()
 
-    def choose_path(self, row: Mapping[str, Any], index: MapIndex) -> str:
+    def choose_path(self, row: GalleryRow, index: MapIndex) -> str:
         """Return the path of the Zarr group for a row's map, relative to the destination."""
         return f"{row['folder']}.zarr"
 

@@ -8,7 +8,7 @@ from ...attribution.methods.base import count_usual_forwards
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import UsageError
 from ...studies.base import registry
-from ...studies.base.work import load_configured_model
+from ...studies.base.work import Work, load_configured_model
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,7 +61,7 @@ class Candidates:
         return cls(names=names, metric_forwards=metric_forwards, refused=refused)
 
 
-def _check_objectives(work: Any, method: str, objectives: Collection[str]) -> None:
+def _check_objectives(work: Work, method: str, objectives: Collection[str]) -> None:
     """Raise `UsageError` if a method produces no order for one of the objectives."""
     for objective in objectives:
         if (method, objective) not in work.expected_rows:

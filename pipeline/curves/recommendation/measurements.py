@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TypedDict
 
 import numpy as np
 import pyarrow as pa
@@ -15,6 +15,15 @@ RESULT_COLUMNS = (
 AUC_SIGNS = {"insertion": 1, "deletion": -1}
 """1 if a larger AUC is better, and -1 if a smaller AUC is better."""
 ImageId = tuple[str, ...]
+
+
+class _Result(TypedDict):
+    objective: str
+    status: str
+    order: list[int]
+    evaluations: int
+    seconds: float
+    auc_probability: float
 
 
 @dataclass
@@ -82,7 +91,7 @@ def collect_measurements(
     `fingerprints` is indexed by method. An image that lacks one of the `objectives` is skipped.
     """
     methods = {fingerprint: method for method, fingerprint in fingerprints.items()}
-    grouped_rows: dict[tuple[str, ImageId], list[Mapping[str, Any]]] = {}
+    grouped_rows: dict[tuple[str, ImageId], list[_Result]] = {}
     for row in rows.select(list(RESULT_COLUMNS)).to_pylist():
         method = methods.get(row["fingerprint"])
         if method is not None and row["objective"] in objectives:
@@ -109,7 +118,7 @@ def collect_measurements(
     return measurements
 
 
-def _compute_quality(rows: Sequence[Mapping[str, Any]]) -> float:
+def _compute_quality(rows: Sequence[_Result]) -> float:
     """Average the AUCs of an image's rows, counting a deletion AUC as 1 minus its value."""
     signed_sum = sum(AUC_SIGNS[row["objective"]] * row["auc_probability"] for row in rows)
     n_deletion_rows = sum(row["objective"] == "deletion" for row in rows)

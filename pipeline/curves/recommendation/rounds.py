@@ -6,6 +6,7 @@ from typing import Any
 
 from ...core.compat.old_settings import upgrade_settings
 from ...core.storage import RowScope, RunDir
+from ...core.storage.provenance import ComponentSettings
 from ...core.system.failures import format_failure_summary
 from ...data import build_dataset
 from ...runtime.config.composition import load_preset
@@ -22,7 +23,7 @@ MIN_FIRST_ROUND_IMAGES = 8
 """Each further round doubles the total number of images."""
 
 
-def choose_curve_masking(settings: Mapping[str, Any]) -> dict[str, Any]:
+def choose_curve_masking(settings: Mapping[str, Any]) -> ComponentSettings:
     """Choose a masking for scoring the curves that no search method has optimised against.
 
     A run directory that was started with the same `masking` keeps the masking of its curves.

@@ -9,9 +9,9 @@ import yaml
 
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.pixel_steps import PixelSteps
+from ...core.storage.provenance import ComponentSettings
 from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
 from ..analysis.metric_grid import GridColumn, number_twins
-from ..analysis.stored_settings import ComponentSettings
 
 PRESET_TITLES = {
     "chefer_positive": "positive perturbation AUC",

@@ -6,7 +6,7 @@ of a tile, so they must match on both sides.
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from typing import Any, TypedDict
 
 import numpy as np
 
@@ -27,6 +27,23 @@ CURVE_ENCODERS = {
 """The function that encodes each column of a curve for the page."""
 
 
+class BestRegion(TypedDict):
+    """The prefix of an insertion order that the gallery shows.
+
+    Attributes:
+        k: The number of players, which means all players if it exceeds the order's length.
+        cured: Whether the region corrects a mistake.
+    """
+
+    k: int
+    cured: bool
+    caption: str
+
+
+SearchFields = dict[str, str | bool | BestRegion | None]
+"""The fields of a tile that only the order of a search has."""
+
+
 def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
     """Yield one gallery tile for each successful row of the image that `reader` has open.
 
@@ -38,7 +55,7 @@ def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
     undrawn_pairs = {row["order_fingerprint"]: details for row, details in iter_pair_rows(rows)}
     for row in sort_rows(rows):
         regions_HW = reader.compute_regions(row)
-        search_fields: dict[str, Any] = {"values": None, "region": None}
+        search_fields: SearchFields = {"values": None, "region": None}
         # Rows of old releases have no order fingerprint.
         order_id = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
         if order_id not in seen_orders and _is_search_result(row, reader):
@@ -131,15 +148,11 @@ def find_best_prefix(row: GalleryRow, *, top1: bool = False) -> int:
     return int(np.where(qualifies_G, probability_G, -1).argmax()) + 1
 
 
-def describe_best_region(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
+def describe_best_region(row: GalleryRow, reader: RunImageReader) -> BestRegion:
     """Choose the prefix of an insertion order that the gallery shows as its region.
 
     If the target differs from the prediction, this is the best prefix for which the model predicts
     the target. If there is no such prefix or no mistake, it is the highest point of the curve.
-
-    Returns:
-        `k`, the number of players, which means all players if it exceeds the order's length;
-        `cured`, whether the region corrects a mistake; and a `caption`.
     """
     is_mistake = row["target"] != row["prediction"]
     correcting_prefix = find_best_prefix(row, top1=True) if is_mistake else 0
@@ -220,14 +233,14 @@ def _summarize_flip(row: GalleryRow) -> str | None:
 
 def _build_search_fields(
     row: GalleryRow, image_rows: Sequence[GalleryRow], reader: RunImageReader
-) -> dict[str, Any]:
+) -> SearchFields:
     """Return the value heatmap and, for insertion, the best region of a search's order."""
     rows_by_objective = {
         other["objective"]: other
         for other in image_rows
         if other["fingerprint"] == row["fingerprint"] and other["order"] == row["order"]
     }
-    fields: dict[str, Any] = {
+    fields: SearchFields = {
         "values": encoding.encode_unit_uint8(compute_value_heatmap(rows_by_objective)),
         "both": len(rows_by_objective) > 1,
     }
@@ -236,7 +249,7 @@ def _build_search_fields(
     return fields
 
 
-def _encode_pairs(pairs: Sequence[float]) -> dict[str, Any]:
+def _encode_pairs(pairs: Sequence[float]) -> dict[str, float | str]:
     """Encode pairwise interactions, given in `torch.triu_indices` order, with 0 mapped to 0.5."""
     largest = max(map(abs, pairs)) or 1.0
     scaled = 0.5 + np.asarray(pairs) / largest / 2

@@ -1,7 +1,7 @@
 """Draw orders over their images: a figure with curves for one image, and examples for trackers."""
 
 import math
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby, zip_longest
 from textwrap import wrap
 from typing import Any
@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from matplotlib.figure import Figure
+from matplotlib.figure import Figure, SubFigure
 from PIL import Image
 
 from ...analysis.report import GalleryEntry, GroupName, figures
@@ -54,7 +54,7 @@ Panel = Mapping[str, Any]
 """One picture of a figure, as `build_panels` yields it."""
 
 
-def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
+def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Panel]:
     """Render an image and each of its orders as the panels of a figure.
 
     Yields:
@@ -141,7 +141,7 @@ def build_gains_table(row: GalleryRow, styles: MethodStyles) -> Table:
 
 def build_tracker_samples(
     run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str], limit: int
-) -> Iterator[dict[str, Any]]:
+) -> Iterator[dict[str, np.ndarray | str | float | None]]:
     """Yield a thumbnail, the order and the results for each row of the first `limit` images.
 
     Only the fingerprints in `names` are included. An image that cannot be read is skipped, because
@@ -180,8 +180,8 @@ class ThumbnailDrawer:
 
     def __init__(self, gallery: Gallery):
         self._gallery = gallery
-        self._photographs: dict[tuple[Any, ...], np.ndarray] = {}
-        self._orders: dict[tuple[Any, ...], np.ndarray] = {}
+        self._photographs: dict[tuple[Hashable, ...], np.ndarray] = {}
+        self._orders: dict[tuple[Hashable, ...], np.ndarray] = {}
 
     def draw(self, row: GalleryRow) -> dict[str, np.ndarray]:
         """Return small pictures of a row's image and its order, or nothing if it is unreadable."""
@@ -216,7 +216,9 @@ def _arrange_panels(panels: Sequence[Panel]) -> list[list[Panel | None]]:
     return grid
 
 
-def _draw_panels(figure: Any, grid: Sequence[Sequence[Panel | None]], styles: MethodStyles) -> None:
+def _draw_panels(
+    figure: SubFigure, grid: Sequence[Sequence[Panel | None]], styles: MethodStyles
+) -> None:
     """Draw the panels with their titles and captions into a subfigure."""
     all_axes = figure.subplots(len(grid), max(MIN_PANELS_PER_ROW, *map(len, grid)), squeeze=False)
     for line_axes, panels in zip(all_axes, grid, strict=True):
@@ -231,7 +233,7 @@ def _draw_panels(figure: Any, grid: Sequence[Sequence[Panel | None]], styles: Me
     figure.supxlabel(PANELS_CAPTION, fontsize=7)
 
 
-def _draw_link_panels(figure: Any, panels: Sequence[Panel], styles: MethodStyles) -> None:
+def _draw_link_panels(figure: SubFigure, panels: Sequence[Panel], styles: MethodStyles) -> None:
     """Draw the pictures of confirmed pairs into a subfigure, two to a line."""
     for number, panel in enumerate(panels, start=1):
         axes = figure.add_subplot(math.ceil(len(panels) / 2), min(2, len(panels)), number)
@@ -242,7 +244,7 @@ def _draw_link_panels(figure: Any, panels: Sequence[Panel], styles: MethodStyles
     figure.supxlabel(LINKS_LEGEND, fontsize=7)
 
 
-def _draw_curves(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
+def _draw_curves(figure: SubFigure, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
     """Plot the probability curves of rows into a subfigure, with one chart per objective."""
     names = {
         row["title"]: GroupName(
@@ -265,7 +267,7 @@ def _draw_curves(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) 
     all_axes[0].set_ylabel("probability of the target")
 
 
-def _draw_gains(figure: Any, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
+def _draw_gains(figure: SubFigure, rows: Sequence[GalleryRow], styles: MethodStyles) -> None:
     """Draw the gains of the first steps of each row into a subfigure, two charts to a line."""
     all_axes = figure.subplots(math.ceil(len(rows) / 2), 2, squeeze=False).flat
     for axes, row in zip_longest(all_axes, rows):
@@ -290,7 +292,7 @@ def _format_gains_title(row: GalleryRow, styles: MethodStyles) -> str:
     )
 
 
-def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
+def _read_first_image_rows(run: RunDir, limit: int) -> list[GalleryRow]:
     """Read the successful rows of the first `limit` images, in the order of their names."""
 
     def list_first_images(_: str, table: pa.Table) -> list[tuple[str, ...]]:
@@ -302,7 +304,7 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
     images = set(sorted({image for first_images in candidates for image in first_images})[:limit])
     keys = pa.array([key for *_, key in images], pa.string())
 
-    def select_rows(_: str, table: pa.Table) -> list[dict[str, Any]]:
+    def select_rows(_: str, table: pa.Table) -> list[GalleryRow]:
         """Return the successful rows of the chosen images in one file."""
         mask = pc.and_(pc.equal(table["status"], "ok"), pc.is_in(table["key"], value_set=keys))
         rows = hide_sampled_curves(table.filter(mask)).to_pylist()
@@ -316,7 +318,7 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[dict[str, Any]]:
     return sorted(rows, key=lambda row: [str(row[column]) for column in sort_columns])
 
 
-def _get_image_name(row: Mapping[str, Any]) -> tuple[str, ...]:
+def _get_image_name(row: GalleryRow) -> tuple[str, ...]:
     """Return the dataset, shard and key of a row."""
     return tuple(row[column] for column in IMAGE_COLUMNS)
 

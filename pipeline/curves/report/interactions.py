@@ -1,14 +1,15 @@
 """Arrange the share of interactions for the report, for a file and for trackers."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Any
+from typing import NamedTuple
 
 import numpy as np
 
 from ...analysis.report.gallery import Gallery
-from ...analysis.report.tables import Table
+from ...analysis.report.image_reader import GalleryRow
+from ...analysis.report.tables import Record, Table
 from ...analysis.statistics import Band
 from ...studies.base import Chart
 from ...studies.base.summary import Panel
@@ -20,12 +21,22 @@ REAL_CURVE_TITLE = "real curve"
 OWN_CURVE_TITLE = "own values alone"
 
 
+class InteractionView(NamedTuple):
+    """What section.html shows of one summary. `chart` and `cards` are JSON for interactions.js."""
+
+    name: str
+    summary: InteractionSummary
+    chart: str
+    cards: str
+    classes: Table
+
+
 def list_example_images(aggregate: CurvesAggregate) -> list[tuple[str, ...]]:
     """Return the images that the report shows for their interactions."""
     return [image for summary in aggregate.interactions for image in summary.examples]
 
 
-def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> list[dict[str, Any]]:
+def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> list[InteractionView]:
     """Return what section.html shows of each method and objective with interactions."""
     views = []
     for summary in aggregate.interactions:
@@ -40,19 +51,13 @@ def build_interaction_views(aggregate: CurvesAggregate, gallery: Gallery) -> lis
             for image, share in summary.examples.items()
         ]
         cards = {"method": summary.name.title, "objective": summary.objective, "images": examples}
-        views.append(
-            {
-                "name": name,
-                "summary": summary,
-                "chart": json.dumps(_describe_chart(summary, name)),
-                "cards": json.dumps(cards),
-                "classes": Table(["class", "share", "mean gain", "images"], class_rows),
-            }
-        )
+        chart = _encode_chart(summary, name)
+        classes = Table(["class", "share", "mean gain", "images"], class_rows)
+        views.append(InteractionView(name, summary, chart, json.dumps(cards), classes))
     return views
 
 
-def build_interaction_rows(aggregate: CurvesAggregate) -> list[dict[str, Any]]:
+def build_interaction_rows(aggregate: CurvesAggregate) -> list[Record]:
     """Return the rows of interactions.parquet. A null `target` stands for all classes."""
     return [
         _build_share_row(summary, target, share)
@@ -109,12 +114,14 @@ def build_interaction_panels(
     return {name: Panel("table", rows) for name, rows in tables.items() if rows}
 
 
-def _iter_example_rows(aggregate: CurvesAggregate, gallery: Gallery) -> Iterator[dict[str, Any]]:
+def _iter_example_rows(
+    aggregate: CurvesAggregate, gallery: Gallery
+) -> Iterator[dict[str, np.ndarray | str | float]]:
     """Yield the pictures and the share of each example that can still be read."""
     drawer = ThumbnailDrawer(gallery)
     images = list(dict.fromkeys(list_example_images(aggregate)))
     rows = aggregate.stored_rows.read_full_rows(images).to_pylist()
-    rows_by_id: dict[tuple[str, ...], dict[str, Any]] = {
+    rows_by_id: dict[tuple[str, ...], GalleryRow] = {
         (row["fingerprint"], row["objective"], row["dataset"], row["shard"], row["key"]): row
         for row in rows
     }
@@ -133,7 +140,7 @@ def _get_class_formatter(summary: InteractionSummary, gallery: Gallery) -> Calla
 
 def _build_share_row(
     summary: InteractionSummary, target: int | None, share: InteractionShare
-) -> dict[str, Any]:
+) -> Record:
     """Return the share of one class, or of all classes, with the names of its group."""
     return {
         "title": summary.name.title,
@@ -148,10 +155,10 @@ def _build_share_row(
     }
 
 
-def _describe_chart(summary: InteractionSummary, name: str) -> Mapping[str, Any]:
+def _encode_chart(summary: InteractionSummary, name: str) -> str:
     """Return the data that interactions.js draws."""
     curves = {REAL_CURVE_TITLE: summary.real_curve, OWN_CURVE_TITLE: summary.own_curve}
-    return {
+    chart = {
         "title": summary.name.title,
         "objective": summary.objective,
         "quantity": summary.quantity,
@@ -159,3 +166,4 @@ def _describe_chart(summary: InteractionSummary, name: str) -> Mapping[str, Any]
         "x": summary.fraction_G.round(4).tolist(),
         "lines": [{"title": title, **band.to_chart_data()} for title, band in curves.items()],
     }
+    return json.dumps(chart)

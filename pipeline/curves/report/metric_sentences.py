@@ -9,9 +9,10 @@ from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, get_component_name
 from ...core.components.options import read_options
+from ...core.storage.provenance import ComponentSettings
 from ...errors import UsageError
 from ..analysis.metric_grid import GridColumn, MetricGrid
-from ..analysis.stored_settings import ComponentSettings, StoredMetric
+from ..analysis.row_settings import StoredMetric
 from ..analysis.subject import join_words
 from .column_titles import (
     CURVE_MEASURE,

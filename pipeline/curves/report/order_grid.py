@@ -9,6 +9,7 @@ from typing import Any
 
 import matplotlib
 import numpy as np
+from matplotlib.axes import Axes
 from matplotlib.cm import ScalarMappable
 from matplotlib.colors import Normalize
 from matplotlib.figure import Figure
@@ -113,7 +114,7 @@ def _draw_grid(
     return figure
 
 
-def _draw_cell(axes: Any, cell: Cell, scale: ScalarMappable) -> None:
+def _draw_cell(axes: Axes, cell: Cell, scale: ScalarMappable) -> None:
     """Tint the picked players by their step, darken the others, and write their number."""
     pixels_HWC, step_HW = cell["pixels_HWC"], cell["step_HW"]
     tinted_HWC = (1 - STEP_OPACITY) * pixels_HWC + STEP_OPACITY * scale.to_rgba(step_HW)[..., :3]

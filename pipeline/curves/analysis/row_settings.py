@@ -1,13 +1,12 @@
-"""Read the metadata of stored rows into typed values, and decide which rows share a metric.
+"""Say what produced the rows of each fingerprint, and decide which rows share a metric.
 
-Earlier releases stored less, so every field has a default. What such rows lack is derived here.
+What the metadata of earlier releases lacks is derived here, and nowhere else.
 """
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Self
 
 from ...analysis.statistics.directions import read_metric_directions
 from ...attribution.methods.base import Method
@@ -18,43 +17,15 @@ from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, compute_fingerprint, describe_component
 from ...core.components.building import PROJECT_PACKAGES
-from ...core.components.options import read_options
-from ...core.storage.provenance import Provenance, StoredMetricList
+from ...core.storage.provenance import (
+    ComponentSettings,
+    Provenance,
+    StoredSettings,
+)
 from ...errors import UsageError
 from ...studies.base.titles import append_differences
 
-ComponentSettings = Mapping[str, Any]
-"""The `_target_` of a component and the arguments of that class."""
 DEFAULT_METRIC = "regions"
-
-
-@dataclass(frozen=True, kw_only=True)
-class StoredSettings:
-    """The metadata of one result file. The fields are keys of `Provenance` and of its `config`."""
-
-    fingerprints: Mapping[str, str] = field(default_factory=dict)
-    weights_hash: str = ""
-    preprocessing: Mapping[str, Any] = field(default_factory=dict)
-    versions: Mapping[str, str] = field(default_factory=dict)
-    class_names: Sequence[str] | str | None = None
-    metric_traits: Mapping[str, bool] = field(default_factory=dict)
-    metric_list: StoredMetricList | None = None
-    dataset: ComponentSettings = field(default_factory=dict)
-    methods: Mapping[str, ComponentSettings] = field(default_factory=dict)
-    players: ComponentSettings = field(default_factory=dict)
-    masking: ComponentSettings | None = None
-    curve_masking: ComponentSettings | None = None
-    judge: ComponentSettings | None = None
-    curve_points: int | None = None
-    target: str | int = "prediction"
-    answer: ComponentSettings | None = None
-    published: Mapping[str, Any] | None = None
-    table: Mapping[str, Any] | None = None
-
-    @classmethod
-    def parse(cls, provenance: Provenance) -> Self:
-        """Read the metadata of a file."""
-        return read_options(cls, {**provenance.get("config", {}), **provenance})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,7 +34,7 @@ class StoredMetric:
 
     Attributes:
         label: Its value in the column `judge` of all summaries, which no other metric has.
-        names: Its names in the setting `metrics`, the latest first.
+        names: Its names in the setting `metrics`, with that of the last command first.
         own_class: The name of its class, or an empty string for the class of a plugin.
         directions: Its declaration `more_is_better`, if that is known.
         curve_points: The number of points from which its area was estimated, if it was.
@@ -85,7 +56,7 @@ class StoredMetric:
 
     @property
     def name(self) -> str | None:
-        """Its latest name. The default metric has the name of its preset even without a list."""
+        """The name that tables show. Even without a list, the default has that of its preset."""
         return next(iter(self.names), DEFAULT_METRIC if self.has_class(Regions) else None)
 
     @property
@@ -183,8 +154,7 @@ def _label_distinctly(metrics: Mapping[str, StoredMetric]) -> dict[str, StoredMe
     """Append to equal labels the settings in which their metrics differ, or else an ID."""
     candidates = []
     for identity, metric in metrics.items():
-        settings, code = dict(metric.settings), None
-        arguments = None
+        settings, arguments, code = dict(metric.settings), None, None
         if metric.has_class(FunctionMetric):
             arguments, snapshot = settings.pop("arguments", None), settings.pop("snapshot", None)
             code = settings.pop("code_version", None) or snapshot
