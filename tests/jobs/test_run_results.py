@@ -74,7 +74,9 @@ def test_the_results_are_logged_offline_by_default(output):
 
 def test_the_table_for_a_paper_has_a_caption_arrows_bold_values_and_the_whole_cost(output):
     latex = Path("out/tables/auc_probability.tex").read_text()
-    assert r"\caption{Mean AUC" in latex and r"$\uparrow$" in latex and r"$\downarrow$" in latex
+    assert r"\caption{Results for network@" in latex
+    assert "explaining the predicted class, on 6 images of pets. Mean AUC" in latex
+    assert r"$\uparrow$" in latex and r"$\downarrow$" in latex
     first_row = latex.partition("\\midrule\n")[2].splitlines()[0]
     assert first_row.startswith(r"\textless{}Ours\textgreater{} \$1\_\$ & \textbf{")
     assert f"& {compute_total_cost()} &" in first_row

@@ -16,8 +16,8 @@ from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.storage.parts import dictionary_encode
 from ...errors import RunError, UsageError
-from .folders import GROUP_COLUMNS, MapFolder, assign_folders
 from ...studies.base.titles import GroupKey
+from .folders import GROUP_COLUMNS, MapFolder, assign_folders
 
 ROWS_PER_BATCH = 64
 NOT_EXPORTED = -1
@@ -159,7 +159,7 @@ def _merge_groups(summaries: Sequence[_PartSummary]) -> tuple[list[Row], np.ndar
     return groups, np.concatenate(indices)
 
 
-def _get_preference_key(group: Group) -> tuple[bool, bool, str]:
+def _get_preference_key(group: GroupKey) -> tuple[bool, bool, str]:
     """Sort groups so that curves under the search's own masking come first, then insertion."""
     return (
         group["curve_masking"] != group["masking"],
