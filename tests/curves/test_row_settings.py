@@ -82,7 +82,8 @@ def test_each_folder_of_masks_has_a_column_in_every_output(tmp_path, names, head
     assert len({row["title"] for row in summary.rows}) == 4
     assert len([name for name in summary.numbers if name.endswith("/mask_energy")]) == 4
     assert len([name for name in summary.texts if name.startswith("verdict/")]) == 2
-    assert len(summary.tables["mask_energy"].for_paper.bold_cells) == 2
+    blocks = summary.tables["mask_energy"].for_paper
+    assert (blocks.bold_cells, blocks.ruled_rows) == ({(0, 1), (2, 1)}, [2])
     first = min(summary.tables["paper"].rows)
     assert sorted(cell[:3] for cell in first[1:]) == ["0.1", "0.8"]
     run = summary.run
@@ -174,3 +175,19 @@ def test_a_night_tests_each_folder_of_masks(tmp_path, monkeypatch):
     paper.promote()
     _, quantities = paper.check("second.pth")
     assert {"inside", "outside"} <= {quantity["kind"] for quantity in quantities}
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("one_thread", "without_report")
+def test_a_night_tests_a_renamed_function_as_one_metric(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(4)
+    paper.run("methods=[saliency]", "metrics=[old=mine.py:logit]")
+    paper.run("methods=[random_0]", "metrics=[new=mine.py:logit]")
+    table = load_comparison("run").table
+    assert table["new/n"].to_pylist() == [4, 4] and "old" not in table.column_names
+    paper.promote()
+    _, quantities = paper.check("second.pth")
+    tested = [x for x in quantities if x["kind"] in ("old", "new")]
+    assert len({x["kind"] for x in tested}) == 1 and all(x["mean"] < 0 for x in tested)
+    assert {x["subject"].partition(",")[0] for x in tested} == {"saliency", "random_0"}

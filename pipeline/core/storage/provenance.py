@@ -88,4 +88,5 @@ class StoredSettings:
     @classmethod
     def parse(cls, provenance: Provenance) -> Self:
         """Build the view of one file's metadata."""
-        return read_options(cls, {**provenance.get("config", {}), **provenance})
+        values = {**provenance.get("config", {}), **provenance}
+        return read_options(cls, {name: x for name, x in values.items() if x is not None})

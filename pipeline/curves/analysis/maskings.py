@@ -131,7 +131,7 @@ def _compare_setup(
             groups[0],
             members=[method.member for method in methods],
             value_nM=value_IM,
-            mean_M=np.nanmean(value_IM, 0),
+            mean_M=np.array([np.nanmean(value_I) for value_I in value_IM.T]),
             cluster_n=cluster_I,
             sign=1,
         )

@@ -121,7 +121,9 @@ def _read_metric(
     stored: StoredSettings, label: str | None, directions: Directions | None, plugins: Sequence[str]
 ) -> tuple[str, StoredMetric]:
     """Return the identity and the description of the metric in some metadata."""
-    settings = stored.judge or {}
+    # The first releases had only the default metric, and did not store it.
+    is_implied = label in (None, DEFAULT_METRIC)
+    settings = stored.judge or ({"_target_": Regions.component_id} if is_implied else {})
     package, *_, class_name = str(settings.get("_target_", ".")).split(".")
     component, computation = None, settings  # A report need not load the class of a plugin.
     with suppress(UsageError, AttributeError, OSError):
@@ -129,8 +131,6 @@ def _read_metric(
             build_component(settings, "judge", plugins), stored.curve_points
         )
         computation = describe_component(component)
-    if not settings and label in (None, DEFAULT_METRIC):  # The first releases had no other metric.
-        package, class_name, component = PROJECT_PACKAGES[0], Regions.__name__, Regions()
     is_function = isinstance(component, FunctionMetric)
     declared, traits = MetricTraits(component), stored.metric_traits
     is_estimate = isinstance(component, Estimated) or (

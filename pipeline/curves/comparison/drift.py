@@ -227,8 +227,9 @@ def _compare_pair(
     row |= {"measure": measure, "value": value, "against_value": against_value}
     if measure == against_measure and value is not None and against_value is not None:
         row["difference"] = value - against_value
-        directions = run.settings[row["fingerprint"]].metric.directions
-        sign = get_direction_sign(str(measure), row["objective"], directions)
+        metric = run.settings[row["fingerprint"]].metric
+        declared_measure = metric.function_measure or str(measure)
+        sign = get_direction_sign(declared_measure, row["objective"], metric.directions)
         row["loss"] = 0.0 - sign * row["difference"]  # Subtracting from 0.0 avoids -0.0.
 
     for auc_column, difference_column in AUC_DIFFERENCE_COLUMNS.items():

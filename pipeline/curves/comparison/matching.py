@@ -280,28 +280,37 @@ def _get_sort_key(key: MatchKey) -> tuple[str, ...]:
 
 
 def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
-    """Give each metric its own `judge` in all tables, if a run has several under one `judge`.
+    """Let the columns `judge` and `measure` of both runs stand for the metric, not for its name.
 
-    Otherwise, metrics are paired by their stored `judge`, so that a folder of masks may have moved.
+    If only the runs differ in a metric's settings, the stored names still pair their rows, so that
+    a folder of masks may have moved.
     """
     sides = [
         dict(zip(rows["fingerprint"].to_pylist(), rows["judge"].to_pylist(), strict=True))
         for rows in tables
     ]
     provenance = [metadata for run in runs for metadata in run.read_all_metadata()]
-    settings = read_row_settings(provenance, sides[0] | sides[1])
-    labels = {fingerprint: row.metric.label for fingerprint, row in settings.items()}
-    if all(len({(side[x], labels[x]) for x in side}) == len(set(side.values())) for side in sides):
+    stored = sides[0] | sides[1]
+    metrics = {name: row.metric for name, row in read_row_settings(provenance, stored).items()}
+
+    def is_ambiguous(judges: Mapping[str, str | None]) -> bool:
+        pairs = {(judge, metrics[fingerprint].label) for fingerprint, judge in judges.items()}
+        return len(pairs) > len(set(judges.values()))
+
+    if is_ambiguous(stored) and not any(map(is_ambiguous, sides)):
         return tables
-    fingerprints, judges = pa.array(labels.keys()), pa.array(labels.values(), pa.string())
-    return [
-        rows.set_column(
-            rows.column_names.index("judge"),
-            "judge",
-            judges.take(pc.index_in(rows["fingerprint"], value_set=fingerprints)),
-        )
-        for rows in tables
-    ]
+    columns = {
+        "judge": pa.array([metric.label for metric in metrics.values()], pa.string()),
+        "measure": pa.array([metric.function_measure for metric in metrics.values()], pa.string()),
+    }
+    labelled = []
+    for rows in tables:
+        indices = pc.index_in(rows["fingerprint"], value_set=pa.array(metrics.keys()))
+        for name, values in columns.items():
+            column = pc.coalesce(values.take(indices), rows[name])
+            rows = rows.set_column(rows.column_names.index(name), name, column)
+        labelled.append(rows)
+    return labelled
 
 
 def _index_side(run: RunDir, rows: pa.Table, key_columns: Sequence[str], option: str) -> RunRows:

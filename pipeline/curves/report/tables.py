@@ -6,6 +6,7 @@ The headings become the column names of CSV files, which users' scripts may read
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import accumulate
 
 import pyarrow.compute as pc
 
@@ -29,6 +30,9 @@ from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
 from .metric_table import ARROWS, PARTIAL_MEANS_NOTE
 from .views import ResultViews
+
+_Line = dict[str | None, GridCell]
+"""A method's cells by objective, which is None for a metric without curves."""
 
 
 def build_all_tables(views: ResultViews) -> dict[str, Table]:
@@ -174,65 +178,82 @@ def build_measure_table(
 
 
 def _build_paper_layout(views: ResultViews, measure: str) -> Table:
-    """Show the cells of the main tables that have one measure, with the best method first."""
+    """Show the cells of the main tables that have one measure, with a block for each comparison."""
     aggregate = views.aggregate
-    # The option `quantity` makes the marks refer to another number than the one shown here.
-    has_marks = aggregate.quantity == "value"
-    lines: dict[str, dict[str | None, GridCell]] = {}
-    signs: dict[str | None, set[int]] = {}
-    notes = []
-    for table in views.metric_tables.values():
-        notes += table.list_conflicts(measure) if has_marks else []
-        for column in (x for x in table.grid.columns if x.labels.measure == measure):
-            for cell in column.cells.values():
-                lines.setdefault(cell.summary["fingerprint"], {})[column.objective] = cell
-                signs.setdefault(column.objective, set()).add(aggregate.get_sign(cell.summary))
-    summaries = [cell.summary for line in lines.values() for cell in line.values()]
-    published = {summary["objective"] for summary in summaries if _has_published_auc([summary])}
-    objectives = [objective for objective in (*OBJECTIVES, None) if objective in signs]
-    headings = ["method"]
-    for objective in objectives:
-        name = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)]))
-        headings += [
-            name + ARROWS[sum(signs[objective])],
-            *["published"] * (objective in published),
-        ]
-
-    def get_sort_key(line: Mapping[str | None, GridCell]) -> tuple[bool, bool, float]:
-        """Put methods without the first column after the others, and failed methods last."""
-        summary = next(line[objective] for objective in objectives if objective in line).summary
-        signed_value = aggregate.get_sign(summary) * summary["value"]
-        return math.isnan(signed_value), objectives[0] not in line, -signed_value
-
-    rows: list[list[str]] = []
+    blocks = _collect_blocks(aggregate, measure)
+    lines = [line for block in blocks for line in block]
+    objectives = [name for name in (*OBJECTIVES, None) if any(name in line for line in lines)]
+    columns = [("method", [_name_line(aggregate, line) for line in lines])]
     bold_cells = set()
-    for line in sorted(lines.values(), key=get_sort_key):
-        first = next(iter(line.values())).summary
-        question = first["question"] if str(first["question"]) not in first["title"] else None
-        row = [aggregate.styles.format_title(", ".join(filter(None, [first["title"], question])))]
-        for objective in objectives:
-            cell = line.get(objective, GridCell())
-            if has_marks and cell.mark == "best":
-                bold_cells.add((len(rows), len(row)))
-            row.append(_format_optional_interval(cell.summary, "value"))
-            if objective in published:
-                row.append(_format_published(cell.summary, "auc_probability"))
-        cost = format_number(first["evaluations_total"], ",.0f")
-        rows.append([*row, cost, format_image_count(first)])
+    for objective in objectives:
+        cells = [line.get(objective, GridCell()) for line in lines]
+        summaries = [cell.summary for cell in cells]
+        if aggregate.quantity == "value":  # Otherwise, the marks refer to another number.
+            bold_cells |= {(row, len(columns)) for row, x in enumerate(cells) if x.mark == "best"}
+        arrow = ARROWS[sum({aggregate.get_sign(summary) for summary in summaries if summary})]
+        heading = " ".join(filter(None, [objective, AUC_NAMES.get(measure, measure)])) + arrow
+        columns.append((heading, [_format_optional_interval(x, "value") for x in summaries]))
+        if objective and _has_published_auc(summaries):
+            columns.append(
+                ("published", [_format_published(x, DEFAULT_MEASURE) for x in summaries])
+            )
+    firsts = [next(iter(line.values())).summary for line in lines]
+    columns += [
+        ("forwards/image", [format_number(x["evaluations_total"], ",.0f") for x in firsts]),
+        ("images", list(map(format_image_count, firsts))),
+    ]
+    marking = f"The best mean{' of each block' * (len(blocks) > 1)} is bold." if bold_cells else ""
+    return Table(
+        [heading for heading, _ in columns],
+        [list(row) for row in zip(*(texts for _, texts in columns), strict=True)],
+        _format_caption(views, [cell for line in lines for cell in line.values()], marking),
+        bold_cells=bold_cells,
+        ruled_rows=list(accumulate(map(len, blocks[:-1]))),
+    )
+
+
+def _collect_blocks(aggregate: CurvesAggregate, measure: str) -> list[list[_Line]]:
+    """Return each set of comparable methods that have a measure, the best method first."""
+    blocks: list[dict[str, _Line]] = []
+    for column in (column for grid in aggregate.metric_grids for column in grid.columns):
+        if column.labels.measure == measure:
+            cells = {cell.summary["fingerprint"]: cell for cell in column.cells.values()}
+            block = next((block for block in blocks if block.keys() & cells.keys()), {})
+            blocks += [] if block else [block]
+            for fingerprint, cell in cells.items():
+                block.setdefault(fingerprint, {})[column.objective] = cell
+
+    def get_sort_key(line: _Line) -> tuple[bool, bool, float]:
+        """Put methods without insertion after the others, and failed methods last."""
+        summary = line.get("insertion", next(iter(line.values()))).summary
+        signed_value = aggregate.get_sign(summary) * summary["value"]
+        return math.isnan(signed_value), "insertion" not in line, -signed_value
+
+    return [sorted(block.values(), key=get_sort_key) for block in blocks]
+
+
+def _name_line(aggregate: CurvesAggregate, line: _Line) -> str:
+    """Return a method's display name, with its target if the run has several."""
+    summary = next(iter(line.values())).summary
+    title, question = summary["title"], summary["question"] or ""
+    return aggregate.styles.format_title(title if question in title else f"{title}, {question}")
+
+
+def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str) -> str:
+    """Describe the protocol, the marks and the cost in the table of one measure."""
+    summaries = [cell.summary for cell in cells]
+    measure, tables = summaries[0]["measure"], views.metric_tables.values()
     sentences = [
         f"Mean {' or '.join(sorted(set(map(name_measure, summaries))))} with "
-        f"{100 * aggregate.confidence:g}% confidence intervals "
+        f"{100 * views.aggregate.confidence:g}% confidence intervals "
         f"({', '.join(format_constant_labels(summaries))}).",
-        *["The best mean is bold."] * bool(bold_cells),
-        *["Only a method that beats all controls can be bold."]
-        * any(cell.is_weak for line in lines.values() for cell in line.values()),
+        marking,
+        "Only a method that beats all controls can be bold." * any(x.is_weak for x in cells),
         "The forward passes are those of all orders of a method together, without its curves.",
-        *[PARTIAL_MEANS_NOTE] * any(summary["failed"] for summary in summaries),
-        *notes,
+        PARTIAL_MEANS_NOTE * any(cell.n_failed for cell in cells),
+        *(note for table in tables for note in table.list_conflicts(measure)),
     ]
-    return Table(
-        [*headings, "forwards/image", "images"], rows, " ".join(sentences), bold_cells=bold_cells
-    )
+    return " ".join(filter(None, sentences))
 
 
 def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
