@@ -21,7 +21,7 @@ from tests.support.processes import ROOT, serve_ray_cluster
 
 PRESET_TEST_MODULES = ("test_components.py", "test_fake_gpu.py", "test_fingerprints.py")
 """These modules share an xdist worker, because each process composes a preset only once."""
-SPLIT_TEST_MODULES = ("test_hosts.py", "test_sequences.py")
+SPLIT_TEST_MODULES = ("test_hosts.py", "test_sequences.py", "test_against_oracle.py")
 """The tests of these modules take long and share little, so they are distributed one by one."""
 
 

@@ -1,0 +1,1 @@
+"""Compute the values of a table from a project's raw files, without any code of the library."""
