@@ -36,8 +36,8 @@ def main(settings: dict[str, Any]) -> None:
     """Load the model and the dataset, run the checks, and print the report."""
     from pixel_quorum.core.components import build_component, build_from_settings
     from pixel_quorum.core.system.devices import choose_device
-    from pixel_quorum.curves.build import build_parts
-    from pixel_quorum.curves.run import list_evaluations, load_maskings
+    from pixel_quorum.curves.build import build
+    from pixel_quorum.curves.run import load_maskings, prepare_run
     from pixel_quorum.data import build_dataset
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.inference.answers import check_answer_fits_model
@@ -73,9 +73,9 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    for work in build_parts(list_evaluations(settings)[:1], model) if config.metrics else ():
+    for work in build(prepare_run(settings), model=model).parts if config.metrics else ():
         assert work.metric_list is not None
-        work.check_metric(f"metrics.{work.metric_list.name}")
+        work.check_metric()
         gaps = work.metric_list.describe_gaps()
         report.warnings += [gap for gap in gaps if gap not in report.warnings]
     result = check_labels(settings, model, data)

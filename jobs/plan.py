@@ -21,7 +21,7 @@ from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 
 if TYPE_CHECKING:
-    from pixel_quorum.curves.plan import MethodCost
+    from pixel_quorum.curves.costs import MethodCost
 
 TIMING_BUDGET_S = 30
 """The time for all measurements. With start-up and model loading, the command takes a minute."""
@@ -38,17 +38,17 @@ class PlanConfig(RunConfig):
 def main(settings: dict[str, Any]) -> None:
     """Time a few images on this machine, and print the estimated cost of each method."""
     from pixel_quorum.core.system.devices import choose_device
-    from pixel_quorum.curves.build import build_parts
-    from pixel_quorum.curves.plan import estimate_joint_costs
-    from pixel_quorum.curves.run import list_evaluations
+    from pixel_quorum.curves.build import build
+    from pixel_quorum.curves.costs import estimate_joint_costs
+    from pixel_quorum.curves.run import prepare_run
     from pixel_quorum.data.summary import summarize_dataset
     from pixel_quorum.studies.base.work import load_configured_model
 
     config = read_options(PlanConfig, settings)
-    evaluations = list_evaluations(settings)
+    evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    works = build_parts(evaluations, load_configured_model(settings, device))
+    works = build(evaluation, model=load_configured_model(settings, device)).parts
     work = works[0]
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)

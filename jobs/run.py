@@ -22,16 +22,22 @@ Ctrl-C, the report covers the finished images, and the same command continues th
 
 from typing import Any
 
-from pixel_quorum.runtime.config import entry_point
+from pixel_quorum.runtime.config import entry_point, history
 from pixel_quorum.runtime.config.job_schemas import RunConfig
 from pixel_quorum.runtime.sweep import Sweep
+
+
+def list_optional_methods() -> list[str]:
+    """Name the default method that does not suit every model, unless the user chooses methods."""
+    is_chosen = any(word.lstrip("+").startswith("methods") for word in history.CURRENT_COMMAND)
+    return [] if is_chosen else ["gradcam"]
 
 
 def run_sweep(sweep: Sweep) -> int:
     """Compute every cell of `run -m`, write one report, and return the exit status."""
     from pixel_quorum.curves.sweep import sweep_main_job
 
-    return sweep_main_job(sweep)
+    return sweep_main_job(sweep, list_optional_methods())
 
 
 @entry_point("run", RunConfig, sweep=run_sweep, positional_setting="dataset")
@@ -39,7 +45,7 @@ def main(settings: dict[str, Any]) -> None:
     """Compute the missing rows, write the report, and print its main result."""
     from pixel_quorum.curves.run import run_main_job
 
-    run_main_job(settings)
+    run_main_job(settings, list_optional_methods())
 
 
 if __name__ == "__main__":

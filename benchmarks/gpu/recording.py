@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from jobs import run
-from pipeline.curves.run import list_evaluations
+from pipeline.curves.run import prepare_run
 from pipeline.inference.engine import Engine, Request, Task
 from pipeline.studies.base.registry import build_work
 from pipeline.studies.base.work import load_configured_model
@@ -37,7 +37,7 @@ def list_overrides(data: Path, model: str, pixels: int, n_images: int) -> list[s
 
 def compose_settings(overrides: list[str]) -> dict[str, Any]:
     """Return the settings that `pixel-quorum run` gives to its workers."""
-    return list_evaluations(run.main.settings(overrides))[0]
+    return dict(prepare_run(run.main.settings(overrides)))
 
 
 def load_work(overrides: list[str], device: str = "cpu") -> Any:

@@ -3,9 +3,11 @@
 Start with `run`, which has the sequence from the shards to W&B.
 
 Modules:
+    evaluation: Reads the settings into a typed request.
     sweep: Runs many combinations of settings, and reports them together.
     announcer: Prints the plan of a run.
     work: The computation for one image.
+    joint_work: Shares that computation among several metrics and maskings.
     explainer: Searches an order, scores it, and computes its interactions.
     rows: The schema of the result table.
     build: Builds the work from settings, and computes the fingerprints of its rows.
@@ -15,7 +17,7 @@ Modules:
     study: The entry point for `pixel-quorum aggregate`.
     analysis: Computes statistics from the stored rows.
     report: Presents the statistics as tables, figures and a section of the HTML report.
-    plan: Estimates the time, memory and storage of a run.
+    costs: Estimates the time, memory and storage of a run.
     comparison: Compares two runs row by row.
     export: Writes heatmaps as files.
     recommendation: Chooses the best method for a model.

@@ -1,7 +1,7 @@
 """Print the plan of a run and its expected duration."""
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, cast
 
 from ..core.system.counts import format_count, format_subject
 from ..data.shards import Shards
@@ -11,6 +11,8 @@ from .estimates import describe_saving
 
 if TYPE_CHECKING:
     from ..models import Model
+    from .joint_work import JointWork
+    from .work import CurvesWork
 
 MAX_TIMED_PARAMETERS = 200_000_000
 """A larger model is not timed, because that is too slow on the driver's CPU."""
@@ -53,7 +55,7 @@ class RunAnnouncer:
         if self.has_announced:
             return
         self.has_announced = True
-        work: Any = worklist.work
+        work = cast("CurvesWork | JointWork", worklist.work)
         self._print_plan(worklist)
         is_long = self._estimate_total_forwards(worklist.counts) >= LONG_RUN_FORWARDS
         if (is_long or not worklist.is_scanned) and worklist.spans:
@@ -72,7 +74,7 @@ class RunAnnouncer:
         from ..attribution.methods.fast import FLAT_MASKINGS
         from ..inference.masking.token_drop import can_drop_tokens
 
-        work: Any = getattr(worklist.work, "explaining", worklist.work)
+        work = cast("CurvesWork", getattr(worklist.work, "explaining", worklist.work))
         counts = worklist.counts
         n_images = self.total_images or counts.images
         images = (

@@ -6,10 +6,10 @@ metric and the evaluation masking. A run with a new metric can therefore reuse s
 """
 
 from collections.abc import Callable, Container, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from typing import Any
 
+from ..attribution.methods import Method
 from ..attribution.methods.function import place_method
 from ..attribution.methods.user_calls import describe_single_logit
 from ..attribution.metrics import Judge
@@ -20,20 +20,20 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
     build_component,
-    build_from_settings,
     compute_fingerprint,
     describe_component,
     get_component_name,
 )
-from ..core.components.metric_settings import UNNAMED, format_metric_key, read_metrics
-from ..core.components.options import read_options
+from ..core.components.metric_settings import UNNAMED
+from ..core.components.options import Settings
 from ..errors import UsageError
 from ..inference.answers import check_answer_fits_model
 from ..models import Model
 from ..studies.base.work import build_methods, load_configured_model, open_dataset_for_model
 from ..studies.base.work.donor_pool import build_donor_pool, describe_donors
+from .evaluation import Evaluation, Scoring
 from .joint_work import JointWork
-from .stored_orders import resolve_stored_orders
+from .stored_orders import OrderSource, find_order_source
 from .transfer import (
     TransferWork,
     build_placeholder_methods,
@@ -43,162 +43,147 @@ from .work import CurvesWork, MetricList
 
 NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
 """The keys of the shared identity that do not describe the model."""
-
-
-@dataclass(frozen=True)
-class _CurvesOptions:
-    """The settings that this module reads itself. Settings stored by older runs may lack some."""
-
-    methods: Mapping[str, Any]
-    answer: Mapping[str, Any] | None = None
-    orders: Any = None
-    curve_points: int | None = None
-    published: Mapping[str, Any] | None = None
-    table: Mapping[str, Any] | None = None
+PartBuilder = Callable[[Judge, Settings, Container[str]], CurvesWork]
+"""Builds a work from a metric, the settings of its masking, and the methods to leave out."""
 
 
 def build(
-    settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+    settings: Settings, device: str = "cpu", model: Model | None = None
 ) -> CurvesWork | JointWork:
-    """Build the work of a run's metrics. The registry calls this."""
-    judges = build_metrics(settings)
-    build_for_metric = _prepare_builder(settings, device, model)
-    if UNNAMED in judges:  # A method that it cannot score is an error, instead of a gap.
-        return build_for_metric(judges[UNNAMED], ())
-    explaining = build_for_metric(Regions(), ())
+    """Build the work of a run, with a part for each of its scorings. The registry calls this.
+
+    `device` is used only if no loaded `model` is given.
+    """
+    evaluation = Evaluation.read(settings)
+    judges = evaluation.build_metrics()
+    _check_evaluation(evaluation, judges)
+    masked = [name for name, judge in judges.items() if MetricTraits(judge).uses_curve_masking]
+    scorings = list(evaluation.iter_scorings(masked))
+    build_part = _prepare_parts(
+        settings, evaluation, model or load_configured_model(settings, device)
+    )
+    explaining = build_part(Regions(), evaluation.curve_masking, ())
+    # `judge=` has no table in which a gap could stand, so its dry run refuses such a method.
     inapplicable = {
-        name: explaining.find_inapplicable_methods(judge) for name, judge in judges.items()
-    }
-    by_metric = {
-        name: replace(
-            build_for_metric(judge, inapplicable[name]),
-            metric_list=MetricList(name, list(judges), inapplicable),
-        )
+        name: {} if name == UNNAMED else explaining.find_inapplicable_methods(judge)
         for name, judge in judges.items()
-        if len(inapplicable[name]) < len(explaining.methods)
     }
-    if not by_metric:
+    parts: dict[frozenset[str], CurvesWork] = {}  # A masking may be spelled in two ways.
+    for scoring in scorings:
+        part = build_part(
+            judges[scoring.metric], scoring.curve_masking, inapplicable[scoring.metric]
+        )
+        if part.methods:
+            part = _add_spelling(part, evaluation, scoring, scorings, inapplicable)
+            parts.setdefault(frozenset(part.fingerprints.values()), part)
+    if not parts:
         reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
         raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
-    if (settings.get("until") or {}).get("method"):
-        _check_first_metric_has_curves(*next(iter(judges.items())))
-    return JointWork.join(explaining, by_metric)
-
-
-def build_parts(evaluations: Sequence[Mapping[str, Any]], model: Model) -> list[CurvesWork]:
-    """Build the work of each metric of some evaluations, for a command that stores no rows."""
-    works = [build(settings, model=model) for settings in evaluations]
-    return [part for work in works for part in work.parts if isinstance(part, CurvesWork)]
-
-
-def build_metrics(settings: Mapping[str, Any]) -> dict[str, Judge]:
-    """Build the metrics of a run, which must all differ."""
-    judges = {
-        name: build_component(node, format_metric_key(name), allowed=settings.get("plugins", ()))
-        for name, node in read_metrics(settings).items()
-    }
-    identities = {
-        name: compute_fingerprint(describe_component(judge)) for name, judge in judges.items()
-    }
-    _check_all_differ("metrics", identities)
-    return judges
+    first, *others = parts.values()
+    return JointWork.join(explaining, [first, *others]) if others else first
 
 
 def build_curves_work(
-    settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None
+    settings: Settings, device: str = "cpu", model: Model | None = None
 ) -> CurvesWork:
-    """Build the components of an evaluation and combine them into its work.
-
-    If the setting `orders` names another run, the result is a `TransferWork`. `device` is used only
-    if no loaded `model` is given.
-    """
-    build_for_metric = _prepare_builder(settings, device, model)
-    return build_for_metric(build_from_settings(settings, "judge"), ())
+    """Build the work of a run's first metric. With the setting `orders`, it is a `TransferWork`."""
+    return build(settings, device, model).parts[0]
 
 
-def _prepare_builder(
-    settings: Mapping[str, Any], device: str, model: Model | None
-) -> Callable[[Judge, Container[str]], CurvesWork]:
-    """Build all components but the metric.
+def _add_spelling(
+    part: CurvesWork,
+    evaluation: Evaluation,
+    scoring: Scoring,
+    scorings: Sequence[Scoring],
+    inapplicable: Mapping[str, Mapping[str, str]],
+) -> CurvesWork:
+    """Give a part the names and settings that its rows record, which affect no value."""
+    own_settings: dict[str, object] = {
+        "judge": evaluation.metrics[scoring.metric],
+        "curve_masking": scoring.curve_masking,
+        "methods": {name: evaluation.methods[name] for name in part.methods},
+    }
+    if evaluation.curve_points and not part.whole_fingerprints:
+        own_settings["curve_points"] = None  # It does not apply to this metric.
+    names = [other.metric for other in scorings if other.curve_masking == scoring.curve_masking]
+    listed = MetricList(scoring.metric, names, {name: inapplicable[name] for name in names})
+    return replace(
+        part, own_settings=own_settings, metric_list=None if scoring.metric == UNNAMED else listed
+    )
 
-    The result builds a work from a metric and from the names of the methods to leave out.
-    """
-    options = read_options(_CurvesOptions, settings)
-    _check_paper_settings(options)
-    if options.curve_points and (settings.get("until") or {}).get("method"):
-        raise UsageError(
-            "curve_points: Early stopping needs the AUCs of whole curves. Remove curve_points or "
-            "until."
-        )
-    model = model or load_configured_model(settings, device)
-    answer = build_from_settings(settings, "answer") if options.answer else None
+
+def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> PartBuilder:
+    """Build the components that all parts share, and identify the orders."""
+    plugins = evaluation.plugins
+    answer = build_component(evaluation.answer, "answer", plugins) if evaluation.answer else None
     check_answer_fits_model(answer, model)
     data, classes, identity = open_dataset_for_model(settings, model)
     if answer is not None:
         identity["answer"] = describe_component(answer)
 
-    players = build_from_settings(settings, "players")
-    masking = build_from_settings(settings, "masking")
-    curve_masking = build_from_settings(settings, "curve_masking")
-    methods = {name: place_method(x, model.device) for name, x in build_methods(settings).items()}
+    players = build_component(evaluation.players, "players", plugins)
+    masking = build_component(evaluation.masking or {}, "masking", plugins)
+    build_curve_masking = partial(build_component, name="curve_masking", allowed=plugins)
+    curve_maskings = map(
+        build_curve_masking, [evaluation.curve_masking, *evaluation.curve_maskings]
+    )
+    donor_pool = build_donor_pool([masking, *curve_maskings], model, data, classes)
+    methods: Mapping[str, Method] = {
+        name: place_method(method, model.device) for name, method in build_methods(settings).items()
+    }
     search_components = {"players": players, "masking": masking}
-    metric_components = {"curve_masking": curve_masking}
-
-    donor_pool = build_donor_pool([masking, curve_masking], model, data, classes)
     order_fingerprints = compute_order_fingerprints(
         identity | describe_donors(donor_pool, masking),
         search_components,
         methods,
         partial(describe_component, model=model),
     )
-    metric_identity = {role: describe_component(part) for role, part in metric_components.items()}
-    metric_identity |= describe_donors(donor_pool, curve_masking)
     names = {"model": model.name, "weights": model.weights_hash[:8]}
     names["ranking_precision"] = model.ranking
-    for role, component in (search_components | metric_components).items():
-        names[role] = get_component_name(component)
+    names |= {role: get_component_name(part) for role, part in search_components.items()}
 
-    source = options.orders
-    if source and "fingerprints" not in source:
-        source = resolve_stored_orders(settings)["orders"]
-    if source:
-        check_players_transferable(players, model, source["preprocessing"], source["run"])
+    scoring_model = {}
+    if source := find_order_source(evaluation):
+        check_players_transferable(players, model, source.preprocessing, source.run)
         _check_orders_are_from_other_model(order_fingerprints, source)
-        order_fingerprints = source["fingerprints"]
+        order_fingerprints = source.fingerprints
         # The stored orders identify their own model, so the scoring model must be added.
-        metric_identity["on"] = {
+        scoring_model["on"] = {
             key: value for key, value in identity.items() if key not in NON_MODEL_IDENTITY_KEYS
         }
-        names |= {"order_model": source["model"], "order_weights": source["weights"]}
-        masking = curve_masking
+        names |= {"order_model": source.model, "order_weights": source.weights}
         methods = build_placeholder_methods(methods)
-
     _check_all_differ("methods", order_fingerprints)
 
-    def identify_rows(judge: Judge, name: str) -> str:
-        reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
-        own_identity = metric_identity | {"judge": describe_component(judge)} | reading
-        own_identity |= describe_single_logit(model) if isinstance(judge, FunctionMetric) else {}
-        return compute_row_fingerprints(own_identity, {name: order_fingerprints[name]})[name]
+    def build_part(metric: Judge, node: Settings, left_out: Container[str]) -> CurvesWork:
+        curve_masking = build_curve_masking(node)
+        shared = scoring_model | describe_donors(donor_pool, curve_masking)
+        shared["curve_masking"] = describe_component(curve_masking)
 
-    def build_for_metric(metric: Judge, left_out: Container[str]) -> CurvesWork:
+        def identify_rows(judge: Judge, name: str) -> str:
+            reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
+            own = shared | {"judge": describe_component(judge)} | reading
+            own |= describe_single_logit(model) if isinstance(judge, FunctionMetric) else {}
+            return compute_row_fingerprints(own, {name: order_fingerprints[name]})[name]
+
         own_methods = {name: method for name, method in methods.items() if name not in left_out}
-        judge = apply_curve_points(metric, options.curve_points)
+        judge = apply_curve_points(metric, evaluation.curve_points)
         fingerprints = {name: identify_rows(judge, name) for name in own_methods}
         whole_fingerprints = None
         if judge is not metric:
             whole_fingerprints = {
                 fingerprints[name]: identify_rows(metric, name) for name in own_methods
             }
+        scoring_components = {"curve_masking": curve_masking, "judge": judge}
         return (TransferWork if source else CurvesWork)(
             data=data,
             model=model,
             players=players,
-            masking=masking,
+            masking=curve_masking if source else masking,
             curve_masking=curve_masking,
             judge=judge,
             methods=own_methods,
-            names=names | {"judge": get_component_name(judge)},
+            names=names | {role: get_component_name(x) for role, x in scoring_components.items()},
             fingerprints=fingerprints,
             whole_fingerprints=whole_fingerprints,
             order_fingerprints={name: order_fingerprints[name] for name in own_methods},
@@ -206,18 +191,18 @@ def _prepare_builder(
             classes=classes,
             answer=answer,
             donor_pool=donor_pool,
-            source_run=source["run"] if source else "",
+            source_run=source.run if source else "",
         )
 
-    return build_for_metric
+    return build_part
 
 
 def compute_order_fingerprints(
-    identity: Mapping[str, Any],
-    search_components: Mapping[str, Any],
-    methods: Mapping[str, Any],
-    describe: Callable[[Any], Any] = describe_component,
-) -> dict[str, str]:
+    identity: Mapping[str, object],
+    search_components: Mapping[str, object],
+    methods: Mapping[str, Method],
+    describe: Callable[[object], object] = describe_component,
+) -> Mapping[str, str]:
     """Hash everything that determines the orders of each method.
 
     `identity` describes the model and the data, and `search_components` holds `players` and
@@ -231,7 +216,7 @@ def compute_order_fingerprints(
 
 
 def compute_row_fingerprints(
-    metric_identity: Mapping[str, Any], order_fingerprints: Mapping[str, str]
+    metric_identity: Mapping[str, object], order_fingerprints: Mapping[str, str]
 ) -> dict[str, str]:
     """Hash each method's order fingerprint together with the metric and the evaluation masking."""
     return {
@@ -240,40 +225,40 @@ def compute_row_fingerprints(
     }
 
 
-def _check_first_metric_has_curves(name: str, judge: Judge) -> None:
-    if not MetricTraits(judge).has_curve:
+def _check_evaluation(evaluation: Evaluation, judges: Mapping[str, Judge]) -> None:
+    """Raise UsageError for settings that contradict each other, or that the report would refuse."""
+    identities = {name: compute_fingerprint(describe_component(x)) for name, x in judges.items()}
+    _check_all_differ("metrics", identities)
+    if evaluation.until.method and evaluation.curve_points:
+        raise UsageError(
+            "curve_points: Early stopping needs the AUCs of whole curves. Remove curve_points or "
+            "until."
+        )
+    name = next(iter(judges), UNNAMED)
+    if evaluation.until.method and name != UNNAMED and not MetricTraits(judges[name]).has_curve:
         raise UsageError(
             f"until: Early stopping decides by the AUC of the first metric, but {name} has no "
             "curve. Put a metric such as regions first."
         )
+    if evaluation.published or evaluation.table:
+        # This import loads the report's libraries, which most runs and their workers do not need.
+        from .analysis import paper_tables
 
-
-def _check_paper_settings(options: _CurvesOptions) -> None:
-    """Validate the settings `published` and `table` before the run, not in its report.
-
-    An invalid setting raises `UsageError`. A table whose rows name only methods that this run lacks
-    is not checked.
-    """
-    if not options.published and not options.table:
-        return
-    # This import loads the report's libraries, which most runs and their workers do not need.
-    from .analysis import paper_tables
-
-    paper_tables.check_published(options.published or {})
-    method_names = list(options.methods)
-    if paper_tables.has_row_for_methods(options.table, method_names):
-        paper_tables.check_table(options.table, method_names)
+        paper_tables.check_published(evaluation.published or {})
+        # A table whose rows name only methods that this run lacks is not checked.
+        if paper_tables.has_row_for_methods(evaluation.table, list(evaluation.methods)):
+            paper_tables.check_table(evaluation.table, list(evaluation.methods))
 
 
 def _check_orders_are_from_other_model(
-    own_fingerprints: Mapping[str, str], source: Mapping[str, Any]
+    own_fingerprints: Mapping[str, str], source: OrderSource
 ) -> None:
     """Raise UsageError if the stored orders were computed with the model that is to score them."""
-    stored_fingerprints = source["fingerprints"].values()
+    stored_fingerprints = source.fingerprints.values()
     names = [name for name, value in own_fingerprints.items() if value in stored_fingerprints]
     if names:
         raise UsageError(
-            f"orders={source['run']}: The stored orders of {', '.join(names)} are this model's "
+            f"orders={source.run}: The stored orders of {', '.join(names)} are this model's "
             "own orders. Choose another model, or remove the setting orders."
         )
 

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import numpy as np
 import torch
 
-from ..attribution.methods import Attribution, HeatmapProgram, Method
+from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
 from ..attribution.methods.function import MethodObject
 from ..attribution.metrics import Judge, Verdict
 from ..attribution.metrics.protocol import MetricTraits
@@ -99,15 +99,16 @@ def run_dry_run(
     methods: Mapping[str, Method],
     judge: Judge,
     target: str | int,
-    prior: Any = None,
-    only_metric: str = "",
+    prior: HeatMap | None = None,
+    metric_setting: str = "judge",
+    tries_methods: bool = True,
 ) -> None:
     """Try each component of an evaluation on a synthetic image.
 
     `maskings` is indexed by the names of the settings, and the methods use its first masking. The
     metric is tried only with the first method and its first scored objective, so neither mapping
     may be empty. `prior` is the heatmap method from which the players are derived, if there is one.
-    `only_metric` skips the methods, and is the setting by which errors name the metric.
+    Errors name the metric by `metric_setting`.
 
     Raises:
         UsageError: If a component would fail on every image. The message starts with its setting.
@@ -130,7 +131,7 @@ def run_dry_run(
     start = partial(_answer_first_requests, session, masking)
     if prior is not None:
         run_for_setting("players.prior", engine, start(prior.heat, image_CHW, 0))
-    for name, method in () if only_metric else methods.items():
+    for name, method in methods.items() if tries_methods else ():
         try:
             run_for_setting(f"methods.{name}", engine, start(method.explain, game))
         except UsageError as error:
@@ -146,7 +147,7 @@ def run_dry_run(
     attribution = _build_example_attribution(first_method, game.n_players)
     objective = next(iter(MetricTraits(judge).select_objectives(first_method)), "insertion")
     scoring = start(judge.judge, attribution, objective, game)
-    run_for_setting(only_metric or "judge", engine, scoring)
+    run_for_setting(metric_setting, engine, scoring)
 
 
 def _build_example_attribution(method: Method, n_players: int) -> Attribution:
@@ -178,7 +179,7 @@ def _answer_first_requests(
             reply = reply._replace(answer=[ramp_HW])
 
 
-def _computes_heatmaps(program: Any) -> bool:
+def _computes_heatmaps(program: object) -> bool:
     """Return whether a program of the engine, or the program that it wraps, computes heatmaps."""
     while isinstance(program, ProgramWrapper):
         program = program.program

@@ -1,55 +1,55 @@
-"""Score the explanations of an image with several metrics in one pass.
+"""Score the explanations of an image with several metrics and maskings in one pass.
 
-Each metric has a `CurvesWork` of its own, whose rows equal those of a run with that metric alone.
-These parts share the decoded image, its players and the result of each method.
+Each metric has a `CurvesWork` for each of its maskings, whose rows equal those of a run with that
+part alone. The parts share the decoded image, its players and the result of each method.
 """
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, ClassVar
+from typing import ClassVar, Self
 
-from ..core.components.metric_settings import join_row_name, split_row_name
 from ..core.storage import RowKind
 from ..data import SampleRef
 from ..inference.engine import Task
+from ..inference.game import Objective
+from ..inference.masking import Masking
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
 from .rows import CURVES
 from .work import END_POINT_FORWARDS, CurvesWork, PreparedImage
 
-ImagesByMetric = dict[str, PreparedImage | list[Row]]
-"""An image as each metric reads it, or the failed rows of a metric that cannot read it."""
+ImagesByPart = dict[int, PreparedImage | list[Row]]
+"""An image as each part reads it, or the failed rows of a part that cannot read it."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class JointWork(Work):
-    """Computes the rows of several metrics. It calls a method's rows `<metric>/<method>`.
+    """Computes the rows of several parts. In place of a method's name, it uses its fingerprint.
 
     Attributes:
         explaining: A work with all methods, for everything that does not depend on the metric.
-        by_metric: The work of each metric, with the methods to which the metric applies.
+        scoring: The parts, each with the methods to which its metric applies.
     """
 
     kind: ClassVar[RowKind] = CURVES
     adapts_to_load: ClassVar[bool] = True
     has_large_steps: ClassVar[bool] = True
-    added_column: ClassVar[str | None] = CurvesWork.added_column
     explaining: CurvesWork
-    by_metric: Mapping[str, CurvesWork]
+    scoring: Sequence[CurvesWork]
 
     @classmethod
-    def join(cls, explaining: CurvesWork, by_metric: Mapping[str, CurvesWork]) -> "JointWork":
-        """Combine works that differ only in their metric and in their choice of methods."""
-        fingerprints, order_fingerprints = {}, {}
-        for metric, part in by_metric.items():
-            for method in part.methods:
-                fingerprints[join_row_name(metric, method)] = part.fingerprints[method]
-                order_fingerprints[join_row_name(metric, method)] = part.order_fingerprints[method]
+    def join(cls, explaining: CurvesWork, parts: Sequence[CurvesWork]) -> Self:
+        """Combine works that differ only in their scoring and in their choice of methods."""
+        order_fingerprints = {
+            fingerprint: part.order_fingerprints[method]
+            for part in parts
+            for method, fingerprint in part.fingerprints.items()
+        }
         return cls(
             explaining=explaining,
-            by_metric=by_metric,
-            fingerprints=fingerprints,
+            scoring=parts,
+            fingerprints={fingerprint: fingerprint for fingerprint in order_fingerprints},
             order_fingerprints=order_fingerprints,
             data=explaining.data,
             model=explaining.model,
@@ -61,86 +61,79 @@ class JointWork(Work):
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
-    ) -> ImagesByMetric:
-        """Decode an image once, and read the annotations of each metric."""
+    ) -> ImagesByPart:
+        """Decode an image once, and add the annotations and the masking of each part."""
         image = self.explaining.prepare_image(
             ref,
-            [(split_row_name(name)[1], objective) for name, objective in requested],
-            {(split_row_name(name)[1], objective): row for (name, objective), row in known.items()},
+            [(self._sources[name][1], objective) for name, objective in requested],
+            {(self._sources[name][1], objective): row for (name, objective), row in known.items()},
         )._replace(shared={})
-        images: ImagesByMetric = {}
-        for metric, row_ids in _group_by_metric(requested).items():
-            part = self.by_metric[metric]
+        images: ImagesByPart = {}
+        for number, row_ids in self._group_by_part(requested).items():
+            part = self.scoring[number]
             try:
                 sample = part.read_sample(ref) if part.reads_annotations else image.sample
-                images[metric] = image._replace(sample=sample)
+                part.begin_masking(image, part.curve_masking)
+                images[number] = image._replace(sample=sample)
             except ValueError as error:
-                images[metric] = part.build_failed_rows(ref.shard, ref.key, row_ids, error)
+                images[number] = part.build_failed_rows(ref.shard, ref.key, row_ids, error)
         return images
 
-    def compute_rows(
-        self, image: ImagesByMetric, requested: RequestedRows, known: KnownRows
-    ) -> Task:
-        """Return a coroutine that computes the rows of one metric after another."""
+    def compute_rows(self, image: ImagesByPart, requested: RequestedRows, known: KnownRows) -> Task:
+        """Return a coroutine that computes the rows of one part after another."""
         rows: list[Row] = []
-        for metric, row_ids in _group_by_metric(requested).items():
-            own_image = image[metric]
+        for number, row_ids in self._group_by_part(requested).items():
+            part, own_image = self.scoring[number], image[number]
             if isinstance(own_image, list):
                 rows += own_image
                 continue
             own_known = {
                 (method, objective): row
                 for method, objective in row_ids
-                if (row := known.get((join_row_name(metric, method), objective)))
+                if (row := known.get((part.fingerprints[method], objective)))
             }
-            rows += yield from self.by_metric[metric].compute_rows(own_image, row_ids, own_known)
+            rows += yield from part.compute_rows(own_image, row_ids, own_known)
         return rows
 
-    def build_row(self, shard: str, key: str, method_name: str, facet: Any) -> Row:
-        """Build the columns that identify a row, as its metric's work does."""
-        metric, method = split_row_name(method_name)
-        return self.by_metric[metric].build_row(shard, key, method, facet)
+    def build_row(self, shard: str, key: str, method_name: str, facet: Objective) -> Row:
+        """Build the columns that identify a row, as its part does."""
+        number, method = self._sources[method_name]
+        return self.scoring[number].build_row(shard, key, method, facet)
 
     @property
     def parts(self) -> Sequence[CurvesWork]:
-        """The work of each metric."""
-        return list(self.by_metric.values())
+        """The work of each metric under each of its maskings."""
+        return self.scoring
 
     @cached_property
-    def expected_rows(self) -> list[tuple[str, Any]]:
-        """The rows of all metrics."""
+    def expected_rows(self) -> list[tuple[str, Objective]]:
+        """The rows of all parts."""
         return [
-            (join_row_name(metric, method), objective)
-            for metric, part in self.by_metric.items()
+            (part.fingerprints[method], objective)
+            for part in self.scoring
             for method, objective in part.expected_rows
         ]
 
-    @property
-    def completed_methods(self) -> list[str]:
-        """The names of the rows that must have own values and interactions."""
-        methods = self.explaining.completed_methods
-        return [name for name in self.fingerprints if split_row_name(name)[1] in methods]
-
     def check_settings(self) -> None:
-        """Try each method and each metric once on a synthetic image."""
+        """Try each method, each masking and each metric on a synthetic image."""
         self.explaining.check_settings()
-        for metric, part in self.by_metric.items():
-            part.check_metric(f"metrics.{metric}")
+        for part in self.scoring:
+            part.check_metric(with_masking=part.curve_masking != self.explaining.curve_masking)
 
     def check_model_files(self) -> list[ModelFiles]:
         """Match the stored heatmaps and the masks with the images."""
-        return [files for part in self.parts for files in part.check_model_files()]
+        return [files for part in self.scoring for files in part.check_model_files()]
 
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+    def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
         """Return the expected forward passes for one image, which count each method once."""
         explained = {
-            (split_row_name(name)[1], objective)
+            (self._sources[name][1], objective)
             for name, objective in requested
             if (name, objective) in known
         }
         total = END_POINT_FORWARDS
-        for metric, row_ids in _group_by_metric(requested).items():
-            forwards = self.by_metric[metric].estimate_forwards(row_ids, explained)
+        for number, row_ids in self._group_by_part(requested).items():
+            forwards = self.scoring[number].estimate_forwards(row_ids, explained)
             total += max(0, forwards - END_POINT_FORWARDS)
             explained.update(row_ids)
         return total
@@ -150,7 +143,7 @@ class JointWork(Work):
         return self.explaining.measure_smallest_request()
 
     @property
-    def search_masking(self) -> Any:
+    def search_masking(self) -> Masking | None:
         """The masking of the methods, or None if none of them is a search."""
         return self.explaining.search_masking
 
@@ -161,14 +154,22 @@ class JointWork(Work):
 
     @property
     def can_share_gpu(self) -> bool:
-        """Whether the work of every metric can."""
-        return all(part.can_share_gpu for part in self.parts)
+        """Whether every part can."""
+        return all(part.can_share_gpu for part in self.scoring)
 
+    @cached_property
+    def _sources(self) -> dict[str, tuple[int, str]]:
+        """The number of the part and the name of the method, by fingerprint."""
+        return {
+            fingerprint: (number, method)
+            for number, part in enumerate(self.scoring)
+            for method, fingerprint in part.fingerprints.items()
+        }
 
-def _group_by_metric(requested: RequestedRows) -> dict[str, list[tuple[str, Any]]]:
-    """Return the requested (method, objective) pairs of each metric."""
-    row_ids: dict[str, list[tuple[str, Any]]] = {}
-    for name, objective in requested:
-        metric, method = split_row_name(name)
-        row_ids.setdefault(metric, []).append((method, objective))
-    return row_ids
+    def _group_by_part(self, requested: RequestedRows) -> dict[int, list[tuple[str, Objective]]]:
+        """Return the requested (method, objective) pairs of each part."""
+        row_ids: dict[int, list[tuple[str, Objective]]] = {}
+        for fingerprint, objective in requested:
+            number, method = self._sources[fingerprint]
+            row_ids.setdefault(number, []).append((method, objective))
+        return row_ids

@@ -1,60 +1,70 @@
 """The sequence of the main job, from shards through workers and rows to curves and W&B.
 
-1. `build_dataset` lists and indexes the shards.
-2. `RunSession.complete` hands the images without rows to Ray workers. There, `work.py` turns each
-   image into rows, with the orders and interactions of `explainer.py`, and they become Parquet.
+1. `prepare_run` resolves the names in the settings, and `build_dataset` indexes the shards.
+2. `RunSession.complete` makes the plan, reconciles it with the stored rows, and hands the images
+   without rows to Ray workers. There, `work.py` turns each image into rows, with the orders and
+   interactions of `explainer.py`, and they become Parquet.
 3. `write_report` lets `study.py` aggregate the rows to curves, which go to the report and to W&B.
 
 PyTorch is imported late, so that Ray can start meanwhile.
 """
 
 import itertools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack
-from typing import Any
+from dataclasses import dataclass
 
 from ..core.compat.old_settings import upgrade_settings
 from ..core.components import suggest_names
-from ..core.components.metric_settings import UNNAMED, read_metrics, replace_metrics
+from ..core.components.metric_settings import read_metrics, replace_metrics
+from ..core.components.options import Settings, read_options
 from ..core.storage import RowScope, RunDir
 from ..data import build_dataset
 from ..errors import RunError, UnusableMethodError, UsageError
 from ..runtime import tracking
 from ..runtime.completion import complete_study, print_failed_rows, print_summary
-from ..runtime.config import history, record_command
+from ..runtime.config import record_command
 from ..runtime.config.composition import list_presets, load_preset
 from ..runtime.run.outcome import Outcome
 from ..runtime.run.preview import PARTIAL_REPORT_PREFIX, Preview, select_preview
 from ..runtime.run.session import RunSession
+from ..runtime.run.settings import RunOptions
 from ..runtime.run.stopping import listen_for_stop
 from ..runtime.sweep import CellRecord
 from ..runtime.verification.default_directory import check_run_directory
 from ..studies.base import StudySummary
 from .announcer import RunAnnouncer
+from .evaluation import Evaluation
 from .rows import CURVES
 
 PREVIEW_THRESHOLD_S = 120.0
 """A preview report is written only if the whole run is expected to take longer than this."""
-OWN_SETTINGS = ("metrics", "curve_maskings", "display_names")
-"""The settings that are not stored with the rows. Each file has its own metric as `judge`."""
-OPTIONAL_METHOD = "gradcam"
-"""The default method that does not suit every model. It is left out unless the user asks for it."""
+COMMAND_SETTINGS = ("curve_maskings", "display_names")
+"""The settings of `run` that `evaluate` lacks."""
 
 
-def run_main_job(settings: Mapping[str, Any]) -> None:
-    """Do the work of `pixel-quorum run`."""
+@dataclass(frozen=True)
+class _CommandOptions:
+    """The setting that names presets, which only the command's own process looks up."""
+
+    curve_maskings: Sequence[str] = ()
+
+
+def run_main_job(settings: Settings, optional_methods: Container[str] = ()) -> None:
+    """Do the work of `pixel-quorum run`. An optional method is left out if it cannot work."""
     try:
         compute_and_report(settings)
     except UnusableMethodError as error:
-        compute_and_report(drop_optional_method(settings, error))
+        compute_and_report(drop_optional_method(settings, error, optional_methods))
 
 
-def compute_and_report(settings: Mapping[str, Any]) -> None:
+def compute_and_report(settings: Settings) -> None:
     """Compute the missing rows of all methods in the settings, and report the requested rows.
 
     If too many rows fail, the successful rows are reported before the `RunError` is raised.
     """
-    evaluation, *further_runs = list_evaluations(settings)
+    evaluation = prepare_run(settings)
+    options = read_options(RunOptions, evaluation)
     check_run_directory(settings)
 
     # 1. Indexing the first shard reports a mistake in the dataset before the model is loaded. A
@@ -62,8 +72,8 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
     data = build_dataset(evaluation)
     n_images = sum(len(positions) for _, positions in itertools.islice(data.select_samples(), 1))
     print("Checking a few images ...", flush=True)
-    announcer = RunAnnouncer(data, is_local=settings["cluster"]["address"] is None)
-    is_new = not RunDir(settings["out"], CURVES).list_parts()
+    announcer = RunAnnouncer(data, is_local=options.cluster["address"] is None)
+    is_new = not RunDir(options.out, CURVES).list_parts()
     session: RunSession | None = None
 
     def report_preview() -> None:
@@ -89,11 +99,11 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
                     images=announcer.total_images,
                 ) as session,
             ):
-                outcome = session.complete_after_preview(evaluation, preview, further_runs)
+                outcome = session.complete_after_preview(evaluation, preview)
         except RunError as error:
             tracked_run.__exit__(type(error), error, error.__traceback__)
             scope = session.scope if session else RowScope()
-            if scope.entries and scope.open(settings["out"], CURVES).count_rows():
+            if scope.entries and scope.open(options.out, CURVES).count_rows():
                 write_report(settings, PARTIAL_REPORT_PREFIX, scope)
             raise
         tracked_run.callback(log_outcome, outcome)
@@ -110,7 +120,7 @@ def compute_and_report(settings: Mapping[str, Any]) -> None:
 
 
 def write_report(
-    settings: Mapping[str, Any],
+    settings: Settings,
     prefix: str = "",
     scope: RowScope | None = None,
     *,
@@ -154,58 +164,34 @@ def write_report(
     print(f"report: {RunDir(settings['out'], CURVES).location('report', 'index.html')}", flush=True)
 
 
-def compute_curves(settings: Mapping[str, Any]) -> Outcome:
+def compute_curves(settings: Settings) -> Outcome:
     """Do the work of `pixel-quorum evaluate`, which stores the rows and writes no report."""
     return complete_study("evaluate", prepare_evaluation(settings))
 
 
-def prepare_evaluation(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Check the settings of a run or a cell, and return those of its first evaluation."""
-    return list_evaluations(settings)[0]
+def prepare_run(settings: Settings) -> Settings:
+    """Return the settings for the workers of `run`, in which no name is left to look up."""
+    maskings = load_maskings(read_options(_CommandOptions, settings).curve_maskings, settings)
+    evaluation = prepare_evaluation(settings)
+    return {**evaluation, "curve_maskings": maskings} if maskings else evaluation
 
 
-def list_evaluations(settings: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the settings of `evaluate` for a run, and then for each of its `curve_maskings`."""
-    maskings = load_maskings(settings.get("curve_maskings", ()), settings)
-    evaluation = resolve_orders(
-        {name: value for name, value in settings.items() if name not in OWN_SETTINGS}
-    )
-    metrics = read_metrics(settings)
-    masked = _select_masked_metrics(settings) if maskings else {}
-    return [
-        replace_metrics(evaluation, metrics),
-        *(replace_metrics(evaluation | {"curve_masking": fill}, masked) for fill in maskings),
-    ]
+def prepare_evaluation(settings: Settings) -> Settings:
+    """Return the settings of `evaluate` for a run or a cell, without its further maskings."""
+    evaluation = {name: settings[name] for name in settings if name not in COMMAND_SETTINGS}
+    return resolve_orders(replace_metrics(evaluation, read_metrics(settings)))
 
 
-def _select_masked_metrics(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the entries of `metrics` that draw their curves under `curve_masking`."""
-    from ..attribution.metrics.protocol import MetricTraits
-    from .build import build_metrics
-
-    selected = {
-        name: read_metrics(settings)[name]
-        for name, judge in build_metrics(settings).items()
-        if name == UNNAMED or MetricTraits(judge).uses_curve_masking
-    }
-    if not selected:
-        raise UsageError(
-            "curve_maskings: None of the metrics has a curve whose masking can be chosen. Add "
-            "regions to metrics, or remove curve_maskings."
-        )
-    return selected
-
-
-def resolve_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
+def resolve_orders(settings: Settings) -> Settings:
     """Look up the run that the setting `orders` names, if there is one."""
-    if not settings.get("orders"):
+    if not Evaluation.read(settings).orders:
         return dict(settings)
     from .stored_orders import resolve_stored_orders
 
     return resolve_stored_orders(settings)
 
 
-def load_maskings(names: Sequence[str], settings: Mapping[str, Any]) -> list[dict[str, Any]]:
+def load_maskings(names: Sequence[str], settings: Settings) -> list[Settings]:
     """Return the settings of each preset of `masking` under which the run is not scored anyway."""
     presets = list_presets("masking")
     for name in names:
@@ -214,21 +200,24 @@ def load_maskings(names: Sequence[str], settings: Mapping[str, Any]) -> list[dic
                 f"curve_maskings: There is no masking {name}. {suggest_names(name, presets)}"
             )
     maskings = [upgrade_settings(load_preset("masking", name)) for name in dict.fromkeys(names)]
-    return [masking for masking in maskings if masking != settings["curve_masking"]]
+    return [masking for masking in maskings if masking != Evaluation.read(settings).curve_masking]
 
 
-def drop_optional_method(settings: Mapping[str, Any], error: UnusableMethodError) -> dict[str, Any]:
+def drop_optional_method(
+    settings: Settings, error: UnusableMethodError, optional_methods: Container[str]
+) -> Settings:
     """Leave out the unusable method with a warning, or raise `error` if the user needs it."""
-    methods = {name: node for name, node in settings["methods"].items() if name != error.method}
-    is_chosen = any(word.lstrip("+").startswith("methods") for word in history.CURRENT_COMMAND)
-    if error.method != OPTIONAL_METHOD or is_chosen or not methods:
+    methods = dict(Evaluation.read(settings).methods)
+    if error.method not in optional_methods or len(methods) == 1:
         raise error
-    print(f"warning: {OPTIONAL_METHOD} is left out. {error}", flush=True)
+    print(f"warning: {error.method} is left out. {error}", flush=True)
+    del methods[error.method]
     return {**settings, "methods": methods}
 
 
-def build_preview_settings(settings: Mapping[str, Any], images: int) -> dict[str, Any] | None:
+def build_preview_settings(settings: Settings, images: int) -> Settings | None:
     """Select a preview, unless the run reads tar shards or takes its images in a random order."""
-    dataset = settings["dataset"]
-    is_shuffled = dataset.get("seed") is not None or settings["until"]["method"]
-    return None if is_shuffled or "path" not in dataset else select_preview(settings, images)
+    evaluation = Evaluation.read(settings)
+    is_shuffled = evaluation.dataset.get("seed") is not None or evaluation.until.method
+    is_folder = "path" in evaluation.dataset
+    return select_preview(settings, images) if is_folder and not is_shuffled else None

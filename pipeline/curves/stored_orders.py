@@ -8,24 +8,23 @@ fields, not by the names that the settings give them.
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import asdict, dataclass, field, fields
 from itertools import zip_longest
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import pyarrow.compute as pc
 
 from ..core.components import build_component, describe_component
+from ..core.components.options import Settings, read_options
 from ..core.storage import RunDir
 from ..data import build_dataset, get_dataset_fingerprint_settings
 from ..data.shards import Shards
 from ..errors import UsageError
-from ..studies.base.work import resolve_target
+from ..studies.base.work import Row, resolve_target
+from .evaluation import Evaluation
 from .rows import CURVES
 from .transfer import GEOMETRY_KEYS
 
-SELECTOR_KEYS = ("run", "model", "weights", "fingerprints")
-"""The keys of `orders` with which a user chooses among the orders of a run."""
-RESOLVED_KEYS = (*SELECTOR_KEYS, "preprocessing")
-"""The keys of `orders` after `resolve_stored_orders`."""
 ORIGIN_COLUMNS = (
     "fingerprint",
     "order_fingerprint",
@@ -34,6 +33,33 @@ ORIGIN_COLUMNS = (
     "order_model",
     "order_weights",
 )
+
+
+@dataclass(frozen=True)
+class OrderSource:
+    """The setting `orders`. A user gives the `run`, and chooses among its orders with the others.
+
+    Attributes:
+        model: The name of the model of the orders.
+        weights: The start of the hash of its weights.
+        preprocessing: The geometry of that model's input.
+        fingerprints: The order fingerprint of each method.
+    """
+
+    run: str
+    model: str = ""
+    weights: str = ""
+    preprocessing: Settings = field(default_factory=dict)
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class _Metadata:
+    """The entries of a Parquet file's metadata that describe its orders."""
+
+    config: Settings | None = None
+    fingerprints: Mapping[str, str] | None = None
+    preprocessing: Settings = field(default_factory=dict)
 
 
 class SourceModel(NamedTuple):
@@ -68,99 +94,90 @@ class OrderSettings(NamedTuple):
         methods: The description of each method, by its name.
     """
 
-    shared: dict[str, Any]
-    methods: dict[str, Any]
+    shared: dict[str, object]
+    methods: dict[str, object]
 
 
 class RunVariant(NamedTuple):
-    """The Parquet files of a run that have identical metadata."""
+    """The Parquet files of a run with equal metadata. `preprocessing` is that of their orders."""
 
-    metadata: Mapping[str, Any]
+    fingerprints: Mapping[str, str]
+    preprocessing: Settings
     part_names: list[str]
     order_settings: OrderSettings
 
 
-def resolve_stored_orders(settings: Mapping[str, Any]) -> dict[str, Any]:
+def resolve_stored_orders(settings: Settings) -> Settings:
     """Replace the setting `orders` with the exact identity of the orders that it selects.
 
-    Workers can then build their work without searching the other run.
-
-    Args:
-        settings: The complete settings. `orders` is empty, a run directory, or a mapping with some
-            of `SELECTOR_KEYS`. An already resolved mapping is looked up again.
-
-    Returns:
-        A shallow copy of the settings. Unless `orders` or `methods` was empty, `orders` is now a
-        mapping with the `run`, the `model` and `weights` of the orders, that model's
-        `preprocessing` geometry, and the order `fingerprints` by method.
+    Workers can then build their work without searching the other run. An already resolved setting
+    is looked up again.
 
     Raises:
         UsageError: If the run has no matching orders for a method, or if the choice is ambiguous.
             The message lists the differences or the candidates.
     """
-    if not settings.get("orders") or not settings.get("methods"):
+    evaluation = Evaluation.read(settings)
+    if not evaluation.orders or not evaluation.methods:
         return dict(settings)
-    selector = _parse_selector(settings.get("orders"))
-    plugins = settings.get("plugins", ())
-    data = build_dataset(settings)
-    run = RunDir(selector["run"], CURVES)
-    wanted = _describe_order_settings(settings, data, plugins)
-    variants = _read_run_variants(run, data, plugins)
+    return {**settings, "orders": asdict(_look_up_orders(evaluation))}
+
+
+def find_order_source(evaluation: Evaluation) -> OrderSource | None:
+    """Return the orders that an evaluation scores, and look them up unless they are resolved."""
+    if not evaluation.orders:
+        return None
+    source = _parse_selector(evaluation.orders)
+    return source if source.fingerprints else _look_up_orders(evaluation)
+
+
+def _look_up_orders(evaluation: Evaluation) -> OrderSource:
+    selector = _parse_selector(evaluation.orders or "")
+    data = build_dataset(vars(evaluation))
+    run = RunDir(selector.run, CURVES)
+    wanted = _describe_order_settings(evaluation, data, evaluation.plugins)
+    variants = _read_run_variants(run, data, evaluation.plugins)
 
     orders_by_method = {}
     for name in wanted.methods:
         candidates = _find_matching_orders(run, variants, wanted, name)
         orders_by_method[name] = _apply_selector(candidates, selector, name)
-    source_model = _get_only_source_model(run, orders_by_method)
-    resolved = {
-        "run": run.out,
-        "model": source_model.model,
-        "weights": source_model.weights,
-        "preprocessing": json.loads(source_model.geometry),
-        "fingerprints": {
-            name: _get_only_fingerprint(run, name, orders)
-            for name, orders in orders_by_method.items()
-        },
+    model, weights, geometry = _get_only_source_model(run, orders_by_method)
+    fingerprints = {
+        name: _get_only_fingerprint(run, name, orders) for name, orders in orders_by_method.items()
     }
-    return dict(settings) | {"orders": resolved}
+    return OrderSource(run.out, model, weights, json.loads(geometry), fingerprints)
 
 
-def _parse_selector(orders: Any) -> dict[str, Any]:
-    """Validate the setting `orders`, and return it as a mapping with at least the key `run`.
-
-    A string is taken as the run directory. `UsageError` is raised if `run` is missing or empty, or
-    if a key is unknown.
-    """
+def _parse_selector(orders: Settings | str) -> OrderSource:
+    """Validate the setting `orders`. A string is taken as the run directory."""
     selector = {"run": orders} if isinstance(orders, str) else dict(orders)
-    if not selector.get("run") or set(selector) - set(RESOLVED_KEYS):
+    if not selector.get("run") or set(selector) - {entry.name for entry in fields(OrderSource)}:
         raise UsageError(
             f"orders={orders}: This value has no valid form. Give a run directory, or "
             "{run: <directory>, model: <name>} if the run has orders of several models."
         )
-    return selector
+    return read_options(OrderSource, selector)
 
 
 def _describe_order_settings(
-    config: Mapping[str, Any], data: Shards, plugins: Sequence[str]
+    evaluation: Evaluation, data: Shards, plugins: Sequence[str]
 ) -> OrderSettings:
     """Extract the settings that determine orders. A class name is resolved with `data`."""
-    target = str(config.get("target"))
+    target = str(evaluation.target)
     with suppress(UsageError):  # A name that the dataset lacks is compared as text.
         target = resolve_target(target, data.names() or [])
     shared = {
-        "dataset": get_dataset_fingerprint_settings(config["dataset"]),
+        "dataset": get_dataset_fingerprint_settings(evaluation.dataset),
         "target": target,
-        "players": _describe_if_buildable(config.get("players"), plugins),
-        "masking": _describe_if_buildable(config.get("masking"), plugins),
+        "players": _describe_if_buildable(evaluation.players, plugins),
+        "masking": _describe_if_buildable(evaluation.masking or {}, plugins),
     }
-    methods = {
-        name: _describe_if_buildable(method_settings, plugins)
-        for name, method_settings in config.get("methods", {}).items()
-    }
+    methods = {name: _describe_if_buildable(x, plugins) for name, x in evaluation.methods.items()}
     return OrderSettings(shared, methods)
 
 
-def _describe_if_buildable(component_settings: Any, plugins: Sequence[str]) -> Any:
+def _describe_if_buildable(component_settings: Settings, plugins: Sequence[str]) -> object:
     """Return a component's description, or its raw settings if it can no longer be built."""
     try:
         return describe_component(build_component(component_settings, allowed=plugins))
@@ -177,12 +194,20 @@ def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> lis
     all_metadata = run.map_part_paths(run.read_part_metadata, part_names)
     variants: dict[str, RunVariant] = {}
     for part_name, metadata in zip(part_names, all_metadata, strict=True):
-        if not metadata.get("config") or not metadata.get("fingerprints"):
+        stored = read_options(_Metadata, metadata)
+        if not stored.config or not stored.fingerprints:
             continue
         key = json.dumps(metadata, sort_keys=True)
         if key not in variants:
-            order_settings = _describe_order_settings(metadata["config"], data, plugins)
-            variants[key] = RunVariant(metadata, [], order_settings)
+            evaluation = Evaluation.read(stored.config)
+            # These rows may themselves have scored the orders of another model.
+            source = _parse_selector(evaluation.orders) if evaluation.orders else stored
+            variants[key] = RunVariant(
+                stored.fingerprints,
+                source.preprocessing or stored.preprocessing,
+                [],
+                _describe_order_settings(evaluation, data, plugins),
+            )
         variants[key].part_names.append(part_name)
     if not variants:
         raise UsageError(
@@ -204,7 +229,7 @@ def _find_matching_orders(
     for variant in variants:
         stored = variant.order_settings
         shared_differences = list(_iter_differences("", stored.shared, wanted.shared))
-        for stored_name, fingerprint in variant.metadata["fingerprints"].items():
+        for stored_name, fingerprint in variant.fingerprints.items():
             stored_names.add(stored_name)
             method_differences = _iter_differences(
                 f"methods.{method_name}",
@@ -242,23 +267,22 @@ def _find_matching_orders(
 
 
 def _apply_selector(
-    orders: Sequence[StoredOrder], selector: Mapping[str, Any], method_name: str
+    orders: Sequence[StoredOrder], selector: OrderSource, method_name: str
 ) -> list[StoredOrder]:
     """Keep the orders that have the model, weights and fingerprint that the user chose.
 
     Raises:
         UsageError: If no order is left.
     """
-    wanted_fingerprint = selector.get("fingerprints", {}).get(method_name)
     selected = [
         order
         for order in orders
-        if wanted_fingerprint in (None, order.fingerprint)
-        and selector.get("model") in (None, order.source_model.model)
-        and selector.get("weights") in (None, order.source_model.weights)
+        if selector.fingerprints.get(method_name) in (None, order.fingerprint)
+        and (not selector.model or selector.model == order.source_model.model)
+        and (not selector.weights or selector.weights == order.source_model.weights)
     ]
     if not selected:
-        choice = {key: selector[key] for key in SELECTOR_KEYS if selector.get(key)}
+        choice = {key: x for key, x in vars(selector).items() if x and key != "preprocessing"}
         models = _format_sorted({order.source_model for order in orders})
         raise UsageError(
             f"orders={choice}: No orders of {method_name} match this choice. Choose among the "
@@ -308,7 +332,7 @@ def _read_stored_order(
         (row,) = rows
         if row["order_fingerprint"] is None:
             return None
-        return StoredOrder(row["order_fingerprint"], _get_source_model(row, variant.metadata))
+        return StoredOrder(row["order_fingerprint"], _get_source_model(row, variant.preprocessing))
     return None
 
 
@@ -320,10 +344,8 @@ def _interleave_parts(variants: Sequence[RunVariant]) -> Iterator[tuple[RunVaria
                 yield variant, part_name
 
 
-def _get_source_model(row: Mapping[str, Any], metadata: Mapping[str, Any]) -> SourceModel:
+def _get_source_model(row: Row, preprocessing: Settings) -> SourceModel:
     """Return the model that computed a row's order, even if another model scored it in that row."""
-    transferred_from = metadata["config"].get("orders") or {}
-    preprocessing = transferred_from.get("preprocessing") or metadata["preprocessing"]
     return SourceModel(
         model=str(row["order_model"] or row["model"]),
         weights=str(row["order_weights"] or row["weights"]),
@@ -331,7 +353,7 @@ def _get_source_model(row: Mapping[str, Any], metadata: Mapping[str, Any]) -> So
     )
 
 
-def _iter_differences(name: str, stored: Any, wanted: Any) -> Iterator[str]:
+def _iter_differences(name: str, stored: object, wanted: object) -> Iterator[str]:
     """Yield a phrase for each difference between two nested descriptions, with its dotted name.
 
     If two components have different classes, only that is reported, and not their settings.
@@ -349,6 +371,6 @@ def _iter_differences(name: str, stored: Any, wanted: Any) -> Iterator[str]:
             yield from _iter_differences(child_name, stored.get(key), wanted.get(key))
 
 
-def _format_sorted(values: Iterable[Any]) -> str:
+def _format_sorted(values: Iterable[object]) -> str:
     """Join the texts of values with commas, in alphabetical order."""
     return ", ".join(sorted(map(str, values)))

@@ -35,7 +35,7 @@ from .analysis.edits import format_edits
 from .analysis.metric_grid import GridCell
 from .analysis.paper_tables import PUBLISHED_COLUMNS
 from .analysis.summaries import OBJECTIVE_SPECIFIC_COLUMNS, GroupSummary, Summary
-from .build import build_metrics
+from .evaluation import Evaluation
 from .report.image_figure import build_tracker_samples
 from .report.interactions import (
     build_interaction_charts,
@@ -149,7 +149,7 @@ def is_more_better(
     """
     if column != "value" and not column.startswith("auc_"):
         return False
-    metric = next(iter(build_metrics(settings).values()))
+    metric = next(iter(Evaluation.read(settings).build_metrics().values()))
     objectives = {
         method_objective
         for name, component in build_methods(settings).items()

@@ -2,7 +2,7 @@
 
 import operator
 import sys
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from functools import partial, reduce
 
 from ..core.components import build_component
@@ -20,20 +20,24 @@ from ..runtime.verification.default_directory import check_run_directory
 from .rows import CURVES
 from .run import (
     drop_optional_method,
-    list_evaluations,
     prepare_evaluation,
+    prepare_run,
     run_main_job,
     write_report,
 )
 
 
-def sweep_main_job(sweep: Sweep) -> int:
+def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
     """Do the work of `pixel-quorum run -m`, and return its exit status."""
     if not sweep.axes:
-        run_in_turn(sweep, run_main_job)
+        run_in_turn(sweep, partial(run_main_job, optional_methods=optional_methods))
         return 0
     results = compute_sweep(
-        "evaluate", CURVES, sweep, prepare_evaluation, partial(_complete_cell, sweep)
+        "evaluate",
+        CURVES,
+        sweep,
+        prepare_evaluation,
+        partial(_complete_cell, sweep, optional_methods),
     )
     print_failed_rows(results.total)
     failures = [
@@ -54,15 +58,17 @@ def sweep_main_job(sweep: Sweep) -> int:
     return results.exit_status
 
 
-def _complete_cell(sweep: Sweep, session: RunSession, cell: Combination) -> Outcome:
+def _complete_cell(
+    sweep: Sweep, optional_methods: Container[str], session: RunSession, cell: Combination
+) -> Outcome:
     """Compute the rows of one cell, and score its orders under any `curve_maskings`."""
     settings = sweep.compose(cell.options).settings  # These include the settings of `run` alone.
     check_run_directory(settings)
     try:
-        return session.complete_in_turn(list_evaluations(settings), cell.name)
+        return session.complete(prepare_run(settings), cell.name)
     except UnusableMethodError as error:
-        evaluations = list_evaluations(drop_optional_method(settings, error))
-        return session.complete_in_turn(evaluations, cell.name)
+        settings = drop_optional_method(settings, error, optional_methods)
+        return session.complete(prepare_run(settings), cell.name)
 
 
 def _report_cells(sweep: Sweep, results: Sequence[CellResult], failures: Sequence[str]) -> None:

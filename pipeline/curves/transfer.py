@@ -7,7 +7,6 @@ row contains them.
 
 from collections.abc import Container, Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 from ..attribution.methods import (
     Attribution,
@@ -18,6 +17,8 @@ from ..attribution.methods import (
 )
 from ..attribution.methods.base import MethodTraits
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
+from ..core.components.metric_settings import format_metric_key
+from ..core.components.options import Settings
 from ..data.content import ORDER_INPUTS, have_different_inputs
 from ..errors import UsageError
 from ..inference.engine import Task
@@ -122,9 +123,10 @@ class TransferWork(CurvesWork):
             methods=self.methods,
             judge=self.judge,
             target=self.target,
+            metric_setting=format_metric_key(self.metric_name),
         )
 
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+    def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
         """Return the expected number of forward passes for one image, or 0 if it has no orders.
 
         They are the passes for the whole and the fully hidden image, and those of the metric.
@@ -170,7 +172,7 @@ class TransferWork(CurvesWork):
 
 
 def check_players_transferable(
-    players: Players, model: Model, source_geometry: Mapping[str, Any], source_run: str
+    players: Players, model: Model, source_geometry: Settings, source_run: str
 ) -> None:
     """Raise UsageError unless the players cover the same parts of an image for both models.
 
@@ -202,6 +204,6 @@ def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, Placeh
     }
 
 
-def _format_setting_value(value: Any) -> str:
+def _format_setting_value(value: object) -> str:
     """Format a value as on the command line, so that a tuple equals the list that JSON returns."""
     return f"[{','.join(map(str, value))}]" if isinstance(value, list | tuple) else str(value)

@@ -8,21 +8,21 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from ..attribution.methods import Attribution, HeatMap
+from ..attribution.methods import Attribution, HeatMap, Method
 from ..attribution.methods.base import count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.methods.function import LOOKS_LIKE_ORDER, FunctionMethod
 from ..attribution.methods.user_calls import RUNS_OWN_NETWORK
-from ..attribution.metrics import compute_player_importance
+from ..attribution.metrics import Judge, compute_player_importance
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.sanity import Sanity, shuffle_model_weights
 from ..core.components import (
     build_component,
-    build_from_settings,
     compute_fingerprint,
     describe_component,
 )
-from ..core.components.metric_settings import format_metric_key, read_metrics
+from ..core.components.metric_settings import format_metric_key
+from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
 from ..core.components.user_code.functions import is_stored_reference
@@ -42,6 +42,7 @@ from ..studies.base.work.fingerprints import get_architecture_name, select_model
 from ..studies.base.work.reference import TOLERANCES, compute_outputs
 from ..studies.base.work.trials import Subject, TrialImage, TrialResult, sketch_values
 from .dry_run import Result, run_for_setting
+from .evaluation import Evaluation
 from .explainer import restore_order
 
 OWN_NETWORKS = ("pipeline.models.own_network.OwnNetwork", "pipeline.models.functions.FunctionModel")
@@ -56,18 +57,18 @@ OWN_NETWORK_PROBLEM = "It ignores its argument `model`, and runs a network of it
 
 
 def iter_subjects(
-    settings: Mapping[str, Any],
+    evaluation: Evaluation,
     model: Model,
-    methods: Mapping[str, Any],
-    metrics: Mapping[str, Any],
+    methods: Mapping[str, Method],
+    metrics: Mapping[str, Judge],
 ) -> Iterator[Subject]:
     """Yield the user's code among some components. The network comes last, after any patch."""
-    architecture = get_architecture_name(model, settings["model"])
-    network = [model.weights_hash, architecture, select_model_identity(settings["model"])]
-    network += [model.preprocessing, settings["engine"]["precision"]]
+    architecture = get_architecture_name(model, evaluation.model)
+    network = [model.weights_hash, architecture, select_model_identity(evaluation.model)]
+    network += [model.preprocessing, evaluation.engine.precision]
 
-    def describe(component: Any, node: Any, *others: Any) -> dict[str, Any]:
-        code = find_code_versions(node, settings.get("plugins", ())).values()
+    def describe(component: object, node: Settings, *others: object) -> dict[str, Any]:
+        code = find_code_versions(node, evaluation.plugins).values()
         is_declared = getattr(component, "code_version", None) is not None
         identity = [describe_component(component), [x.version for x in code], is_declared, *others]
         return {
@@ -80,36 +81,34 @@ def iter_subjects(
 
     for name, method in methods.items():
         if _is_users(method):
-            is_function = isinstance(method, FunctionMethod)
-            masking = Zero() if is_function else build_from_settings(settings, "masking")
+            masking = Zero()
+            if not isinstance(method, FunctionMethod):
+                masking = build_component(evaluation.masking or {}, "masking", evaluation.plugins)
             yield MethodSubject(
                 setting=f"methods.{name}",
                 method=method,
                 masking=masking,
                 faces_sanity=any(isinstance(metric, Sanity) for metric in metrics.values()),
-                **describe(method, settings["methods"][name], describe_component(masking)),
+                **describe(method, evaluation.methods[name], describe_component(masking)),
             )
     for name, metric in metrics.items():
         if isinstance(metric, FunctionMetric):
-            identity = describe(metric, read_metrics(settings)[name])
+            identity = describe(metric, evaluation.metrics[name])
             yield MetricSubject(setting=format_metric_key(name), metric=metric, **identity)
-    if settings["model"]["_target_"] in OWN_NETWORKS and not settings.get("answer"):
+    if evaluation.model.get("_target_") in OWN_NETWORKS and not evaluation.answer:
         yield NetworkSubject(setting="model", key=compute_fingerprint(network), model=model)
         if not list_library_patches(model.unmerged_module):
             key = compute_fingerprint([network, "gradient"])
             yield GradientSubject(setting="model", key=key, model=model)
 
 
-def build_subjects(settings: Mapping[str, Any], model: Model) -> Iterator[Subject]:
+def build_subjects(settings: Settings, model: Model) -> Iterator[Subject]:
     """Yield the subjects of a whole run, without opening its data set."""
-    metrics = {
-        name: build_component(node, allowed=settings.get("plugins", ()))
-        for name, node in read_metrics(settings).items()
-    }
-    return iter_subjects(settings, model, build_methods(settings), metrics)
+    evaluation = Evaluation.read(settings)
+    return iter_subjects(evaluation, model, build_methods(settings), evaluation.build_metrics())
 
 
-def list_gradient_baselines(methods: Mapping[str, Any]) -> list[str]:
+def list_gradient_baselines(methods: Mapping[str, Method]) -> list[str]:
     """Name the built-in methods that compute a heatmap from the network."""
     return [
         name
@@ -123,7 +122,7 @@ class MethodSubject(Subject):
     """A function or a plugin. `faces_sanity` says that it must also explain shuffled weights."""
 
     role = "method"
-    method: Any
+    method: Method
     masking: Masking
     faces_sanity: bool
 
@@ -238,7 +237,7 @@ class GradientSubject(Subject):
         return TrialResult(sketch_values(torch.zeros(1) if gradients is None else gradients))
 
 
-def _is_users(method: Any) -> bool:
+def _is_users(method: Method) -> bool:
     return isinstance(method, UserFunction) or is_plugin(method)
 
 

@@ -16,15 +16,15 @@ Step 3 is defined in the base class, in `explainer.py`.
 """
 
 from collections import defaultdict
-from collections.abc import Container, Iterator, Mapping
-from dataclasses import dataclass, is_dataclass, replace
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, is_dataclass, replace
 from functools import cached_property
-from typing import Any, ClassVar, NamedTuple
+from typing import ClassVar, NamedTuple
 
 import torch
 from torch import Tensor
 
-from ..attribution.methods import Attribution, Method
+from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits, compares_many_candidates, count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.metrics import Judge
@@ -33,10 +33,11 @@ from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
-from ..core.components.metric_settings import UNNAMED, read_metrics, replace_metrics
+from ..core.components.metric_settings import UNNAMED, format_metric_key
+from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
 from ..core.components.user_code import UserFunction
-from ..core.storage import RowKind, RunDir
+from ..core.storage import RowKind
 from ..data import Sample, SampleRef
 from ..data.annotations.frames import has_interpreted_boxes
 from ..data.content import (
@@ -61,8 +62,8 @@ from ..models.questions import YES_CLASS
 from ..studies.base.work import KnownRows, RequestedRows, Row, Work
 from ..studies.base.work.base import ModelFiles
 from ..studies.base.work.trials import Subject, TrialImage
-from .block_rows import discard_block_rows
 from .dry_run import Unscored, run_dry_run
+from .evaluation import Evaluation
 from .explainer import (
     Explainer,
     MethodResults,
@@ -79,6 +80,8 @@ END_POINT_FORWARDS = 2
 """Every image takes one forward pass with all players visible and one with all players hidden."""
 VERIFIED_PER_STEP = 3
 """About this many candidates of a step are verified if a fast copy ranks them."""
+LIST_SETTINGS = ("metrics", "curve_maskings")
+"""The rows do not store these settings, because each of their files has one metric and masking."""
 
 
 class _OpenedImage(NamedTuple):
@@ -126,7 +129,7 @@ class PreparedImage(NamedTuple):
     sample: Sample
     view: View
     regions_HW: Tensor | None
-    masking_states: dict[Masking, Any]
+    masking_states: dict[Masking, object]
     shared: dict[str | int, _OpenedImage] | None = None
 
 
@@ -136,7 +139,8 @@ class CurvesWork(Explainer, Work):
 
     Attributes:
         methods: The explanation methods, by their names in the settings.
-        metric_list: It is given if this work is a part of a `JointWork`.
+        metric_list: It is given if the setting `metrics` names the metric.
+        own_settings: The settings in which a run with this work alone differs from its whole run.
         whole_fingerprints: For each fingerprint of estimates, that of the rows with whole curves.
     """
 
@@ -146,6 +150,7 @@ class CurvesWork(Explainer, Work):
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
     metric_list: MetricList | None = None
+    own_settings: Settings = field(default_factory=dict)
     whole_fingerprints: Mapping[str, str] | None = None
 
     # The steps for one image, in the order in which they run.
@@ -178,7 +183,7 @@ class CurvesWork(Explainer, Work):
             return sample
         return add_inputs(sample, {PLAYERS_INPUT: external_file})
 
-    def _describe_reading(self) -> list[Any]:
+    def _describe_reading(self) -> list[object]:
         """Return the class names, and the stamps of any files of the players and the methods."""
         stamp_external_files = PlayersTraits(self.players).stamp_external_files
         return [
@@ -211,14 +216,18 @@ class CurvesWork(Explainer, Work):
         needs_masking |= any(
             self._lacks_interactions(name, row) for (name, _), row in known.items()
         )
-        maskings = [self.masking, self.curve_masking] if needs_masking else [self.curve_masking]
-        masking_states: dict[Masking, Any] = dict.fromkeys(maskings)
+        image = PreparedImage(view.sample, view, self._segment_without_model(view, known), {})
+        for masking in [self.masking] * needs_masking + [self.curve_masking]:
+            self.begin_masking(image, masking)
+        return image
 
-        regions_HW = self._segment_without_model(view, known)
-        if regions_HW is not None:
-            for masking in masking_states:
-                masking_states[masking] = begin_masking(masking, self.model, view, regions_HW)
-        return PreparedImage(view.sample, view, regions_HW, masking_states)
+    def begin_masking(self, image: PreparedImage, masking: Masking) -> None:
+        """Add a masking to an image unless it has it, or raise `ValueError`."""
+        if image.regions_HW is None:
+            image.masking_states[masking] = None
+        elif masking not in image.masking_states:
+            state = begin_masking(masking, self.model, image.view, image.regions_HW)
+            image.masking_states[masking] = state
 
     def compute_rows(
         self, image: PreparedImage, requested: RequestedRows, known: KnownRows
@@ -259,12 +268,13 @@ class CurvesWork(Explainer, Work):
         try:
             if self.target not in shared:
                 shared[self.target] = yield from self._open_image(image, image_columns)
+            image_columns = shared[self.target].columns | {"content": sample.content}
+            yield from self._open_games(image, shared[self.target])
         except Exception as error:
             return self.build_failed_rows(
                 sample.shard, sample.key, requested, error, **image_columns
             )
-        session, games, image_columns, method_results = shared[self.target]
-        image_columns = image_columns | {"content": sample.content}
+        session, games, _, method_results = shared[self.target]
         if sample is not image.view.sample:  # It has the annotations of this work's metric.
             view = replace(image.view, sample=sample)
             games = {masking: replace(game, view=view) for masking, game in games.items()}
@@ -287,14 +297,17 @@ class CurvesWork(Explainer, Work):
         return [self._heatmaps.keep_own_inputs(row | image_columns) for row in rows]
 
     def _open_image(self, image: PreparedImage, columns: Row) -> EngineCoroutine[_OpenedImage]:
-        """Select the target and open the games. `columns` keeps its new values after an error."""
+        """Select the target. `columns` keeps its new values after an error."""
         session = yield from self.predict_and_select_target(image, columns)
         if must_store_regions(self.players):
             columns["regions"] = encode_regions(session.regions_HW)
-        games: dict[Masking, Game] = {}
-        for masking in image.masking_states:
-            games[masking] = yield from session.open_game(masking)
-        return _OpenedImage(session, games, columns, defaultdict(MethodResults))
+        return _OpenedImage(session, {}, columns, defaultdict(MethodResults))
+
+    def _open_games(self, image: PreparedImage, opened: _OpenedImage) -> EngineCoroutine[None]:
+        """Open this work's games, unless another work has done so or no method has to run."""
+        for masking in (self.masking, self.curve_masking):
+            if masking in image.masking_states and masking not in opened.games:
+                opened.games[masking] = yield from opened.session.open_game(masking)
 
     def _lacks_interactions(self, method_name: str, stored_row: Row) -> bool:
         """Check whether an earlier release has stored a search's order without its own values."""
@@ -410,7 +423,7 @@ class CurvesWork(Explainer, Work):
         return get_declared_directions(self.judge)
 
     @property
-    def own_provenance(self) -> dict[str, Any]:
+    def own_provenance(self) -> dict[str, object]:
         """What a table must know about the metric, so that reading the rows needs no plugin."""
         traits = {
             "has_curve": MetricTraits(self.judge).has_curve,
@@ -430,15 +443,20 @@ class CurvesWork(Explainer, Work):
             "whole_fingerprints": self.whole_fingerprints or {},
         }
 
-    def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
+    @property
+    def parts(self) -> Sequence["CurvesWork"]:
+        """This work alone."""
+        return (self,)
+
+    @property
+    def metric_name(self) -> str:
+        """The name of the metric in the setting `metrics`, or `UNNAMED`."""
+        return self.metric_list.name if self.metric_list else UNNAMED
+
+    def select_settings(self, settings: Settings) -> Settings:
         """Return the settings of a run that has this work's metric as its `judge`."""
-        if settings.get("curve_points") and not self.whole_fingerprints:
-            settings = {**settings, "curve_points": None}  # It does not apply to this metric.
-        if self.metric_list is None:
-            return settings
-        metric = read_metrics(settings)[self.metric_list.name]
-        methods = {name: settings["methods"][name] for name in self.methods}
-        return replace_metrics(settings, {UNNAMED: metric}) | {"methods": methods}
+        kept = {name: settings[name] for name in settings if name not in LIST_SETTINGS}
+        return {**kept, **self.own_settings}
 
     @property
     def search_masking(self) -> Masking | None:
@@ -481,6 +499,7 @@ class CurvesWork(Explainer, Work):
             judge=self.judge,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
+            metric_setting=format_metric_key(self.metric_name),
         )
 
     def find_inapplicable_methods(self, judge: Judge) -> dict[str, str]:
@@ -491,16 +510,18 @@ class CurvesWork(Explainer, Work):
         }
         return {name: reason for name, reason in reasons.items() if reason}
 
-    def check_metric(self, setting: str) -> None:
-        """Try only the metric on a synthetic image. An error names it by `setting`."""
+    def check_metric(self, *, with_masking: bool = False) -> None:
+        """Try only the metric on a synthetic image, and on request its masking."""
+        further = {"curve_masking": self.curve_masking} if with_masking else {}
         run_dry_run(
             self.model,
             self.blank_regions_HW,
-            maskings={"masking": self.masking},
+            maskings={"masking": self.masking} | further,
             methods=self.methods,
             judge=self.judge,
             target="prediction",
-            only_metric=setting,
+            metric_setting=format_metric_key(self.metric_name),
+            tries_methods=False,
         )
 
     @property
@@ -516,18 +537,19 @@ class CurvesWork(Explainer, Work):
 
     def describe_inputs(self) -> list[str]:
         """Say how the metric reads masks and labels. Missing labels raise UsageError."""
-        return describe_metric_inputs(self, self.judge, self._metric_name)
+        return describe_metric_inputs(self, self.judge, self.metric_name)
 
-    def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
+    def iter_trial_subjects(self, settings: Settings) -> Iterator[Subject]:
         """Yield the user's methods, metric and network."""
-        metrics = {self._metric_name: self.judge}
-        return iter_subjects(settings, self.model, self.methods, metrics)
+        metrics = {self.metric_name: self.judge}
+        return iter_subjects(Evaluation.read(settings), self.model, self.methods, metrics)
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
         """Decode an image and select its target, or raise ValueError."""
         image = self.prepare_image(ref, [], {})
-        task = self._open_image(image, {})
-        (opened,) = Engine(self.model, counts_flops=False).run([task], in_flight=1)
+        engine = Engine(self.model, counts_flops=False)
+        (opened,) = engine.run([self._open_image(image, {})], in_flight=1)
+        list(engine.run([self._open_games(image, opened)], in_flight=1))
         game = opened.games[self.curve_masking]
         return TrialImage(
             key=game.key,
@@ -544,18 +566,13 @@ class CurvesWork(Explainer, Work):
         """The names of the built-in methods that may use the network's gradients."""
         return list_gradient_baselines(self.methods)
 
-    def discard_wrong_rows(self, run: RunDir) -> list[str]:
-        """Remove the rows that have scored a coarse heatmap as blocks."""
-        return [
-            f"{name}: {n_rows} rows may have read a coarse heatmap as blocks, so they are computed "
-            "again."
-            for name, method in self.methods.items()
-            if may_smooth_heatmap(self.judge, method)
-            and (n_rows := discard_block_rows(run, self, name, self.explain_sample))
-        ]
+    @cached_property
+    def coarse_methods(self) -> list[str]:
+        """The names of the methods whose heatmaps the metric may have to enlarge."""
+        return [name for name, x in self.methods.items() if may_smooth_heatmap(self.judge, x)]
 
-    def explain_sample(self, ref: SampleRef, method_name: str) -> Attribution:
-        """Return a method's first attribution of one image without scoring it, or raise."""
+    def has_coarse_heatmap(self, ref: SampleRef, method_name: str) -> bool:
+        """Explain one image without scoring it, and check whether its heatmap was enlarged."""
         objective = self.methods[method_name].objectives[0]
         requested = [(method_name, objective)]
         image = self.prepare_image(ref, requested, {})._replace(shared={})
@@ -566,7 +583,7 @@ class CurvesWork(Explainer, Work):
         orders = image.shared[self.target].results[method_name].orders
         if not isinstance(orders, dict):
             raise orders or ValueError(row["error"])
-        return orders[objective].attribution
+        return orders[objective].attribution.is_smoothed
 
     def measure_smallest_request(self) -> tuple[int, int]:
         """Return the coalitions in an average greedy step, and the tokens of the smallest one.
@@ -585,7 +602,7 @@ class CurvesWork(Explainer, Work):
             n_coalitions = min(n_coalitions, VERIFIED_PER_STEP)
         return n_coalitions, n_tokens
 
-    def estimate_forwards(self, requested: RequestedRows, known: Container[Any]) -> int:
+    def estimate_forwards(self, requested: RequestedRows, known: Container[object]) -> int:
         """Return the expected number of forward passes for the requested rows of one image.
 
         They are the passes for the whole and the fully hidden image, for any heatmap from which the
@@ -620,10 +637,6 @@ class CurvesWork(Explainer, Work):
         return len(MetricTraits(self.judge).select_objectives(method)) * metric_forwards
 
     @property
-    def _metric_name(self) -> str:
-        return self.metric_list.name if self.metric_list else UNNAMED
-
-    @property
     def _metric_repeats(self) -> int:
         """The number of additional times that the metric runs a method for each image."""
         return MetricTraits(self.judge).explains_again
@@ -655,7 +668,7 @@ def _group_by_method(requested: RequestedRows) -> dict[str, list[Objective]]:
     return objectives_by_method
 
 
-def _get_members(component: Any) -> tuple[str, ...]:
+def _get_members(component: object) -> tuple[str, ...]:
     """Return the extensions of the sample's files that a component reads besides the image.
 
     The result is empty if the component reads no such file.
@@ -663,7 +676,7 @@ def _get_members(component: Any) -> tuple[str, ...]:
     return tuple(getattr(component, "members", ()))
 
 
-def _needs_unknown_memory(component: Any) -> bool:
+def _needs_unknown_memory(component: object) -> bool:
     """Check whether a component, or one of its settings, runs code that is not ours."""
     if is_plugin(component) or isinstance(component, Captum | SegmentAnything | UserFunction):
         return True

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 RETRY_HINT = "Add retry=failed to compute the failed rows again."
 
 
-def complete_study(study: str, settings: dict[str, Any]) -> Outcome:
+def complete_study(study: str, settings: Mapping[str, Any]) -> Outcome:
     """Compute the missing rows of a study, and print the row counts and the next command to run."""
     outcome = compute_missing_rows(study, settings)
     report_row_counts(outcome)
@@ -31,7 +31,7 @@ def complete_study(study: str, settings: dict[str, Any]) -> Outcome:
 
 def compute_missing_rows(
     study: str,
-    settings: dict[str, Any],
+    settings: Mapping[str, Any],
     on_worklist: Callable[[Worklist], None] | None = None,
     preview: Preview | None = None,
     on_scope: Callable[[RowScope], None] | None = None,
@@ -124,7 +124,7 @@ def compute_sweep(
     """Compute the missing rows of all cells, print a summary, and log it to the tracker."""
     from .sweep.running import run_sweep
 
-    def check_and_prepare(settings: Mapping[str, Any]) -> dict[str, Any]:
+    def check_and_prepare(settings: Mapping[str, Any]) -> Mapping[str, Any]:
         """Verify that the tracker of one run of the sweep is usable, and prepare its settings."""
         tracking.check_tracker_available(settings)
         return prepare(settings)

@@ -11,12 +11,12 @@ from pipeline.attribution.metrics.regions import Regions
 from pipeline.core.storage import RunDir, Writer
 from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES
-from pipeline.runtime.run.current_rows import drop_outdated_rows
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import Work, build_provenance
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row
+from tests.support.worklists import open_rows
 
 METHODS = "methods=[gradcam,random_0]"
 
@@ -53,6 +53,13 @@ def write_rows(settings_and_work: tuple[dict, Work], *skipped_methods: str) -> R
     )
     writer.close()
     return run
+
+
+def drop_outdated_rows(run: RunDir, settings: dict, work: Work) -> int:
+    n_rows = len(run.read(["key"]))
+    rows, inspector = open_rows(run, work, settings)
+    rows.drop_replaced(inspector, {}, is_finished=True)
+    return n_rows - len(run.read(["key"]))
 
 
 def read_fingerprints(run: RunDir) -> dict[str, set[str]]:

@@ -20,9 +20,7 @@ from pipeline.curves.stored_orders import resolve_stored_orders
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.image_pipeline import ImagePipeline
-from pipeline.runtime.run.stamps import ShardStamps
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import build_provenance
@@ -31,6 +29,7 @@ from tests.support.files import encode, write_tar
 from tests.support.processes import ROOT, run_job
 from tests.support.report_data import read_inline_images
 from tests.support.searches import count_curve_inputs
+from tests.support.worklists import scan_worklist
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 SOURCE_MODEL, SCORING_MODEL = "test_efficientnet", "test_resnet"
@@ -75,10 +74,7 @@ def run_inline(settings: dict, retry: bool = False) -> tuple[RunDir, int, int]:
     """Evaluate without Ray. Return the run, its count of missing rows and its forward passes."""
     work, run = build_work("evaluate", settings), RunDir(settings["out"], CURVES)
     work.check_settings()
-    stamps, samples = ShardStamps(run), work.data.select_samples()
-    worklist = prepare_worklist(run, work, samples, stamps, retry=retry, log=lambda text: None)
-    worklist.scan(stamps)
-    stamps.save()
+    worklist = scan_worklist(run, work, retry=retry, log=lambda text: None)
     writer = Writer(run, register_writer(run), build_provenance(settings, work))
     engine = Engine(work.model)
     image_pipeline = ImagePipeline(

@@ -22,8 +22,6 @@ def compute_missing_rows(
     curve_maskings: Sequence[Mapping[str, Any]] = (),
 ) -> Outcome:
     """Compute the missing rows of a study, also under further maskings."""
-    settings = resolve_orders(settings)
-    further_runs = [settings | {"curve_masking": masking} for masking in curve_maskings]
-    return completion.compute_missing_rows(
-        study, settings, on_worklist, preview, on_scope, further_runs
-    )
+    further = {"curve_maskings": list(curve_maskings)} if curve_maskings else {}
+    evaluation = {**resolve_orders(settings), **further}
+    return completion.compute_missing_rows(study, evaluation, on_worklist, preview, on_scope)

@@ -37,7 +37,7 @@ def format_metric_key(name: str) -> str:
 
 
 def join_row_name(metric: str, method: str) -> str:
-    """Return the name under which a run lists the rows of one metric and one method."""
+    """Return the name under which sweeps and baselines record a method's rows under a metric."""
     return method if metric == UNNAMED else f"{quote(metric, safe=' ')}/{method}"
 
 

@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from typing import Any, TypeVar
 
 Options = TypeVar("Options")
+Settings = Mapping[str, object]
+"""Settings that are only passed on. Code that needs their values calls `read_options`."""
 
 
 def read_options(options_class: type[Options], settings: Mapping[str, Any]) -> Options:

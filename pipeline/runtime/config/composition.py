@@ -46,6 +46,7 @@ from .history import read_command_history
 from .metric_lists import (
     expand_masking_names,
     expand_metric_list,
+    redirect_to_single_metric,
     restore_metric_names,
     take_list_of_file,
 )
@@ -275,7 +276,7 @@ def _compose_with_overrides(
 
     expand_masking_names(config, load_masking)
     defaults = _convert_to_dict(config)
-    for assignment in assignments:
+    for assignment in redirect_to_single_metric(config, assignments):
         key, _, text = assignment.partition("=")
         if isinstance(defaults.get(key.partition("@")[0]), dict) and is_function_choice(key, text):
             apply_function_choice(config, key, text, load_method)

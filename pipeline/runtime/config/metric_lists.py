@@ -60,6 +60,19 @@ def take_list_of_file(config: DictConfig, overrides: Sequence[str]) -> list[str]
     return [] if is_replaced else arguments
 
 
+def redirect_to_single_metric(config: DictConfig, assignments: Sequence[str]) -> list[str]:
+    """Read `metrics.regions.read=x` as `judge.read=x` if that preset is the only metric.
+
+    The default metric and that of `judge=` thus take their settings as if `metrics` listed them.
+    """
+    preset = OmegaConf.select(config, "hydra.runtime.choices.judge")
+    is_replaced = any(re.match(r"\+*judge=", assignment) for assignment in assignments)
+    if "metrics" not in config or config.metrics or not preset or is_replaced:
+        return list(assignments)
+    own_setting = re.compile(rf"^(\+*)metrics\.{re.escape(preset)}\.")
+    return [own_setting.sub(r"\1judge.", assignment) for assignment in assignments]
+
+
 def expand_masking_names(config: DictConfig, load_masking: Callable[[str], Any]) -> None:
     """Replace a name such as `black` in one of our metrics with the settings of that masking."""
     settings: Any = OmegaConf.to_container(config, resolve=False)

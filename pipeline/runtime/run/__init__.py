@@ -4,7 +4,8 @@ A good order in which to read the modules:
 
 1. `session`: one run from start to end. Its runs share a `locked_directory`, a `driver_model` and a
    `session_display`.
-2. `current_rows` and `worklist`: which stored rows count, and which are missing.
+2. `plan`, `stored_state` and `reconcile`: which stored rows count. `current_rows` carries out that
+   decision, and `worklist` lists the images that lack rows.
 3. `schedule`: which actor gets which images.
 4. `driver`: the event loop that carries out the schedule, on Ray's `actors` or a `local_pool`.
 5. `worker_core` and `image_pipeline`: the work inside one worker.

@@ -10,10 +10,10 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
 
 import psutil
 
+from ...core.components.options import Settings
 from ...core.storage import Storage
 from ...core.storage.trials import Trial, save_trials
 from ...errors import RunError, UsageError
@@ -28,7 +28,7 @@ POLL_INTERVAL_S = 0.02
 
 
 def ask_caller_to_repeat(
-    settings: Mapping[str, Any], trials: Mapping[str, Trial], images: Mapping[str, bytes]
+    settings: Settings, trials: Mapping[str, Trial], images: Mapping[str, bytes]
 ) -> None:
     """Raise UsageError if there is such a caller, and it gets other results."""
     if not (caller := os.environ.get(CALLER_VARIABLE)):

@@ -1,293 +1,219 @@
-"""Decide which stored rows are current. Runs, sweeps and nights do so only here, under the lock.
+"""Carry out what `reconcile` decides, so that a locked run directory holds only current rows.
 
-A row is current for a run if it has one of the run's fingerprints, comes from the present version
-of the user's code, by its source and its results (`edits`, `trials`), and was computed from its
-sample as that is now (`staleness`). Before the run, all other rows that it could mistake for its
-own are shelved or removed. After the run, so are the rows that its rows replace: those of an older
-release, incomplete ones, and estimates.
+Nothing is decided here. After the steps of each decision, the directory is read again. Every step
+can therefore be repeated after a crash.
 """
 
 import json
+import uuid
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
 from functools import cache
-from itertools import product
-from typing import TYPE_CHECKING, Any
+from itertools import tee
+from typing import TYPE_CHECKING
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ...core.compat.old_settings import upgrade_settings
-from ...core.storage import CommittedIndex, RowScope, RunDir, rewrite
-from ...core.storage.incomplete import RequiredColumn, discard_completed_rows
+from ...core.storage import CommittedIndex, OutdatedRows, RunDir, rewrite
+from ...core.storage.incomplete import discard_completed_rows
+from ...core.storage.versions import RowVersion, VersionRecord
 from ...core.storage.writer import recover_staging
-from ...data.shards import Shards
-from ...errors import UsageError
-from ...studies.base import registry
-from .edits import EditTracker
+from ...errors import RunError
+from . import steps
 from .errors import translate_write_errors
-from .fingerprint_cache import CachedFingerprints
-from .row_counts import RowCounts, count_rows
-from .staleness import discard_stale_rows, record_removed_shards
+from .inspection import Inspector
+from .plan import SMOOTHED_COLUMN, Plan
+from .reconcile import Moment, reconcile
+from .row_counts import RowCounts, count_indexed_rows
 from .stamps import ShardStamps
+from .steps import Evidence, Step
+from .stored_state import PATCHED_ORDERS_FILE, StateReader
 from .worklist import ShardSelection, Worklist
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
-    from .trials import Trials
 
-MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
-"""The model settings that are not part of a fingerprint but may decide how the model is loaded."""
+UNKNOWN_VERSION = "unknown"
 
 
 class CurrentRows:
-    """Applies the rule to one run. Create it before any of the user's code has run."""
+    """Reconciles one plan with a run directory, whose lock the caller must hold."""
 
-    def __init__(self, run: RunDir, settings: Mapping[str, Any], log: Callable[[str], None]):
-        self._run = run
-        self._log = log
-        self._retries = settings.get("retry") == "failed"
-        self._edits = EditTracker(run, settings, log)
+    def __init__(self, reader: StateReader, plan: Plan, log: Callable[[str], None]):
+        self.plan = plan
+        self._reader = reader
+        self._run = reader.run
+        self._log = cache(log)  # Several metrics give the same message.
+        self._selections: Iterable[ShardSelection] = ()
 
-    def has_new_code(self) -> bool:
-        """Check whether rows are certainly missing, because the directory has not seen the code."""
-        return self._edits.has_new_code()
-
-    def try_code(self, trials: "Trials", settings: Mapping[str, Any], work: "Work") -> None:
-        """Find out what the user's code returns today, or raise UsageError. It needs no lock."""
-        self._edits.try_code(trials, settings, work)
-
-    def count_if_complete(
-        self, cached: CachedFingerprints, selections: Sequence[ShardSelection]
-    ) -> RowCounts | None:
-        """Count the rows of a finished run, unless any may be missing or outdated by now."""
-        stamps = ShardStamps(self._run)
-        pairs = product((index for index, _ in selections), cached.parts)
-        if not all(stamps.are_rows_valid(index, part) for index, part in pairs):
-            return None
-        counts = count_rows(self._run, (cached, selections))
-        needs_retry = self._retries and counts.failures
-        if not counts.expected or counts.missing_rows_error or counts.duplicates or needs_retry:
-            return None
-        return counts
-
-    def record_dataset(self, settings: Mapping[str, Any], data: Shards) -> None:
-        """Hide the rows of shards that have left the dataset."""
+    def count_if_finished(self, selections: Sequence[ShardSelection]) -> RowCounts | None:
+        """Count the planned rows if nothing has to be changed, asked or computed."""
         with translate_write_errors(self._run.out):
-            record_removed_shards(self._run, data, settings["dataset"])
+            stored = self._reader.read_for_samples(self.plan, selections)
+        if any(reconcile(self.plan, stored, Evidence(), "before_run")):
+            return None
+        counts = count_indexed_rows(
+            self._run, self._reader.read_index(self.plan), (self.plan, selections)
+        )
+        return counts if counts.expected and not counts.duplicates else None
 
     def find_missing(
-        self,
-        settings: Mapping[str, Any],
-        work: "Work",
-        selections: Iterable[ShardSelection],
-        *,
-        complete_rows: bool,
+        self, inspector: Inspector, selections: Iterable[ShardSelection]
     ) -> tuple[Worklist, ShardStamps]:
-        """Leave only current rows of a work, and return its worklist and the stamps of its scan."""
-        from .patched_rows import PatchedRows  # This import loads PyTorch.
-
-        self._edits.prepare(settings, work)
-        self.record_dataset(settings, work.data)
-        stamps = ShardStamps(self._run)
+        """Leave only current rows, and return the worklist with the stamps for its scan."""
+        self._selections = selections
         with translate_write_errors(self._run.out):
-            patched = PatchedRows(self._run, work, has_own_code=self._edits.has_code)
-            patched.discard_if_unpatched(self._log)
-            worklist = prepare_worklist(
-                self._run,
-                work,
-                selections,
-                stamps,
-                retry=self._retries,
-                log=self._log,
-                complete_rows=complete_rows,
-            )
-            patched.record_and_warn(self._log)
-        return worklist, stamps
+            recover_staging(self._run)
+            self._settle("before_run", inspector, Evidence())
+            stamps = ShardStamps(self._run)
+            if not self._run.list_parts():
+                stamps.forget_row_stamps()
+            committed = self._index_rows(inspector.work)
+        return Worklist(inspector.work, committed, self._selections), stamps
 
     def drop_replaced(
-        self,
-        settings: Mapping[str, Any],
-        worklist: Worklist,
-        cache: dict[str, Mapping[str, str]],
-        *,
-        is_finished: bool,
+        self, inspector: Inspector, known: dict[str, Mapping[str, str]], *, is_finished: bool
     ) -> None:
-        """Remove what the new rows replace. `cache` is that of `drop_outdated_rows`."""
-        run, work = self._run, worklist.work
-        with translate_write_errors(run.out):
-            if worklist.counts.incomplete_rows:
-                drop_completed_rows(run, work)
-            parts = work.parts if is_finished and worklist.committed.has_other_rows else ()
-            if n_dropped := sum(drop_outdated_rows(run, settings, part, cache) for part in parts):
-                self._log(f"{run.out}: {n_dropped} outdated rows were replaced.")
-            self._edits.finish(is_complete=is_finished)
+        """Remove what the run's rows replace, and raise RunError if a plugin was edited meanwhile.
+
+        `known` collects `Evidence.fingerprints`, which all runs with one model can share.
+        """
+        edited = inspector.code.find_edited_files()
+        evidence = Evidence(fingerprints=known, edited_plugins=edited.keys())
+        self._settle("after_run" if is_finished else "after_stop", inspector, evidence)
+        for name, file in edited.items():
+            raise RunError(
+                f"{file} was edited during the run, so the workers may have used different "
+                f"versions of {name}. Run the same command again."
+            )
+
+    def drop_estimates(self) -> None:
+        """Remove the estimates that the plan of a whole command has replaced."""
+        self._settle("after_command", None, Evidence())
+
+    def _settle(self, moment: Moment, inspector: Inspector | None, evidence: Evidence) -> None:
+        """Ask `reconcile` for steps, and carry them out, until there are none."""
+        with translate_write_errors(self._run.out):
+            while True:
+                if moment == "before_run":
+                    stored = self._reader.read_for_samples(self.plan, self._copy_selections())
+                else:
+                    stored = self._reader.read(self.plan)
+                if not (next_steps := reconcile(self.plan, stored, evidence, moment).steps):
+                    return
+                for step in next_steps:
+                    for line in step.message.splitlines():
+                        self._log(line)
+                    self._carry_out(step, inspector, evidence)
+                    evidence.done.append(step)
+
+    def _carry_out(self, step: Step, inspector: Inspector | None, evidence: Evidence) -> None:
+        run = self._run
+        match step:
+            case steps.Shelve(version, is_verified):
+                VersionRecord(run).shelve(version if is_verified else _mark_unknown(version))
+            case steps.Restore(version):
+                self._restore(version)
+            case steps.RecordVersion(version, lender):
+                record = self._record_version(version)
+                if lender:
+                    record.lend_orders(lender)
+            case steps.WithdrawOrders(lender):
+                VersionRecord(run).withdraw_orders(lender)
+            case steps.Drop():
+                _drop_rows(run, step)
+            case steps.DropCompleted(required):
+                discard_completed_rows(run, required)
+            case steps.DropStale():
+                self._drop_stale_rows(step)
+            case steps.Supersede(successors):
+                rewrite.supersede_fingerprints(run, successors)
+            case steps.RecordPatched(orders):
+                run.write(run.path(PATCHED_ORDERS_FILE), json.dumps(sorted(orders)).encode())
+            case steps.AskCoverage(estimate, whole):
+                evidence.is_covered[estimate] = _has_all_images(run, whole, of=estimate)
+            case _:
+                assert inspector is not None
+                inspector.answer(step, self._copy_selections(), evidence)
+
+    def _copy_selections(self) -> Iterable[ShardSelection]:
+        """Return the requested samples, whose shards are indexed only when someone needs them."""
+        self._selections, copy = tee(self._selections)
+        return copy
+
+    def _record_version(self, version: RowVersion) -> VersionRecord:
+        record = VersionRecord(self._run)
+        for code in self.plan.code.values():
+            record.parts.setdefault(code.version, code.parts)
+        record.current[version.fingerprint] = version
+        record.save()
+        return record
+
+    def _restore(self, version: RowVersion) -> None:
+        stamps = ShardStamps(self._run)
+        shelf = VersionRecord(self._run).open_shelf(version)
+        for shard in shelf.read(["shard"])["shard"].unique().to_pylist():
+            stamps.mark_changed(version.fingerprint, shard)  # Its images may have changed.
+        stamps.save()
+        self._record_version(version).restore(version)
+
+    def _drop_stale_rows(self, step: steps.DropStale) -> None:
+        comparison = step.comparison
+        if comparison.stale_rows:
+            rewrite.discard_rows(self._run, comparison.mark_stale_rows)
+        outdated = OutdatedRows(self._run)
+        outdated.replace_keys(comparison.outdated_keys)
+        outdated.save()
+        # The stamps come last, so that an interrupted comparison is repeated.
+        stamps = ShardStamps(self._run)
+        for fingerprint, shard in comparison.outdated_keys:
+            if shard in comparison.changed_shards:
+                stamps.mark_changed(fingerprint, shard)
+        for index, _ in self._copy_selections():
+            stamps.record(index, self.plan.parts[step.part])
+        stamps.save()
+
+    def _index_rows(self, work: "Work") -> CommittedIndex:
+        """Index the planned rows, and their orders here and in the directory that lends them."""
+        run, plan = self._run, self.plan
+        source = RunDir(work.source_run, work.source_kind or run.kind)
+        if source.kind == run.kind:
+            committed = self._reader.read_index(plan)
+        else:
+            committed = CommittedIndex.read(run, plan.row_types)
+        if not work.source_run or (source.kind == run.kind and source.path() == run.path()):
+            return committed
+        orders = [result.order_fingerprint for result, _ in plan.rows]
+        return committed.with_orders_from(source, plan.row_types, orders)
 
 
-def prepare_worklist(
-    run: RunDir,
-    work: "Work",
-    selections: Iterable[ShardSelection],
-    stamps: ShardStamps,
-    *,
-    retry: bool,
-    log: Callable[[str], None],
-    complete_rows: bool = True,
-) -> Worklist:
-    """Recover the rows of an interrupted run, drop invalid rows, and create the worklist.
+def _drop_rows(run: RunDir, step: steps.Drop) -> None:
+    fingerprints = pa.array(step.fingerprints, pa.string())
 
-    The rows of samples that have changed are dropped, so that they are computed again. To find
-    these samples, every shard with a changed stamp is read. With `retry`, the work's failed rows
-    are dropped too. With `complete_rows`, the rows that lack its `added_column` count as missing.
-    The caller must hold the run directory's lock, and must still scan the worklist.
-    """
-    recover_staging(run)
-    row_types = [(work.fingerprints[method], variant) for method, variant in work.expected_rows]
-    order_fingerprints = [
-        work.order_fingerprints.get(method, "") for method, _ in work.expected_rows
-    ]
-    has_orders_in_own_rows = work.source_kind in (None, run.kind)
-    committed = CommittedIndex(len(row_types), {})
-    if run.list_parts():
-        drop_completed_rows(run, work)  # An interrupted run may have left some.
-        if retry and (n_dropped := drop_failed_rows(run, work)):
-            log(f"{run.out}: {n_dropped} failed rows will be computed again.")
-        selections = list(selections)
-        indexes = [index for index, _ in selections]
-        log_once = cache(log)
-        for part in work.parts:
-            discard_stale_rows(run, part, indexes, stamps, log_once, work.parts)
-            for line in part.discard_wrong_rows(run):
-                log_once(line)
-        reuses_orders = has_orders_in_own_rows and any(order_fingerprints)
-        committed = CommittedIndex.read(
-            run,
-            row_types,
-            order_fingerprints if reuses_orders else (),
-            required=get_required_column(work) if complete_rows else None,
-        )
-    else:
-        stamps.forget_row_stamps()
-    source_run = RunDir(work.source_run, work.source_kind or run.kind)
-    if work.source_run and not (has_orders_in_own_rows and source_run.path() == run.path()):
-        committed = committed.with_orders_from(source_run, row_types, order_fingerprints)
-    return Worklist(work, committed, selections)
+    def mark_rows(table: pa.Table) -> np.ndarray:
+        drop_R = np.asarray(pc.is_in(table["fingerprint"], value_set=fingerprints))
+        if step.rows == "failed":
+            return drop_R & np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
+        if step.rows == "unsmoothed":
+            return drop_R & np.asarray(table[SMOOTHED_COLUMN].is_null())
+        return drop_R
+
+    rewrite.discard_rows(run, mark_rows, [SMOOTHED_COLUMN] if step.rows == "unsmoothed" else [])
 
 
-def drop_completed_estimates(run: RunDir, scope: RowScope) -> int:
-    """Remove the estimates that a whole command has replaced with whole curves, and count them.
-
-    They are kept if the command has requested them too, or if any image lacks its whole curve.
-    """
-    requested = {
-        fingerprint
-        for entry in scope.entries
-        if "whole_fingerprints" in entry.provenance
-        for fingerprint in entry.provenance["fingerprints"].values()
-    }
-    whole_by_estimate = {
-        estimate: whole
-        for metadata in (run.read_all_metadata() if requested else ())
-        for estimate, whole in metadata.get("whole_fingerprints", {}).items()
-        if whole in requested and estimate not in requested
-    }
-    if not whole_by_estimate:
-        return 0
+def _has_all_images(run: RunDir, fingerprint: str, *, of: str) -> bool:
+    """Check whether a fingerprint has a successful row wherever another fingerprint has one."""
     columns = ["shard", "key", run.kind.variant_column]
-    rows = run.read([*columns, "fingerprint"], status="ok")
+    rows, others = (run.read(columns, fingerprint=x, status="ok") for x in (fingerprint, of))
+    return not len(others.join(rows, columns, join_type="left anti"))
 
-    def select(fingerprint: str) -> pa.Table:
-        return rows.filter(pc.equal(rows["fingerprint"], fingerprint)).select(columns)
 
-    completed = [
-        estimate
-        for estimate, whole in whole_by_estimate.items()
-        if not len(select(estimate).join(select(whole), columns, join_type="left anti"))
-    ]
-    dropped = pa.array(completed, pa.string())
-    return rewrite.discard_rows(
-        run, lambda table: np.asarray(pc.is_in(table["fingerprint"], value_set=dropped))
+def _mark_unknown(version: RowVersion) -> RowVersion:
+    unknown = f"{UNKNOWN_VERSION}-{uuid.uuid4().hex[:8]}"
+    return replace(
+        version,
+        order_code=dict.fromkeys(version.order_code or [UNKNOWN_VERSION], unknown),
+        metric_code=dict.fromkeys(version.metric_code, unknown),
     )
-
-
-def drop_failed_rows(run: RunDir, work: "Work") -> int:
-    """Remove the failed rows of a work, so that they are computed again, and count them."""
-    fingerprints = pa.array(sorted(work.fingerprints.values()))
-
-    def mark_failed(table: pa.Table) -> np.ndarray:
-        """Return a mask of the rows in one Parquet file that belong to the work and have failed."""
-        has_failed = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
-        is_of_work = pc.is_in(table["fingerprint"], value_set=fingerprints)
-        return np.asarray(pc.and_(has_failed, is_of_work))
-
-    return rewrite.discard_rows(run, mark_failed)
-
-
-def get_required_column(work: "Work") -> RequiredColumn | None:
-    """Return the column that a work adds to the rows of earlier releases, if there is one."""
-    fingerprints = [work.fingerprints[method] for method in work.completed_methods]
-    if work.added_column is None or not fingerprints:
-        return None
-    return RequiredColumn(work.added_column, fingerprints)
-
-
-def drop_completed_rows(run: RunDir, work: "Work") -> None:
-    """Remove the rows of earlier releases of which a work has stored a completed copy."""
-    if required := get_required_column(work):
-        discard_completed_rows(run, required)
-
-
-def drop_outdated_rows(
-    run: RunDir,
-    settings: Mapping[str, Any],
-    work: "Work",
-    cache: "dict[str, Mapping[str, str]] | None" = None,
-) -> int:
-    """Remove rows that an earlier version computed from the same settings as this work.
-
-    The same settings get a new fingerprint when a component's `version` is raised because its
-    results have changed, or when a model is loaded differently. The rows with the old fingerprint
-    are then wrong. Call this only once all new rows are stored, because until then the orders in
-    the old rows may be reused.
-
-    `cache` maps a file's serialised metadata to the fingerprints that its settings have today.
-    Calls with the same model can share it. The result is the number of removed rows.
-    """
-    cache = {} if cache is None else cache
-    work_fingerprints = set(work.fingerprints.values())
-    distinct_metadata = {
-        json.dumps(metadata, sort_keys=True): metadata for metadata in run.read_all_metadata()
-    }
-    replacements: dict[str, str] = {}
-    for cache_key, metadata in distinct_metadata.items():
-        stored = metadata.get("fingerprints", {})
-        if not metadata.get("config") or work_fingerprints.issuperset(stored.values()):
-            continue
-        if cache_key not in cache:
-            cache[cache_key] = _recompute_fingerprints(run.kind.study, metadata, settings, work)
-        for method, old_fingerprint in stored.items():
-            new_fingerprint = cache[cache_key].get(method, "")
-            if new_fingerprint != old_fingerprint and new_fingerprint in work_fingerprints:
-                replacements[old_fingerprint] = new_fingerprint
-    return rewrite.supersede_fingerprints(run, replacements) if replacements else 0
-
-
-def _recompute_fingerprints(
-    study: str, metadata: Mapping[str, Any], settings: Mapping[str, Any], work: "Work"
-) -> Mapping[str, str]:
-    """Return the fingerprint that each method in a Parquet file's settings would get today.
-
-    The result is empty if the file belongs to another model, or if its settings are invalid today.
-    """
-    stored_model = upgrade_settings(metadata["config"].get("model") or {})
-    current_model = upgrade_settings(settings.get("model") or {})
-    if metadata.get("weights_hash") != work.model.weights_hash:
-        return {}
-    if any(stored_model.get(name) != current_model.get(name) for name in MODEL_SOURCE_SETTINGS):
-        return {}
-    overrides = {"plugins": settings.get("plugins", []), "published": {}, "table": None}
-    try:
-        stored_work = registry.build_work(study, metadata["config"] | overrides, model=work.model)
-        return stored_work.fingerprints
-    except (UsageError, KeyError):
-        return {}

@@ -2,9 +2,11 @@
 
 import gc
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
+from ...core.components.options import Settings, read_options
 from ...core.system.credentials import redact_secrets
+from .settings import RunOptions
 from .worker_cache import build_model_key
 
 if TYPE_CHECKING:
@@ -19,7 +21,7 @@ class DriverModel:
 
     Attributes:
         announced_ranking: The precision of the fast copy that was last announced for this model.
-        recomputed_fingerprints: The cache of `drop_outdated_rows` for this model, by study.
+        recomputed_fingerprints: `Evidence.fingerprints` for this model, by study.
     """
 
     def __init__(self) -> None:
@@ -32,7 +34,7 @@ class DriverModel:
         self._weights_by_files: dict[str, set[str]] = {}
         self._announced_matches: set[str] = set()
 
-    def load(self, settings: Mapping[str, Any], device: str = "cpu") -> "Model":
+    def load(self, settings: Settings, device: str = "cpu") -> "Model":
         """Return the model of a run, reusing the previous run's if it is equal.
 
         Only a run without Ray asks for a GPU, whose copy then serves its trials and its worker.
@@ -79,7 +81,7 @@ class DriverModel:
                 )
             weights.add(work.model.weights_hash)
 
-    def check_labels(self, settings: Mapping[str, Any], work: "Work") -> list[str]:
+    def check_labels(self, settings: Settings, work: "Work") -> list[str]:
         """Check each model against each dataset once, and return the new warnings.
 
         Steps have no `label_check`, and skip it.
@@ -89,7 +91,8 @@ class DriverModel:
         """
         from ...preflight.label_check import check_before_run
 
-        setup = repr([self._key, {**settings["dataset"], "slice": None, "limit": None}])
+        dataset = read_options(RunOptions, settings).dataset
+        setup = repr([self._key, {**dataset, "slice": None, "limit": None}])
         if "label_check" not in settings or setup in self._checked_setups:
             return []
         warnings = check_before_run(settings, work.model, work.data)

@@ -11,9 +11,9 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
+
+import pyarrow as pa
 
 from ...analysis.statistics.decision import (
     Decision,
@@ -23,12 +23,14 @@ from ...analysis.statistics.decision import (
     shuffle_images,
 )
 from ...attribution.metrics.direction import get_declared_directions
+from ...core.components.options import Settings, read_options
 from ...core.storage import RunDir, parts
 from ...core.storage.writer import iter_staged_paths
 from ...core.system.name_hashes import hash_name
 from ...errors import UsageError
 from ...studies.base.work import Work
 from .schedule import Image, Span
+from .settings import UntilOptions
 from .stopping import StopSignal
 from .worklist import Worklist
 
@@ -47,18 +49,18 @@ class EarlyStopping:
     work must compute both methods that `until` names; see `conf/until/never.yaml`.
     """
 
-    def __init__(self, run: RunDir, work: Work, until: Mapping[str, Any], stop: StopSignal):
+    def __init__(self, run: RunDir, work: Work, until: Settings, stop: StopSignal):
         self.run = run
         self.stop = stop
         self.data = work.data
-        self.seed = until["seed"]
-        question = DecisionQuestion(**{name: until[name] for name in until if name != "seed"})
+        self.seed = read_options(UntilOptions, until).seed
+        question = read_options(DecisionQuestion, until)
         directions = get_declared_directions(getattr(work, "judge", None))
         self.results = PairedResults(
             question=question, directions=dict.fromkeys(work.fingerprints.values(), directions)
         )
-        objective = until["objective"]
-        methods = {name: until[name] for name in ("method", "against")}
+        objective = question.objective
+        methods = {"method": question.method, "against": question.against}
         for name, method in methods.items():
             if (method, objective) not in work.expected_rows:
                 computed = ", ".join(f"{key} ({variant})" for key, variant in work.expected_rows)
@@ -144,7 +146,7 @@ class EarlyStopping:
                     self._add_rows(path, parts.read_table(self.run.fs, path, columns))
                     self._read_files.add(path)
 
-    def _add_rows(self, file_name: str, table: Any) -> None:
+    def _add_rows(self, file_name: str, table: pa.Table) -> None:
         """Add the rows of the two compared methods in one file to the results."""
         fingerprints = table["fingerprint"].to_pylist()
         self.results.add_rows(table.filter([value in self.fingerprints for value in fingerprints]))

@@ -1,13 +1,13 @@
-"""Cache the fingerprints of a finished run, so that repeating the command need not load the model.
+"""Cache the plan of a finished run, so that repeating the command need not load the model.
 
 A row's fingerprint depends on the model's weights, and loading the model takes longer than all the
-rest of a run that has nothing to compute. A successful run therefore stores its fingerprints in
-`<out>/finished.json`. The key is a hash of everything that they depend on: the settings, the files
+rest of a run that has nothing to compute. A successful run therefore stores its plan in
+`<out>/finished.json`. The key is a hash of everything that it depends on: the settings, the files
 that the settings name, our source code and the installed packages. A run whose inputs can change
 unnoticed, such as weights in a hub repository, has no key and is not cached.
 
-The cache does not record which rows exist. That is always read from the parts. This module does not
-import PyTorch.
+The cache does not record which rows exist. A cached plan goes through `reconcile` like any other.
+This module does not import PyTorch.
 """
 
 import hashlib
@@ -17,19 +17,20 @@ import os
 import platform
 import re
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import asdict, dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any
 
+from ...core.components.options import Settings, read_options
 from ...core.storage import Storage
 from ...core.system.reference_location import get_reference_location
 from ...core.system.training_files import read_options_beside
 from ...data import build_dataset
-
-if TYPE_CHECKING:
-    from ...studies.base.work import Work
+from .plan import Plan, PlannedPart, PlannedResult
+from .settings import UntilOptions
 
 logger = logging.getLogger(__name__)
 
@@ -53,83 +54,41 @@ NOT_A_PATH_PATTERN = re.compile(r"[^./\\:~]*")
 """Matches text without any character that is typical of a path or a URL."""
 
 
-class CachedFingerprints(NamedTuple):
-    """The facts about a `Work` that are needed to check, count and describe its rows.
+@dataclass(frozen=True)
+class _Inputs:
+    """The settings that decide whether a run has a key, and which files the key covers."""
 
-    Attributes:
-        expected_rows: The (method, variant) of each row that every image should have.
-        fingerprints: The fingerprint of each method's rows.
-        reading_stamp: The work's `reading_stamp`.
-        model_name: The name of the model in result rows.
-        class_names: The class names, as the provenance of the rows stores them.
-        own_provenance: The work's `own_provenance`.
-        own_settings: The settings in which a part differs from its run.
-        omitted_settings: The settings of the run that a part lacks.
-        parts: The same facts for each of the work's parts.
-    """
-
-    expected_rows: Sequence[tuple[str, Any]]
-    fingerprints: Mapping[str, str]
-    reading_stamp: str = ""
-    model_name: str = ""
-    class_names: list[str] | str | None = None
-    own_provenance: Mapping[str, Any] | None = None
-    own_settings: Mapping[str, Any] | None = None
-    omitted_settings: Sequence[str] = ()
-    parts: Sequence["CachedFingerprints"] = ()
-
-    def select_settings(self, settings: Mapping[str, Any]) -> dict[str, Any]:
-        """Return the settings of this part, given those of its run."""
-        kept = {name: settings[name] for name in settings if name not in self.omitted_settings}
-        return kept | dict(self.own_settings or {})
+    model: Settings
+    dataset: Settings
+    methods: Settings | None = None
+    metrics: Settings | None = None
+    until: UntilOptions = field(default_factory=UntilOptions)
 
 
-def describe_work(work: "Work", settings: Mapping[str, Any]) -> CachedFingerprints:
-    """Reduce the work of a run to the facts that check, count and describe its rows."""
-    from ...studies.base.work.provenance import describe_class_names
-
-    class_names = describe_class_names(work)
-
-    def describe(part: "Work") -> CachedFingerprints:
-        own = part.select_settings(settings)
-        return CachedFingerprints(
-            expected_rows=part.expected_rows,
-            fingerprints=part.fingerprints,
-            reading_stamp=part.reading_stamp,
-            model_name=part.model.name,
-            class_names=class_names,
-            own_provenance=part.own_provenance,
-            own_settings={name: own[name] for name in own if own[name] is not settings.get(name)},
-            omitted_settings=[name for name in settings if name not in own],
-        )
-
-    return describe(work)._replace(parts=list(map(describe, work.parts)))
-
-
-def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
+def compute_cache_key(study: str, settings: Settings) -> str | None:
     """Hash everything that determines the fingerprints of a run, without loading the model.
 
     Returns:
         The hash, or None if an input could change without changing the hash.
     """
-    if not _is_cacheable(settings):
+    named = read_options(_Inputs, settings)
+    if any(map(settings.get, UNCACHEABLE_SETTINGS)) or not _is_cacheable(named):
         return None
     row_settings = {name: value for name, value in settings.items() if name not in IGNORED_SETTINGS}
-    has_class_names_setting = row_settings["dataset"].get("class_names")
-    class_names = None if has_class_names_setting else build_dataset(settings).names()
+    class_names = None if named.dataset.get("class_names") else build_dataset(settings).names()
     inputs = [
         study,
         row_settings,
-        [list(settings.get(name) or ()) for name in ("methods", "metrics")],  # Their order counts.
+        [list(named.methods or ()), list(named.metrics or ())],  # Their order counts.
         class_names,
         *describe_installation(),
     ]
-    weights = Path(str(row_settings["model"].get("weights")))
+    weights = Path(str(named.model.get("weights")))
     if os.path.isfile(weights) and read_options_beside(weights):
         return None  # The options of the training, and the files that they name, shape the model.
     text = json.dumps(inputs, sort_keys=True, default=str)
     digest = hashlib.blake2b(text.encode(), digest_size=16)
-    for value in _iter_strings(_select_possible_paths(row_settings)):
+    for value in _iter_strings(_select_possible_paths(row_settings, named)):
         if os.path.isfile(value):
             with open(value, "rb") as file:
                 digest.update(hashlib.file_digest(file, "sha256").digest())
@@ -139,82 +98,76 @@ def compute_cache_key(study: str, settings: Mapping[str, Any]) -> str | None:
 
 
 @cache  # This process keeps running the code that it has imported.
-def describe_installation() -> list[Any]:
+def describe_installation() -> list[object]:
     """Return values that change with Python, with our source code and with any package."""
     return [platform.python_version(), _list_source_files(), _list_installed_packages()]
 
 
-def load_cached_fingerprints(storage: Storage, cache_key: str | None) -> CachedFingerprints | None:
-    """Look up the fingerprints that an earlier successful run has stored.
-
-    The result is None if there is no entry or the file cannot be read.
-    """
-    with suppress(OSError):  # A broken directory is reported when the run first writes to it.
-        if entry := storage.read_optional_json(CACHE_FILE, dict).get(cache_key):
-            return _decode_entry(entry)
+def load_cached_plan(storage: Storage, cache_key: str | None) -> Plan | None:
+    """Look up the plan of an earlier successful run, if there is one and it can be read."""
+    # A broken directory is reported when the run first writes to it.
+    with suppress(OSError, KeyError, TypeError):
+        entry = storage.read_optional_json(CACHE_FILE, dict)[cache_key]
+        return Plan(**entry | {"parts": tuple(_decode_part(**part) for part in entry["parts"])})
     return None
 
 
-def save_cached_fingerprints(
-    storage: Storage, cache_key: str | None, entry: CachedFingerprints
-) -> None:
-    """Add an entry to the cache. If that fails, the next command simply loads the model.
+def save_cached_plan(storage: Storage, cache_key: str | None, plan: Plan) -> None:
+    """Add a plan to the cache. If that fails, the next command simply loads the model.
 
     An existing entry with this key is kept. Errors are logged and not raised. Without a key,
     nothing is stored.
     """
     try:
         cache = storage.read_optional_json(CACHE_FILE, dict)
-        if cache_key is not None and cache_key not in cache:
-            recent = dict([*cache.items(), (cache_key, entry)][-MAX_CACHE_ENTRIES:])
+        if cache_key is not None and cache_key not in cache and not (plan.code or plan.trials):
+            recent = dict([*cache.items(), (cache_key, asdict(plan))][-MAX_CACHE_ENTRIES:])
             storage.write(storage.path(CACHE_FILE), json.dumps(recent).encode())
     except Exception as error:
         logger.debug("%s could not be written: %s", CACHE_FILE, error)
 
 
-def _decode_entry(entry: Sequence[Any]) -> CachedFingerprints:
-    stored = CachedFingerprints(*entry)
-    return stored._replace(
-        expected_rows=[(method, variant) for method, variant in stored.expected_rows],
-        omitted_settings=tuple(stored.omitted_settings),
-        parts=tuple(map(_decode_entry, stored.parts)),
+def _decode_part(
+    results: list[dict], expected_rows: list[list], omitted_settings: list[str], **others: Any
+) -> PlannedPart:
+    return PlannedPart(
+        results=tuple(PlannedResult(**result) for result in results),
+        expected_rows=tuple((method, variant) for method, variant in expected_rows),
+        omitted_settings=tuple(omitted_settings),
+        **others,
     )
 
 
-def _is_cacheable(settings: Mapping[str, Any]) -> bool:
+def _is_cacheable(named: _Inputs) -> bool:
     """Return whether the run uses only features, models and datasets that the key can cover."""
     if get_reference_location():
         return False  # The model must be compared with the caller's before any row is reused.
-    stops_early = (settings.get("until") or {}).get("method")
-    if stops_early or any(map(settings.get, UNCACHEABLE_SETTINGS)):
-        return False
-    model = settings.get("model") or {}
-    dataset = settings.get("dataset") or {}
     return (
-        model.get("_target_") in CACHEABLE_MODELS
-        and dataset.get("_target_") in CACHEABLE_DATASETS
-        and ARCHITECTURE_NAME_PATTERN.fullmatch(str(model.get("name"))) is not None
+        not named.until.method
+        and named.model.get("_target_") in CACHEABLE_MODELS
+        and named.dataset.get("_target_") in CACHEABLE_DATASETS
+        and ARCHITECTURE_NAME_PATTERN.fullmatch(str(named.model.get("name"))) is not None
     )
 
 
-def _select_possible_paths(row_settings: Mapping[str, Any]) -> dict[str, Any]:
+def _select_possible_paths(row_settings: Settings, named: _Inputs) -> Settings:
     """Return the settings that could name a file whose content matters to the fingerprints.
 
     The images are left out, because shard stamps cover them. So are weights from an installed
     package, which the package's version covers.
     """
-    selected = dict(row_settings)
-    model = selected.pop("model")
-    dataset = selected.pop("dataset")
-    selected |= {name: dataset.get(name) for name in ("keys", "class_names", "labels")}
-    is_packaged = str(model.get("weights")).startswith("package:")
-    selected["model"] = model | {"name": "", "weights": "" if is_packaged else model["weights"]}
-    return selected
+    weights = named.model.get("weights")
+    is_packaged = str(weights).startswith("package:")
+    return {
+        **row_settings,
+        "dataset": [named.dataset.get(name) for name in ("keys", "class_names", "labels")],
+        "model": {**named.model, "name": "", "weights": "" if is_packaged else weights},
+    }
 
 
-def _iter_strings(settings: Mapping[str, Any]) -> Iterator[str]:
+def _iter_strings(settings: Settings) -> Iterator[str]:
     """Yield every string value in nested settings, except the paths of our own classes."""
-    stack: list[Any] = [settings]
+    stack: list[object] = [settings]
     while stack:
         value = stack.pop()
         if isinstance(value, Mapping):

@@ -6,26 +6,28 @@ run where a debugger or a profiler of the caller sees them.
 
 import socket
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import Any
 
 import torch
 
+from ...core.components.options import Settings, read_options
 from ...core.system.allocation import count_usable_cores
 from ...core.system.devices import choose_device, describe_device
 from ...models import Model
 from .placement import ActorGroup, ActorLayout, is_onnx_file
 from .pool import Answer, WorkerPool
+from .settings import RunOptions
 from .worker_core import WorkerCore, WorkerShare
 
 IDLE_WAIT_S = 0.005
 """An engine without images waits this long for one before it looks for an answer again."""
 
 
-def choose_local_device(settings: Mapping[str, Any]) -> str:
+def choose_local_device(options: RunOptions) -> str:
     """Return the device on which a run computes in this process."""
-    needs_cpu = settings["cluster"]["gpus_per_actor"] == 0 or is_onnx_file(settings["model"])
+    needs_cpu = options.cluster["gpus_per_actor"] == 0 or is_onnx_file(options.model)
     return "cpu" if needs_cpu else choose_device()
 
 
@@ -37,14 +39,13 @@ class LocalPool(WorkerPool):
 
     can_replace_hung_workers = False  # An image may also be waiting at a breakpoint.
 
-    def __init__(
-        self, settings: Mapping[str, Any], load_model: Callable[[Mapping[str, Any], str], Model]
-    ):
-        self._device = choose_local_device(settings)
+    def __init__(self, settings: Settings, load_model: Callable[[Settings, str], Model]):
+        options = read_options(RunOptions, settings)
+        self._device = choose_local_device(options)
         on_cpu = self._device == "cpu"
         layout = ActorLayout(
             groups=(ActorGroup(actors=1, resources={} if on_cpu else {"num_gpus": 1}),),
-            threads=settings["cluster"]["threads"] or torch.get_num_threads(),
+            threads=options.cluster["threads"] or torch.get_num_threads(),
             gpu_name="" if on_cpu else describe_device(self._device),
             is_in_process=True,
         )

@@ -1,22 +1,24 @@
 """A run directory while a session holds its lock, and what the session records in it."""
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
-from typing import Any
 
+from ...core.components.options import Settings
 from ...core.storage import RowScope, RunDir, ScopeEntry
 from ...core.storage.scope import LAST_SCOPE_FILE
 from ...core.system.credentials import redact_secrets
 from ...data.shards import Shards
 from ...data.summary import SUMMARY_FILE, summarize_dataset
+from .current_rows import CurrentRows
 from .errors import translate_write_errors
-from .fingerprint_cache import CachedFingerprints
 from .lock import Lock
+from .plan import Plan, PlannedPart
+from .settings import RunOptions
+from .stored_state import StateReader
 from .worklist import ShardSelection
 
-Settings = Mapping[str, Any]
 SettingsRecorder = Callable[[Sequence[Settings], bool], None]
 """Stores validated settings in their run directory, as `config.record_command` does.
 
@@ -44,10 +46,16 @@ class LockedDirectory(ExitStack):
         self._is_last_command = is_last_command
         self._recorded_settings: list[Settings] = []
         self._dataset_summaries: dict[str, str] = {}
-        self.lock = self.enter_context(
-            Lock(directory, wait_s=wait_s, log=partial(print, flush=True))
-        )
+        self._parts: list[PlannedPart] = []
+        self._readers: dict[str, StateReader] = {}
+        self._log = partial(print, flush=True)
+        self.lock = self.enter_context(Lock(directory, wait_s=wait_s, log=self._log))
         self.callback(self._save_scope)
+        self.push(self._drop_estimates)
+
+    def open_reader(self, run: RunDir) -> StateReader:
+        """Return the reader that all runs share for one kind of rows in this directory."""
+        return self._readers.setdefault(run.kind.folder, StateReader(run))
 
     def record_settings(
         self, part_settings: Sequence[Settings], record: SettingsRecorder, *, is_helper: bool
@@ -59,15 +67,14 @@ class LockedDirectory(ExitStack):
         record([*self._recorded_settings, *part_settings], bool(self._recorded_settings))
         self._recorded_settings += part_settings
 
-    def announce_dataset(self, settings: Settings, data: Shards, *, is_helper: bool) -> None:
+    def announce_dataset(self, options: RunOptions, data: Shards, *, is_helper: bool) -> None:
         """Print how a dataset was read unless an earlier run has, and store that for the report."""
-        key = repr({**settings["dataset"], "slice": None, "keys": None})
+        key = repr({**options.dataset, "slice": None, "keys": None})
         # The later runs of a helper only choose other samples of the same data.
         if key in self._dataset_summaries or (self._dataset_summaries and is_helper):
             return
         # A step with an input file has its samples chosen by the command, not by the user.
-        is_own_selection = bool(settings.get("step_file"))
-        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not is_own_selection)
+        self._dataset_summaries[key] = summarize_dataset(data, with_selection=not options.step_file)
         print(self._dataset_summaries[key], flush=True)
         text = "".join(f"{summary}\n" for summary in self._dataset_summaries.values())
         path = self._directory.path(SUMMARY_FILE)
@@ -76,34 +83,36 @@ class LockedDirectory(ExitStack):
                 self._directory.write(path, text.encode())
 
     def add_request(
-        self,
-        work: CachedFingerprints,
-        selections: Sequence[ShardSelection],
-        settings: Settings | None = None,
+        self, plan: Plan, selections: Sequence[ShardSelection], settings: Settings
     ) -> RowScope:
-        """Add the rows of a run to `scope`, and return its own scope.
-
-        The `settings` default to those that were recorded last.
-        """
-        settings = settings or self._recorded_settings[-1]
-        provenance = {
-            "metric_list": None,  # The rows may have been stored by a command with other metrics.
-            **(work.own_provenance or {}),
-            "config": redact_secrets(json.loads(json.dumps(settings))),
-            "fingerprints": dict(work.fingerprints),
-            "wanted": [list(row) for row in work.expected_rows],
-            "class_names": work.class_names,
-        }
+        """Add the rows of a run to `scope`, and return its own scope."""
         keys = {index.shard: index.keys.take(positions) for index, positions in selections}
-        entry = ScopeEntry(provenance=provenance, model=work.model_name, keys_by_shard=keys)
-        scope = RowScope((entry,))
+        entries = []
+        for part in plan.parts:
+            provenance = {
+                "metric_list": None,  # A command with other metrics may have stored the rows.
+                **part.provenance,
+                "config": redact_secrets(json.loads(json.dumps(part.select_settings(settings)))),
+                "fingerprints": part.fingerprints,
+                "wanted": [list(row) for row in part.expected_rows],
+            }
+            entries.append(ScopeEntry(provenance=provenance, model=plan.model, keys_by_shard=keys))
+        scope = RowScope(tuple(entries))
         self.scope |= scope
+        self._parts += plan.parts
         return scope
 
     def forget_runs(self) -> None:
         """Forget the settings and the requests so far, because another study follows."""
         self.scope = RowScope()
         self._recorded_settings = []
+        self._parts = []
+
+    def _drop_estimates(self, error_type: object, *_: object) -> None:
+        """Remove replaced estimates after the last run, unless an error has ended the command."""
+        if error_type is None and self._parts:
+            plan = Plan(parts=tuple(self._parts))
+            CurrentRows(self.open_reader(self._directory), plan, self._log).drop_estimates()
 
     def _save_scope(self) -> None:
         """Record the requested rows as those of the last command, before the lock is released."""

@@ -3,6 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+from ...core.components.options import Settings
+
 PREVIEW_IMAGES = 8
 """The approximate number of images in a preview."""
 PARTIAL_REPORT_PREFIX = "so far: "
@@ -17,7 +19,7 @@ class Preview(NamedTuple):
         on_done: Called between the preview and the main run.
     """
 
-    settings: Mapping[str, Any]
+    settings: Settings
     images: int
     on_done: Callable[[], None]
 

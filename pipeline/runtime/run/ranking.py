@@ -9,6 +9,7 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from ...core.components.options import Settings, read_options
 from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
 from ...inference.fast_copies import (
@@ -19,6 +20,7 @@ from ...inference.fast_copies import (
     is_worth_a_copy,
 )
 from ...inference.masking import PixelMasking
+from .settings import ModelOptions
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
@@ -26,8 +28,6 @@ if TYPE_CHECKING:
 
 MAX_COUNTED_IMAGES = 256
 """A run with this many images is never tiny, so no further shard is indexed to count them."""
-
-Settings = Mapping[str, Any]
 
 
 def settle_ranking(
@@ -52,8 +52,9 @@ def settle_ranking(
     Returns:
         The choice. Its message is empty if there is nothing to tell.
     """
-    choice = _choose_ranking(run, settings, work, get_layout, n_images)
-    requested = get_requested_precision(settings["engine"])
+    options = read_options(ModelOptions, settings)
+    choice = _choose_ranking(run, options, work, get_layout, n_images)
+    requested = get_requested_precision(vars(options.engine))
     has_no_use = work.kind.study == "evaluate" and not work.compares_many_candidates
     if requested in FAST_PRECISIONS and has_no_use:
         return choice._replace(
@@ -63,17 +64,22 @@ def settle_ranking(
     return choice
 
 
+def replace_ranking(settings: Mapping[str, Any], precision: str) -> Settings:
+    """Return the settings with the result of `settle_ranking`."""
+    return {**settings, "engine": {**settings["engine"], "ranking": precision}}
+
+
 def _choose_ranking(
     run: RunDir,
-    settings: Settings,
+    options: ModelOptions,
     work: "Work",
     get_layout: "Callable[[], ActorLayout]",
     n_images: int,
 ) -> Choice:
-    requested = get_requested_precision(settings["engine"])
+    requested = get_requested_precision(vars(options.engine))
     if requested == "fp32":
         return Choice("fp32", "")
-    stored = _read_stored_precisions(run, settings, work)
+    stored = _read_stored_precisions(run, options, work)
     stored_fast = [precision for precision in FAST_PRECISIONS if precision in stored]
     if requested is None and ("fp32" in stored or not stored):
         return Choice("fp32", "")
@@ -108,7 +114,7 @@ def _choose_ranking(
     )
 
 
-def _read_stored_precisions(run: RunDir, settings: Settings, work: "Work") -> set[str]:
+def _read_stored_precisions(run: RunDir, options: ModelOptions, work: "Work") -> set[str]:
     """Return the ranking precisions of the stored rows with this model and kind of masking.
 
     The rows that the work reuses count too. Rows of earlier releases count as fp32.
@@ -117,17 +123,19 @@ def _read_stored_precisions(run: RunDir, settings: Settings, work: "Work") -> se
     all_metadata = run.read_all_metadata()
     if work.source_kind not in (None, run.kind):
         all_metadata += RunDir(run.out, work.source_kind).read_all_metadata()
-    return {
-        config.get("engine", {}).get("ranking") or "fp32"
+    stored = (
+        read_options(ModelOptions, metadata.get("config") or {})
         for metadata in all_metadata
         if metadata.get("weights_hash") == work.model.weights_hash
-        and _drops_tokens(config := metadata.get("config") or {}) == _drops_tokens(settings)
+    )
+    return {
+        x.engine.ranking or "fp32" for x in stored if _drops_tokens(x) == _drops_tokens(options)
     }
 
 
-def _drops_tokens(settings: Settings) -> bool:
-    """Return whether settings name the masking `token_drop`, which needs a copy of its own."""
-    return str((settings.get("masking") or {}).get("_target_")).endswith(".TokenDrop")
+def _drops_tokens(options: ModelOptions) -> bool:
+    """Return whether the masking is `token_drop`, which needs a copy of its own."""
+    return str((options.masking or {}).get("_target_")).endswith(".TokenDrop")
 
 
 def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:

@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
@@ -13,15 +12,12 @@ from ...core.storage import CommittedIndex, RunDir
 from ...core.storage.writer import RowIdentity
 from ...data.shard_index import ShardIndex
 from ...errors import RunError
-from .fingerprint_cache import CachedFingerprints
+from .plan import Plan, Variant
 from .worklist import ShardSelection
 
-if TYPE_CHECKING:
-    from ...studies.base.work import Work
-
 UNKNOWN_ERROR = "No error message was stored."
-RowRequest = tuple["CachedFingerprints | Work", Iterable[ShardSelection]]
-"""An object that lists the rows expected for each image, and the images."""
+RowRequest = tuple[Plan, Iterable[ShardSelection]]
+"""The rows that each image should have, and the images."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,8 +61,13 @@ class RowCounts:
 
 def count_rows(run: RunDir, *requests: RowRequest) -> RowCounts:
     """Count the requested rows that are stored now. A row in several requests counts once."""
-    row_types, shards = _merge_requests(requests)
-    committed = CommittedIndex.read(run, row_types)
+    return count_indexed_rows(run, CommittedIndex.read(run, _list_row_types(requests)), *requests)
+
+
+def count_indexed_rows(run: RunDir, committed: CommittedIndex, *requests: RowRequest) -> RowCounts:
+    """Do the same as `count_rows` with an index of exactly these requests' rows."""
+    row_types = _list_row_types(requests)
+    shards = _merge_requests(requests, row_types)
     failed_rows: list[RowIdentity] = []
     expected = present = duplicates = 0
     for index, requested_nW in shards.values():
@@ -86,29 +87,23 @@ def count_rows(run: RunDir, *requests: RowRequest) -> RowCounts:
     )
 
 
-def _merge_requests(
-    requests: Sequence[RowRequest],
-) -> tuple[list[tuple[str, Any]], Mapping[str, tuple[ShardIndex, np.ndarray]]]:
-    """Form the union of several requests.
+def _list_row_types(requests: Sequence[RowRequest]) -> list[tuple[str, Variant]]:
+    return list(dict.fromkeys(pair for plan, _ in requests for pair in plan.row_types))
 
-    Returns:
-        The W distinct (fingerprint, variant) pairs, and for each shard name the shard's index and a
-        boolean matrix that marks which pairs are requested for each of its n samples.
-    """
-    types_by_request = [
-        [(source.fingerprints[method], variant) for method, variant in source.expected_rows]
-        for source, _ in requests
-    ]
-    row_types = list(dict.fromkeys(pair for pairs in types_by_request for pair in pairs))
+
+def _merge_requests(
+    requests: Sequence[RowRequest], row_types: Sequence[tuple[str, Variant]]
+) -> Mapping[str, tuple[ShardIndex, np.ndarray]]:
+    """Return each shard's index, and which of the W row types each of its n samples needs."""
     shards: dict[str, tuple[ShardIndex, np.ndarray]] = {}
-    for pairs, (_, selections) in zip(types_by_request, requests, strict=True):
-        columns = [row_types.index(pair) for pair in pairs]
+    for plan, selections in requests:
+        columns = [row_types.index(pair) for pair in plan.row_types]
         for index, positions in selections:
             if index.shard not in shards:
                 shards[index.shard] = (index, np.zeros((len(index), len(row_types)), bool))
             _, requested_nW = shards[index.shard]
             requested_nW[positions[:, None], columns] = True
-    return row_types, shards
+    return shards
 
 
 def _read_error_messages(run: RunDir, fingerprints: Collection[str]) -> dict[RowIdentity, str]:

@@ -3,39 +3,36 @@
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import wait
 from contextlib import ExitStack, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from ...core.components.options import read_options
+from ...core.components.options import Settings, read_options
 from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.storage import RowScope, RunDir
 from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
 from ...data.shards import Shards
-from ...errors import RunError, UsageError
 from ...studies.base import registry
-from .current_rows import CurrentRows, drop_completed_estimates
+from .current_rows import CurrentRows
 from .driver_model import DriverModel
-from .errors import ClusterLostError, translate_write_errors
-from .fingerprint_cache import (
-    CachedFingerprints,
-    compute_cache_key,
-    describe_work,
-    load_cached_fingerprints,
-    save_cached_fingerprints,
-)
-from .locked_directory import LockedDirectory, Settings, SettingsRecorder
+from .errors import translate_write_errors
+from .fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
+from .inspection import Inspector
+from .locked_directory import LockedDirectory, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
+from .plan import Plan, build_plan
 from .preview import Preview
 from .row_counts import RowCounts, RowRequest, count_rows
 from .session_display import SessionDisplay, describe_missing_rows
-from .settings import ClusterSettings
+from .settings import RunOptions
+from .staleness import record_removed_shards
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
+from .user_code import UserCode
 from .worker_cache import WorkerCache
 from .worklist import ShardSelection, Worklist, select_samples
 
@@ -50,42 +47,6 @@ SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
 RAY_HEAD_START_S = 3.0
 """The longest wait for Ray before the driver loads its model. Ray normally starts in a second."""
-
-
-@dataclass(frozen=True)
-class _LockOptions:
-    """The `lock` settings."""
-
-    wait_s: float
-
-
-@dataclass(frozen=True)
-class _RunOptions:
-    """The settings that control a run, as opposed to those that describe its components."""
-
-    out: str
-    cluster: ClusterSettings
-    lock: _LockOptions
-    max_failed: float = 1.0
-    until: Mapping[str, Any] | None = None
-
-    def __post_init__(self) -> None:
-        for name in ("address", "cpu_actors") if self.is_in_process else ():
-            if self.cluster[name]:
-                raise UsageError(
-                    f"cluster.actors=0 computes in this process, but cluster.{name} asks for "
-                    "workers of Ray. Remove one of the two settings."
-                )
-
-    @property
-    def is_in_process(self) -> bool:
-        """Whether this process computes the rows itself, without Ray."""
-        return self.cluster.get("actors") == 0
-
-    @property
-    def uses_embedded_ray(self) -> bool:
-        """Whether the workers run on this machine, in a Ray that the run starts itself."""
-        return self.cluster["address"] is None and not self.is_in_process
 
 
 @dataclass
@@ -117,11 +78,10 @@ class _Run(NamedTuple):
     """The inputs of one call of `RunSession.complete`."""
 
     settings: Settings
-    options: _RunOptions
+    options: RunOptions
     directory: RunDir
     cell_name: str
     study: StudyRuns
-    rows: CurrentRows
 
 
 def run_study(
@@ -231,21 +191,20 @@ class RunSession(ExitStack):
         """
         self._raise_if_stopped()
         self._display.begin_run()
-        options = read_options(_RunOptions, settings)
+        options = read_options(RunOptions, settings)
         study = study or self.study
         directory = study.open_directory(options.out)
-        run = _Run(
-            settings, options, directory, name, study, CurrentRows(directory, settings, _log)
-        )
+        run = _Run(settings, options, directory, name, study)
+        code = UserCode(directory, settings, options.plugins)
 
         cache_key = compute_cache_key(run.directory.kind.stored_name, settings)
         with translate_write_errors(run.directory.out):
-            cached = load_cached_fingerprints(run.directory, cache_key)
+            cached = load_cached_plan(run.directory, cache_key)
             has_parts = bool(run.directory.list_parts())
         if cached and (outcome := self._conclude_if_already_complete(run, cached)):
             return outcome
 
-        is_sure_to_compute = bool(cached) or not has_parts or run.rows.has_new_code()
+        is_sure_to_compute = bool(cached) or not has_parts or code.is_new()
         if options.uses_embedded_ray and is_sure_to_compute:
             # The first worker loads the model while the driver checks its own copy. Ray gets a head
             # start, because two threads that import modules at the same time block each other.
@@ -254,20 +213,22 @@ class RunSession(ExitStack):
         work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
-            dataset_settings = {**settings["dataset"], "class_level": level}
+            dataset_settings = {**options.dataset, "class_level": level}
             run = run._replace(settings={**settings, "dataset": dataset_settings})
         _check_settings(run, work)
-        selections = select_samples(work, settings["dataset"])
+        selections = select_samples(work, options.dataset)
         self.model.check_files(work)
         self.model.check_labels(settings, work)
-        self._try_own_code(run, work)
+        self._try_own_code(run, work, code)
         self._record_run(
             run, [part.select_settings(run.settings) for part in work.parts], work.data
         )
         run, work = self._settle_ranking(run, work)
-        outcome = self._complete_work(run, work, selections)
+        plan = code.add_versions(build_plan(work, run.settings), run.settings, work)
+        inspector = Inspector(directory, work, code, options)
+        outcome = self._complete_work(run, self._open_rows(run, plan), inspector, selections)
         if outcome.failure is None:
-            save_cached_fingerprints(run.directory, cache_key, describe_work(work, run.settings))
+            save_cached_plan(run.directory, cache_key, plan)
         return outcome
 
     def complete_step(
@@ -304,34 +265,12 @@ class RunSession(ExitStack):
         if preview is not None:
             _raise_early_end(self.complete(preview.settings))
             preview.on_done()
-        outcome = _raise_early_end(self.complete_in_turn([settings, *further_runs]))
+        outcomes = [_raise_early_end(self.complete(run)) for run in (settings, *further_runs)]
         if preview is None and not further_runs:
-            return outcome
+            return outcomes[0]
+        entries = tuple(entry for outcome in outcomes for entry in outcome.scope.entries)
         total = self.compute_total_outcome()
-        return replace(total, max_failed=outcome.max_failed, scope=outcome.scope)
-
-    def complete_in_turn(self, runs: Sequence[Settings], name: str = "") -> Outcome:
-        """Complete a run and those that follow it, such as further maskings, until one ends early.
-
-        The first run's outcome gets the rows of the others, and any error with which they end.
-        """
-        outcome = self.complete(runs[0], name)
-        for number, settings in enumerate(runs[1:], start=2):
-            if outcome.error is not None:
-                break
-            try:
-                further = self.complete(settings, name and f"{name} (masking {number})")
-            except ClusterLostError:
-                raise
-            except (UsageError, RunError) as error:
-                further = Outcome(error=error)
-            outcome = replace(
-                outcome,
-                scope=outcome.scope | further.scope,
-                row_counts=outcome.row_counts + further.row_counts,
-                error=further.error,
-            )
-        return outcome
+        return replace(total, max_failed=outcomes[0].max_failed, scope=RowScope(entries))
 
     def load_model(self, settings: Settings) -> "Model":
         """Load the model before the first run, for a caller whose other settings depend on it.
@@ -339,7 +278,7 @@ class RunSession(ExitStack):
         The result is the driver's CPU copy, which `complete` uses too. An embedded Ray starts
         meanwhile.
         """
-        options = read_options(_RunOptions, settings)
+        options = read_options(RunOptions, settings)
         with translate_write_errors(options.out):
             has_parts = bool(self.study.open_directory(options.out).list_parts())
         if options.uses_embedded_ray and not has_parts:
@@ -348,7 +287,7 @@ class RunSession(ExitStack):
 
     def lock_run_directory(self, settings: Settings) -> None:
         """Acquire the lock of a run's directory, and release the lock of any other directory."""
-        options = read_options(_RunOptions, settings)
+        options = read_options(RunOptions, settings)
         if options.out == self._locked_out:
             return
         directory = self.study.open_directory(options.out)
@@ -358,7 +297,6 @@ class RunSession(ExitStack):
             LockedDirectory(directory, options.lock.wait_s, is_last_command=self.study.record_scope)
         )
         self._locked_out = options.out
-        self._directory_stack.push(partial(self._drop_estimates, directory))
         self._directory_stack.enter_context(self._display.count_afresh())
 
     def compute_total_outcome(self) -> Outcome:
@@ -369,52 +307,56 @@ class RunSession(ExitStack):
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _try_own_code(self, run: _Run, work: "Work") -> None:
+    def _try_own_code(self, run: _Run, work: "Work", code: UserCode) -> None:
         """Run the user's code on one image. Without Ray, this uses the worker's device."""
         from .local_pool import choose_local_device
 
         is_in_process = run.options.is_in_process
-        if is_in_process and (device := choose_local_device(run.settings)) != "cpu":
+        if is_in_process and (device := choose_local_device(run.options)) != "cpu":
             model = self.model.load(run.settings, device)
             work = registry.build_work(run.study.name, run.settings, model=model)
         with nullcontext() if is_in_process else skip_breakpoints():
-            run.rows.try_code(self.model.open_trials(run.directory), run.settings, work)
+            code.run_trials(self.model.open_trials(run.directory), run.settings, work)
 
     def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
         """Lock the run directory, and store the checked settings and a summary of the dataset."""
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
         self._locked.record_settings(part_settings, run.study.record, is_helper=is_helper)
-        self._locked.announce_dataset(run.settings, data, is_helper=is_helper)
+        self._locked.announce_dataset(run.options, data, is_helper=is_helper)
 
-    def _conclude_if_already_complete(
-        self, run: _Run, cached: CachedFingerprints
-    ) -> Outcome | None:
-        """Return the outcome of a run that has nothing to compute, or None if it may have work.
+    def _open_rows(self, run: _Run, plan: Plan) -> CurrentRows:
+        """Pair a plan with the locked run directory."""
+        retries = run.options.retry == "failed"
+        plan = replace(plan, retries_failed=retries, completes_rows=self._complete_rows)
+        return CurrentRows(self._locked.open_reader(run.directory), plan, _log)
 
-        The check uses the cached fingerprints, so it needs no model. It locks the run directory.
+    def _conclude_if_already_complete(self, run: _Run, plan: Plan) -> Outcome | None:
+        """Return the outcome of a run that has nothing to do, or None if it may have work.
+
+        The plan comes from the cache, so this needs no model. It locks the run directory.
         """
         data = build_dataset(run.settings)
         if data.list_open_class_levels():  # Only the model can choose among them.
             return None
         selections = list(data.select_samples())
         self.lock_run_directory(run.settings)
-        if (counts := run.rows.count_if_complete(cached, selections)) is None:
+        if (counts := self._open_rows(run, plan).count_if_finished(selections)) is None:
             return None
-        self._record_run(run, [part.select_settings(run.settings) for part in cached.parts], data)
+        self._record_run(run, [part.select_settings(run.settings) for part in plan.parts], data)
         self._announce_nothing_to_compute(run, counts.present)
-        run.rows.record_dataset(run.settings, data)
+        record_removed_shards(run.directory, data, run.options.dataset)
         return Outcome(
-            scope=self._remember_request(run, cached, selections),
+            scope=self._remember_request(run, plan, selections),
             images=sum(len(positions) for _, positions in selections),
             row_counts=counts,
-            fingerprints=cached.fingerprints,
+            fingerprints=plan.named_fingerprints,
             max_failed=run.options.max_failed,
         )
 
     def _settle_ranking(self, run: _Run, work: "Work") -> "tuple[_Run, Work]":
         """Return the run and its work with `engine.ranking` replaced by the chosen precision."""
-        from .ranking import settle_ranking
+        from .ranking import replace_ranking, settle_ranking
 
         def get_layout() -> "ActorLayout":
             """Return the planned workers once Ray is connected."""
@@ -427,26 +369,28 @@ class RunSession(ExitStack):
         if choice.message and choice.precision != self.model.announced_ranking:
             _log(choice.message)
             self.model.announced_ranking = choice.precision
-        if choice.precision == "fp32" and not run.settings["engine"].get("ranking"):
+        if choice.precision == "fp32" and not run.options.engine.ranking:
             return run, work
-        engine_settings = {**run.settings["engine"], "ranking": choice.precision}
-        settings = {**run.settings, "engine": engine_settings}
+        settings = replace_ranking(run.settings, choice.precision)
         if choice.precision != work.model.ranking:
             work = registry.build_work(run.study.name, settings, model=work.model)
         return run._replace(settings=settings), work
 
     def _complete_work(
-        self, run: _Run, work: "Work", selections: Iterable[ShardSelection]
+        self,
+        run: _Run,
+        rows: CurrentRows,
+        inspector: Inspector,
+        selections: Iterable[ShardSelection],
     ) -> Outcome:
         """Find the missing rows in the locked run directory, compute them, and count the result.
 
         Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
         during the computation is returned as the outcome's `error`, and other errors are raised.
         """
-        early_stopping = self._build_early_stopping(run, work)
-        worklist, stamps = run.rows.find_missing(
-            run.settings, work, selections, complete_rows=self._complete_rows
-        )
+        early_stopping = self._build_early_stopping(run, inspector.work.parts[0])
+        worklist, stamps = rows.find_missing(inspector, selections)
+        record_removed_shards(run.directory, inspector.work.data, run.options.dataset)
         scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
         scan.start()
 
@@ -461,21 +405,25 @@ class RunSession(ExitStack):
             # The scan writes stamps, which it must not do once the next run has released this lock.
             worklist.is_cancelled = True
             scanned = [(shard.index, shard.positions) for shard in worklist.shards]
-            scope = self._remember_request(run, describe_work(work, run.settings), scanned)
+            scope = self._remember_request(run, rows.plan, scanned)
         with translate_write_errors(run.directory.out):
             stamps.save()
-        return self._conclude(run, worklist, replace(computed, scope=scope), early_stopping)
+        # The rows that the new ones replace are kept if the run was stopped without a verdict.
+        is_finished = computed.error is None or bool(early_stopping and early_stopping.is_decided)
+        known = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
+        rows.drop_replaced(inspector, known, is_finished=is_finished)
+        computed = replace(computed, scope=scope)
+        return self._conclude(run, rows.plan, worklist, computed, early_stopping)
 
-    def _build_early_stopping(self, run: _Run, work: "Work") -> "EarlyStopping | None":
+    def _build_early_stopping(self, run: _Run, part: "Work") -> "EarlyStopping | None":
         """Return the sequential test that the `until` settings request, or None without one."""
-        until = run.options.until
-        if not until or not until.get("method"):
+        if not run.options.stops_early:
             return None
         from .early_stopping import EarlyStopping
 
-        if metrics := run.settings.get("metrics"):
-            _log(f"Early stopping decides by the first metric, {next(iter(metrics))}.")
-        return EarlyStopping(run.directory, work.parts[0], until, self.stop)
+        if part.metric_name:
+            _log(f"Early stopping decides by the first metric, {part.metric_name}.")
+        return EarlyStopping(run.directory, part, run.options.until or {}, self.stop)
 
     def _compute_missing_rows(
         self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"
@@ -560,26 +508,22 @@ class RunSession(ExitStack):
     def _conclude(
         self,
         run: _Run,
+        plan: Plan,
         worklist: Worklist,
         computed: Outcome,
         early_stopping: "EarlyStopping | None",
     ) -> Outcome:
-        """Count the stored rows, drop the rows that they replace, and build the final outcome.
+        """Count the stored rows, and build the final outcome.
 
-        Replaced rows are kept if the computation was stopped without a verdict of early stopping.
         An incomplete run is reported in the outcome's `error`, which is not raised.
         """
         # The rows of shards that were not scanned are not counted as expected, so equal counts
         # prove nothing unless the scan was complete.
         is_fully_scanned = worklist.is_complete
-        work = worklist.work
         selections = [(shard.index, shard.positions) for shard in worklist.shards]
         is_decided = early_stopping is not None and early_stopping.is_decided
-        cache = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
-        is_finished = is_decided or computed.error is None
-        run.rows.drop_replaced(run.settings, worklist, cache, is_finished=is_finished)
         with translate_write_errors(run.directory.out):
-            counts = count_rows(run.directory, (work, selections))
+            counts = count_rows(run.directory, (plan, selections))
         # A row that was to be completed is present even if the run was stopped before its turn.
         is_stopped = computed.error is not None and worklist.counts.incomplete_rows > 0
         has_all_rows = is_fully_scanned and counts.present == counts.expected and not is_stopped
@@ -592,7 +536,7 @@ class RunSession(ExitStack):
             images=worklist.counts.images,
             remarks=remarks,
             row_counts=counts,
-            fingerprints=work.fingerprints,
+            fingerprints=plan.named_fingerprints,
             max_failed=run.options.max_failed,
             error=None if is_complete else computed.error or counts.missing_rows_error,
         )
@@ -600,21 +544,12 @@ class RunSession(ExitStack):
             run.study.outcomes.append(outcome)
         return outcome
 
-    def _drop_estimates(self, directory: RunDir, error_type: object, *_: object) -> None:
-        """Remove replaced estimates after a directory's last run, unless an error has ended it."""
-        if error_type is None:
-            with translate_write_errors(directory.out):
-                if n_rows := drop_completed_estimates(directory, self._locked.scope):
-                    _log(f"{directory.out}: Whole curves have replaced {n_rows:,} estimates.")
-
     def _remember_request(
-        self, run: _Run, work: CachedFingerprints, selections: list[ShardSelection]
+        self, run: _Run, plan: Plan, selections: list[ShardSelection]
     ) -> RowScope:
         """Store which rows a run has requested, and return them as its scope."""
-        run.study.requests_by_out.setdefault(run.directory.out, []).append((work, selections))
-        scope = RowScope()
-        for part in work.parts:
-            scope |= self._locked.add_request(part, selections, part.select_settings(run.settings))
+        run.study.requests_by_out.setdefault(run.directory.out, []).append((plan, selections))
+        scope = self._locked.add_request(plan, selections, run.settings)
         if run.study.on_scope:
             run.study.on_scope(scope)
         return scope
@@ -651,7 +586,7 @@ def _check_settings(run: _Run, work: "Work") -> None:
     from .local_pool import choose_local_device
 
     # The caller's own function may remember its first network, which must be the worker's.
-    if choose_local_device(run.settings) == "cpu":
+    if choose_local_device(run.options) == "cpu":
         work.check_settings()
 
 

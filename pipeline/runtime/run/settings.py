@@ -1,6 +1,11 @@
-"""The types of the `cluster` settings, and the environment variables of a worker process."""
+"""The types of the settings that control a run, and the environment of a worker process."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import TypedDict
+
+from ...core.components.options import Settings, read_options
+from ...errors import UsageError
 
 DEFAULT_THREADS = 2
 """The threads of a worker if neither `cluster.threads` nor the size of the run chooses them."""
@@ -25,6 +30,78 @@ class ClusterSettings(TypedDict):
     tries: int
     grace_s: float
     time_limit_s: float | None
+
+
+@dataclass(frozen=True)
+class EngineOptions:
+    """The `engine` settings. None lets the engine choose."""
+
+    precision: str = "fp32"
+    ranking: str | None = None
+    tokens_per_batch: int | None = None
+    images_in_flight: int | None = None
+
+
+@dataclass(frozen=True)
+class LockOptions:
+    """The `lock` settings."""
+
+    wait_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class UntilOptions:
+    """The `until` settings that a run reads itself. Without a `method`, it does not stop early."""
+
+    method: str | None = None
+    seed: int = 0
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModelOptions:
+    """The settings that decide how a model is loaded. Stored settings may lack any of them."""
+
+    model: Settings = field(default_factory=dict)
+    engine: EngineOptions = field(default_factory=EngineOptions)
+    plugins: Sequence[str] = ()
+    masking: Settings | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunOptions(ModelOptions):
+    """The settings that control a run of any study, as opposed to those of its components."""
+
+    out: str
+    cluster: ClusterSettings
+    dataset: Settings = field(default_factory=dict)
+    lock: LockOptions = field(default_factory=LockOptions)
+    max_failed: float = 1.0
+    retry: str = "none"
+    until: Settings | None = None
+    step_file: str | None = None
+
+    def __post_init__(self) -> None:
+        for name in ("address", "cpu_actors") if self.is_in_process else ():
+            if self.cluster[name]:
+                raise UsageError(
+                    f"cluster.actors=0 computes in this process, but cluster.{name} asks for "
+                    "workers of Ray. Remove one of the two settings."
+                )
+
+    @property
+    def is_in_process(self) -> bool:
+        """Whether this process computes the rows itself, without Ray."""
+        return self.cluster.get("actors") == 0
+
+    @property
+    def stops_early(self) -> bool:
+        """Whether a sequential test may end the run."""
+        return bool(read_options(UntilOptions, self.until or {}).method)
+
+    @property
+    def uses_embedded_ray(self) -> bool:
+        """Whether the workers run on this machine, in a Ray that the run starts itself."""
+        return self.cluster["address"] is None and not self.is_in_process
 
 
 WORKER_ENVIRONMENT = {

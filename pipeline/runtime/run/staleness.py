@@ -1,26 +1,23 @@
 """Compare stored rows with the samples as they are now.
 
 A row is *stale* if its image, its label, its class, or an annotation that it depends on has
-changed. The stamps (see `stamps`) tell which rows may be stale, and only their samples are read.
-
-- A stale row of this work is removed and computed again. So is a row whose order the work would
-  otherwise reuse.
-- A stale row of other settings, and any row of an image that has left the dataset, stays stored and
-  is recorded in `OutdatedRows`.
+changed, and the run would build on it or on its order. Such a row of other settings, and any row of
+an image that has left the dataset, is *outdated*. It stays stored, but summaries leave it out.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.components import compute_fingerprint
-from ...core.storage import OutdatedRows, RunDir, rewrite
+from ...core.components.options import Settings
+from ...core.storage import OutdatedRows, RunDir
 from ...data import Sample
 from ...data.classes.class_matching import remap_sample_label
 from ...data.content import (
@@ -38,6 +35,7 @@ from ...data.content import (
 from ...data.listings import SELECTION_SETTINGS
 from ...data.shard_index import ShardIndex
 from ...data.shards import Shards
+from .errors import translate_write_errors
 from .stamps import ShardStamps
 
 if TYPE_CHECKING:
@@ -72,58 +70,45 @@ class _CurrentSample(NamedTuple):
     plain: Sample | None
 
 
-def discard_stale_rows(
-    run: RunDir,
-    work: "Work",
-    indexes: Sequence[ShardIndex],
-    stamps: ShardStamps,
-    log: Callable[[str], None],
-    siblings: Sequence["Work"] = (),
-) -> None:
-    """Remove the stale rows that a work would build on, and record the other outdated rows.
+def compare_with_samples(
+    run: RunDir, work: "Work", indexes: Sequence[ShardIndex], groups: Collection[tuple[str, str]]
+) -> "SampleComparison":
+    """Read the samples of the rows with some fingerprints and shards, and compare the two."""
+    columns = [name for name in _StoredRow._fields if name in run.kind.schema.names]
+    fingerprints = pa.array({fingerprint for fingerprint, _ in groups})
+    shards = pa.array({shard for _, shard in groups})
 
-    Afterwards, the stamps are saved as those of the work's rows. The caller must hold the run
-    directory's lock. `siblings` are works with the same methods and other metrics. An order that
-    is valid for one of them is valid for this work too.
-    """
-    comparison = _Comparison(work, stamps)
-    rows_by_shard = _read_doubtful_rows(run, work, indexes, stamps, siblings)
-    if rows_by_shard:
-        log("Comparing the stored rows with the current images and annotations ...")
+    def select_rows(_: str, table: pa.Table) -> list[_StoredRow]:
+        table = table.filter(pc.field("fingerprint").isin(fingerprints))
+        return [
+            _StoredRow._make(map(row.get, _StoredRow._fields))
+            for row in table.filter(pc.field("shard").isin(shards)).to_pylist()
+            if (row["fingerprint"], row["shard"]) in groups
+        ]
+
+    rows_by_shard: dict[str, list[_StoredRow]] = defaultdict(list)
+    for rows in run.map_part_tables(columns, select_rows):
+        for row in rows:
+            rows_by_shard[row.shard].append(row)
+    comparison = SampleComparison(work, ShardStamps(run))
     with ThreadPoolExecutor(READER_THREADS) as pool:
         for index in indexes:
             comparison.compare_shard(index, rows_by_shard.pop(index.shard, []), pool)
-    for line in comparison.messages:
-        log(line)
-
-    if comparison.stale_rows and (n_rows := rewrite.discard_rows(run, comparison.mark_stale_rows)):
-        n_samples = len({(shard, key) for shard, key, _ in comparison.stale_rows})
-        noun = "changed samples" if comparison.messages else "samples that may have changed"
-        log(f"{n_rows} rows of {n_samples} {noun} will be computed again.")
-
-    outdated = OutdatedRows(run)
-    outdated.replace_keys(comparison.outdated_keys)
-    outdated.save()
-    # The stamps come last, so that an interrupted comparison is repeated.
-    for fingerprint, shard in comparison.outdated_keys:
-        if shard in comparison.changed_shards:
-            stamps.mark_changed(fingerprint, shard)
-    for index in indexes:
-        stamps.record(index, work)
-    stamps.save()
+    return comparison
 
 
-def record_removed_shards(run: RunDir, data: Shards, dataset_settings: Mapping[str, Any]) -> None:
+def record_removed_shards(run: RunDir, data: Shards, dataset_settings: Settings) -> None:
     """Mark the rows of shards that the same dataset settings found earlier, but no longer find.
 
     The caller must hold the run directory's lock.
     """
     location = compute_fingerprint([dataset_settings.get(name) for name in LOCATION_SETTINGS])
-    outdated = OutdatedRows(run)
-    if not run.list_parts():
-        outdated.clear()
-    outdated.record_shards(data.name, location, data.shard_names())
-    outdated.save()
+    with translate_write_errors(run.out):
+        outdated = OutdatedRows(run)
+        if not run.list_parts():
+            outdated.clear()
+        outdated.record_shards(data.name, location, data.shard_names())
+        outdated.save()
 
 
 def compare_stored_images(run: RunDir, data: Shards) -> list[bool]:
@@ -161,70 +146,17 @@ def compare_stored_images(run: RunDir, data: Shards) -> list[bool]:
     return are_equal
 
 
-def _read_doubtful_rows(
-    run: RunDir,
-    work: "Work",
-    indexes: Sequence[ShardIndex],
-    stamps: ShardStamps,
-    siblings: Sequence["Work"],
-) -> dict[str, list[_StoredRow]]:
-    """Return, by shard, the rows whose stamps do not prove that they are valid.
-
-    Rows that the work does not build on are included only if their shard has changed.
-    """
-    if "content" not in run.kind.schema.names:
-        return {}
-    index_by_shard = {index.shard: index for index in indexes}
-    current_stamps = {index.shard: stamps.compute_row_stamp(index, work) for index in indexes}
-    order_stamps = {
-        index.shard: {stamps.compute_row_stamp(index, part) for part in (work, *siblings)}
-        for index in indexes
-    }
-    columns = [name for name in _StoredRow._fields if name in run.kind.schema.names]
-    group_columns = [name for name in columns if name.endswith(("shard", "fingerprint", "dataset"))]
-
-    def is_doubtful(group: Mapping[str, Any]) -> bool:
-        """Return whether the rows with one shard and fingerprint have to be compared."""
-        shard, fingerprint = group["shard"], group["fingerprint"]
-        if shard not in index_by_shard:
-            return False
-        has_changed = stamps.has_changed(index_by_shard[shard])
-        if _is_used_by(work, fingerprint, group.get("order_fingerprint")):
-            is_own = fingerprint in work.fingerprints.values()
-            valid_stamps = {current_stamps[shard]} if is_own else order_stamps[shard]
-            return has_changed or stamps.get_row_stamp(fingerprint, shard) not in valid_stamps
-        return has_changed and group.get("dataset") == work.data.name
-
-    def select_rows(_: str, table: pa.Table) -> list[_StoredRow]:
-        """Return the doubtful rows of one Parquet file."""
-        groups = table.group_by(group_columns, use_threads=False).aggregate([]).to_pylist()
-        doubtful = {
-            (group["shard"], group["fingerprint"]) for group in groups if is_doubtful(group)
-        }
-        return [
-            _StoredRow._make(map(row.get, _StoredRow._fields))
-            for row in (table.to_pylist() if doubtful else ())
-            if (row["shard"], row["fingerprint"]) in doubtful
-        ]
-
-    rows_by_shard: dict[str, list[_StoredRow]] = defaultdict(list)
-    for rows in run.map_part_tables(columns, select_rows):
-        for row in rows:
-            rows_by_shard[row.shard].append(row)
-    return rows_by_shard
-
-
 def _is_used_by(work: "Work", fingerprint: str, order_fingerprint: str | None) -> bool:
     """Return whether a row is one of the work's rows, or has an order that the work can reuse."""
     is_own = fingerprint in work.fingerprints.values()
     return is_own or order_fingerprint in work.order_fingerprints.values()
 
 
-class _Comparison:
+class SampleComparison:
     """Compares rows with their samples shard by shard, and collects the results.
 
     Attributes:
-        stale_rows: The shard, key and fingerprint of the rows to remove.
+        stale_rows: The number of stale rows with each shard, key and fingerprint.
         outdated_keys: The keys of the outdated rows, for each compared fingerprint and shard.
         changed_shards: The names of the shards whose own stamp has changed.
         messages: A line for each shard in which samples have changed.
@@ -233,7 +165,7 @@ class _Comparison:
     def __init__(self, work: "Work", stamps: ShardStamps):
         self.work = work
         self.stamps = stamps
-        self.stale_rows: set[tuple[str, str, str]] = set()
+        self.stale_rows: Counter[tuple[str, str, str]] = Counter()
         self.outdated_keys: dict[tuple[str, str], set[str]] = {}
         self.changed_shards: set[str] = set()
         self.messages: list[str] = []
@@ -255,12 +187,21 @@ class _Comparison:
             if _is_used_by(self.work, row.fingerprint, row.order_fingerprint):
                 cause = self._find_change(row, current.of_work)
                 if cause is not None:
-                    self.stale_rows.add((row.shard, row.key, row.fingerprint))
+                    self.stale_rows[row.shard, row.key, row.fingerprint] += 1
                     causes[row.key] = causes.get(row.key) or cause
                     continue
             if not self._is_own(row) and not _is_confirmed(row, current):
                 outdated_keys.add(row.key)
         self._describe_changes(index, Counter(causes.values()))
+
+    def describe(self) -> str:
+        """Say what has changed, and how many rows that makes stale."""
+        if not self.stale_rows:
+            return ""
+        n_samples = len({(shard, key) for shard, key, _ in self.stale_rows})
+        noun = "changed samples" if self.messages else "samples that may have changed"
+        total = f"{self.stale_rows.total()} rows of {n_samples} {noun} will be computed again."
+        return "\n".join([*self.messages, total])
 
     def mark_stale_rows(self, table: pa.Table) -> np.ndarray:
         """Return a mask of the rows of one Parquet file that are in `stale_rows`."""

@@ -12,7 +12,7 @@ import hashlib
 import json
 import time
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from ...core.storage import RunDir
 from ...core.storage.outdated import SCOPE_FOLDER
@@ -22,7 +22,7 @@ from ...data.shards import STAMP_SEPARATOR
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
-    from .fingerprint_cache import CachedFingerprints
+    from .plan import PlannedPart
 
 STAMPS_FILE = "shards.json"
 SAVE_INTERVAL_S = 10.0
@@ -41,14 +41,14 @@ class ShardStamps:
         self._file_name = STAMPS_FILE if is_curves else f"shards-{run.kind.folder}.json"
         self._saved = run.read_optional_json(self._file_name, dict)
         self._saved_at = time.monotonic()
-        self._stamps: dict[str, Any] = dict(self._saved)
+        self._stamps: dict[str, str | int] = dict(self._saved)
         if not self._saved and not is_curves:  # Earlier releases had one file for all kinds.
             self._stamps = run.read_optional_json(STAMPS_FILE, dict)
         self._row_file_name = f"{SCOPE_FOLDER}/stamps-{run.kind.folder}.json"
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex, work: "Work | CachedFingerprints | None" = None) -> None:
+    def record(self, index: ShardIndex, work: "Work | PlannedPart | None" = None) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
         A stamp is a short text that changes when the shard's file or its decoding changes. Pass
@@ -73,7 +73,7 @@ class ShardStamps:
         self._saved_at = time.monotonic()
 
     @staticmethod
-    def compute_row_stamp(index: ShardIndex, work: "Work | CachedFingerprints") -> str:
+    def compute_row_stamp(index: ShardIndex, work: "Work | PlannedPart") -> str:
         """Compute the text that changes when a work may get other samples from a shard.
 
         It is a hash of the shard's stamp, its labels and the work's `reading_stamp`.
@@ -99,14 +99,6 @@ class ShardStamps:
         self._row_stamps = {}
         self.save()
 
-    def are_rows_valid(self, index: ShardIndex, work: "Work | CachedFingerprints") -> bool:
-        """Check whether the stamps prove that a work's stored rows of a shard are valid."""
-        row_stamp = self.compute_row_stamp(index, work)
-        return not self.has_changed(index) and all(
-            self.get_row_stamp(fingerprint, index.shard) == row_stamp
-            for fingerprint in work.fingerprints.values()
-        )
-
     def has_changed(self, index: ShardIndex) -> bool:
         """Check whether a shard's file or its decoding has changed since its stamp was recorded.
 
@@ -131,7 +123,7 @@ class ShardStamps:
         recorded = str(self._stamps.get(index.shard, ""))
         return recorded.partition(STAMP_SEPARATOR)[0] == index.stamp.partition(STAMP_SEPARATOR)[0]
 
-    def _write(self, name: str, stamps: Mapping[str, Any]) -> None:
+    def _write(self, name: str, stamps: Mapping[str, str | int]) -> None:
         """Write stamps to a file of the run directory."""
         content = json.dumps(stamps, indent=0, sort_keys=True).encode()
         call_with_retries(lambda: self.run.write(self.run.path(name), content))

@@ -1,15 +1,16 @@
 """Try the user's code before a run, and compare it with the trials that the directory keeps."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import replace
 from itertools import chain, islice
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 import torch
 
 from ...core.components import compute_fingerprint
+from ...core.components.options import Settings
 from ...core.components.user_code.debugging import notice_error
 from ...core.storage import RunDir
 from ...core.storage.trials import Trial, read_trials, save_trials
@@ -58,7 +59,7 @@ class Trials:
         self._results: dict[tuple[str, str], TrialResult] = {}
         self._warnings: set[str] = set()
 
-    def try_work(self, settings: Mapping[str, Any], work: Work) -> list[list[TriedCode]]:
+    def try_work(self, settings: Settings, work: Work) -> list[list[TriedCode]]:
         """Return the tried code of each part of a work. This writes nothing, and needs no lock.
 
         Raises:
@@ -136,7 +137,7 @@ class Trials:
                 if not have_different_inputs(rows[0]["content"], work.read_sample(ref).content):
                     yield ref, rows
 
-    def _try_part(self, settings: Mapping[str, Any], work: Work) -> Iterator[TriedCode]:
+    def _try_part(self, settings: Settings, work: Work) -> Iterator[TriedCode]:
         for subject in work.iter_trial_subjects(settings):
             if subject.key not in self._trials:
                 stored = read_trials(self._run).get(subject.key)
@@ -241,7 +242,9 @@ class Trials:
                 print(f"warning: {text}", flush=True)
 
 
-def check_worker_results(settings: Mapping[str, Any], work: Work, checked: set[str]) -> list[str]:
+def check_worker_results(
+    run: RunDir, settings: Settings, work: Work, checked: set[str]
+) -> list[str]:
     """Repeat the driver's trials, except those whose keys are in `checked`, which is updated.
 
     A difference raises UsageError. If another device may have caused it, a warning is returned.
@@ -255,7 +258,7 @@ def check_worker_results(settings: Mapping[str, Any], work: Work, checked: set[s
                     checked.add(subject.key)
 
     warnings = []
-    for difference in repeat_trials(RunDir(settings["out"], work.kind), iter_new_subjects()):
+    for difference in repeat_trials(run, iter_new_subjects()):
         message = (
             f"{difference.describe('between the driver and a worker')} Give all hosts the same "
             "files and libraries, and seed any random generator of your own."

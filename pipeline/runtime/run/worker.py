@@ -11,10 +11,10 @@ import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
-from typing import Any
 
 import ray
 
+from ...core.components.options import Settings, read_options
 from ...core.components.user_code.debugging import skip_breakpoints
 from ...core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ...core.storage import Storage
@@ -23,6 +23,7 @@ from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
 from .placement import ActorLayout
 from .schedule import ActorReport, Image, Lease
+from .settings import RunOptions
 from .worker_output import capture_output
 
 
@@ -37,7 +38,7 @@ class Worker:
 
     def __init__(
         self,
-        settings: Mapping[str, Any],
+        settings: Settings,
         threads: int,
         working_directory: str,
         variables: Mapping[str, str] | None = None,
@@ -59,7 +60,7 @@ class Worker:
 
         gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
         gc.enable()
-        _enter_working_directory(working_directory, settings["out"])
+        _enter_working_directory(working_directory, read_options(RunOptions, settings).out)
         device = choose_device() if has_gpu else "cpu"
         self.gpu_problem = describe_missing_gpu() if has_gpu and device == "cpu" else ""
         torch.set_num_threads(threads)
@@ -69,7 +70,7 @@ class Worker:
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
 
     async def begin(
-        self, study: str, settings: Mapping[str, Any], writer_name: str, layout: ActorLayout
+        self, study: str, settings: Settings, writer_name: str, layout: ActorLayout
     ) -> tuple[int, str, str, str, int | None]:
         """Prepare for the images of a run. The driver makes no other call until this returns.
 
@@ -98,12 +99,11 @@ class Worker:
             of_gpu=min(1, context.get_assigned_resources().get("GPU", 1)),
             gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
         )
-        admit_stored_functions(settings, Storage(settings["out"]))
+        options = read_options(RunOptions, settings)
+        admit_stored_functions(settings, Storage(options.out))
         self.core.begin(study, settings, writer_name, layout, share)
         clear_command_caches()  # The hidden output of the trials must not count as printed.
-        self._output.is_enabled = bool(settings.get("plugins")) or any(
-            iter_function_settings(settings)
-        )
+        self._output.is_enabled = bool(options.plugins) or any(iter_function_settings(settings))
         for warning in self.core.warnings:
             print(f"warning: {warning}", flush=True)
         # glibc keeps the previous run's memory in the arenas of threads that have ended.

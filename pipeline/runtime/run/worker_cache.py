@@ -1,22 +1,23 @@
 """Keep Ray and the actors that hold a model alive from one run to the next."""
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from .settings import ClusterSettings
+from ...core.components.options import Settings, read_options
+from .settings import ModelOptions, RunOptions
 
 if TYPE_CHECKING:
     from ...models import Model
     from .pool import WorkerPool
 
 
-def build_model_key(settings: Mapping[str, Any]) -> str:
+def build_model_key(settings: Settings) -> str:
     """Return a text that is equal for two runs exactly if they can share a loaded model."""
-    values = (settings["model"], settings["engine"]["precision"], settings.get("plugins", ()))
-    return json.dumps(values, sort_keys=True)
+    options = read_options(ModelOptions, settings)
+    return json.dumps([options.model, options.engine.precision, options.plugins], sort_keys=True)
 
 
 class WorkerCache(ExitStack):
@@ -26,7 +27,7 @@ class WorkerCache(ExitStack):
     driver's own model, with which a run without actors computes.
     """
 
-    def __init__(self, load_model: "Callable[[Mapping[str, Any], str], Model]"):
+    def __init__(self, load_model: "Callable[[Settings, str], Model]"):
         super().__init__()
         self._load_model = load_model
         self._ray_stack = self.enter_context(ExitStack())
@@ -37,13 +38,13 @@ class WorkerCache(ExitStack):
         # An embedded Ray ends with the thread that started it, so that thread must stay alive.
         self._starter = ThreadPoolExecutor(1, "start")
 
-    def start(self, settings: Mapping[str, Any]) -> "Future[WorkerPool]":
+    def start(self, settings: Settings) -> "Future[WorkerPool]":
         """Start a pool for a run's model without waiting, unless there already is such a pool.
 
         The actors of another model are killed first. The future is done once Ray is connected and
         the first actor is requested.
         """
-        is_local = settings["cluster"]["actors"] == 0
+        is_local = read_options(RunOptions, settings).is_in_process
         pool_key = build_model_key(settings), is_local
         if self._pool is None or self._pool_key != pool_key:
             self._pool_stack.close()
@@ -58,22 +59,22 @@ class WorkerCache(ExitStack):
             self._pool_key = pool_key
         return self._pool
 
-    def restart(self, settings: Mapping[str, Any]) -> "Future[WorkerPool]":
+    def restart(self, settings: Settings) -> "Future[WorkerPool]":
         """Forget the current pool, kill any actors that it has, and start a new pool."""
         self._pool = None
         return self.start(settings)
 
-    def _create_pool(self, settings: Mapping[str, Any]) -> "WorkerPool":
+    def _create_pool(self, settings: Settings) -> "WorkerPool":
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
         from .actors import ActorPool
         from .cluster import connect_to_ray
         from .placement import plan_actor_layout
 
-        cluster: ClusterSettings = settings["cluster"]
+        options = read_options(RunOptions, settings)
         if not self._is_connected:
-            self._ray_stack.enter_context(connect_to_ray(cluster))
+            self._ray_stack.enter_context(connect_to_ray(options.cluster))
             self._is_connected = True
-        pool = ActorPool(settings, plan_actor_layout(cluster, model=settings["model"]))
+        pool = ActorPool(settings, plan_actor_layout(options.cluster, model=options.model))
         pool.add_idle_actor()
         return pool
 

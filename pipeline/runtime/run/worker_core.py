@@ -1,13 +1,12 @@
 """What a worker does for a run, whether it is an actor of Ray or the command's own process."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
 
 import torch
 
-from ...core.components.options import read_options
+from ...core.components.options import Settings, read_options
 from ...core.storage import RunDir, Writer
 from ...core.system.devices import read_busy_fraction, release_cached_memory
 from ...core.system.torch_state import set_float32_precision
@@ -20,28 +19,11 @@ from .gpu_usage import BusyMeter
 from .image_pipeline import ImagePipeline
 from .placement import ActorLayout
 from .schedule import ActorReport
-from .settings import ClusterSettings
+from .settings import RunOptions
 from .trials import check_worker_results
 
 TENSOR_MEMORY_FRACTION = 0.75
 """The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
-
-
-@dataclass(frozen=True)
-class _EngineOptions:
-    """The `engine` settings that size the batches. None lets the engine choose."""
-
-    tokens_per_batch: int | None = None
-    images_in_flight: int | None = None
-
-
-@dataclass(frozen=True)
-class _WorkerOptions:
-    """The settings that a worker reads itself. The other settings describe components."""
-
-    out: str
-    engine: _EngineOptions
-    cluster: ClusterSettings
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -70,10 +52,10 @@ class WorkerCore:
     def __init__(
         self,
         model: Model,
-        settings: Mapping[str, Any],
+        settings: Settings,
         on_fatal_error: Callable[[BaseException], None] | None,
     ):
-        options = read_options(_WorkerOptions, settings)
+        options = read_options(RunOptions, settings)
         self.model = model.with_packed_convolutions()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
@@ -85,13 +67,13 @@ class WorkerCore:
     def begin(
         self,
         study: str,
-        settings: Mapping[str, Any],
+        settings: Settings,
         writer_name: str,
         layout: ActorLayout,
         share: WorkerShare,
     ) -> None:
         """Start the `pipeline` of a run, which stages its rows under a registered writer's name."""
-        options = read_options(_WorkerOptions, settings)
+        options = read_options(RunOptions, settings)
         on_cpu = self.model.device.type == "cpu"
         work = registry.build_work(study, settings, model=self.model)
         self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
@@ -99,15 +81,14 @@ class WorkerCore:
             self.model.fast_copy.load()
         if not on_cpu:  # The driver can run this check only on a CPU.
             work.check_settings()
+        run = RunDir(options.out, work.kind)
         if not layout.is_in_process:
-            self.warnings = check_worker_results(settings, work, self._checked_trials)
+            self.warnings = check_worker_results(run, settings, work, self._checked_trials)
         # The import of a plugin may have changed it.
         set_float32_precision(self.model.device.type, allow_tf32=self.model.allows_tf32)
         if share.of_gpu < 1 and self.model.device.type == "cuda":
             self._limit_gpu_memory(share.of_gpu, layout.free_gpu_bytes)
-        writer = Writer(
-            RunDir(options.out, work.kind), writer_name, build_provenance(settings, work)
-        )
+        writer = Writer(run, writer_name, build_provenance(settings, work))
         images_in_engine = options.engine.images_in_flight
         max_images = None
         if not images_in_engine:

@@ -8,13 +8,14 @@ In array names, n is the number of samples in a shard and W the number of rows e
 
 import threading
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain, compress
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
+from ...core.components.options import Settings
 from ...core.storage import CommittedIndex, PartRef
 from ...core.storage.writer import RowIdentity
 from ...data.shard_index import ShardIndex
@@ -233,7 +234,7 @@ def _split_into_spans(shard_number: int, positions: np.ndarray) -> list[Span]:
     return [Span(shard_number, int(group[0]), int(group[-1]) + 1) for group in groups]
 
 
-def select_samples(work: "Work", dataset_settings: Mapping[str, Any]) -> Iterable[ShardSelection]:
+def select_samples(work: "Work", dataset_settings: Settings) -> Iterable[ShardSelection]:
     """Check that the dataset has samples and usable labels, indexing only as far as necessary.
 
     Later shards are indexed while the caller iterates over the result.

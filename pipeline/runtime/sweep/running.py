@@ -8,7 +8,6 @@ from functools import partial
 from typing import Any
 
 from ...core.components import build_component
-from ...core.components.metric_settings import UNNAMED, join_row_name, read_metrics
 from ...core.storage import RowKind, RunDir, Storage
 from ...core.system.credentials import redact_secrets
 from ...core.system.error_messages import format_one_line
@@ -25,7 +24,7 @@ from .definition import Combination, Sweep, format_options
 from .grid import iterate_combinations
 from .results import CellResult, SweepResult
 
-PrepareSettings = Callable[[Mapping[str, Any]], dict[str, Any]]
+PrepareSettings = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 """Resolves what a cell's settings refer to, and raises `UsageError` if something is missing."""
 CompleteCell = Callable[[RunSession, Combination], Outcome]
 """Computes the missing rows of one cell."""
@@ -114,8 +113,9 @@ class _SweepRunner:
                 if result.failure is not None or result.outcome is None:
                     return None
                 _save_records([result])
-                trial_rows = result.outcome.scope.open(run.out, self.kind)
-                return strategy.compute_trial_value(trial_rows, _select_first_metric(result))
+                scope = result.outcome.scope
+                of_first_metric = scope.entries[0].provenance["fingerprints"]
+                return strategy.compute_trial_value(scope.open(run.out, self.kind), of_first_metric)
 
             for line in strategy.search(run.out, self.sweep.axes, settings, evaluate_cell):
                 print(line, flush=True)
@@ -178,17 +178,9 @@ class _SweepRunner:
         if cell.error is not None:
             return cell
         try:
-            return replace(cell, settings=self.prepare(cell.settings))
+            return replace(cell, settings=dict(self.prepare(cell.settings)))
         except Exception as error:
             return replace(cell, error=_convert_to_failure(error))
-
-
-def _select_first_metric(result: CellResult) -> dict[str, str]:
-    """Return the fingerprint of each method's rows under the first metric of a cell."""
-    metric = next(iter(read_metrics(result.cell.settings)), UNNAMED)
-    prefix = join_row_name(metric, "")
-    rows = result.record.fingerprints.items()
-    return {name.removeprefix(prefix): value for name, value in rows if name.startswith(prefix)}
 
 
 def _group_by_directory_and_model(cells: Sequence[Combination]) -> list[Combination]:

@@ -25,7 +25,8 @@ from pipeline.runtime.run.driver import Driver
 from pipeline.runtime.run.placement import ActorGroup, ActorLayout
 from pipeline.runtime.run.pool import PoolActor, PoolJob
 from pipeline.runtime.run.schedule import ActorReport
-from pipeline.runtime.run.session import RunSession, _Run, _RunOptions
+from pipeline.runtime.run.session import RunSession, _Run
+from pipeline.runtime.run.settings import RunOptions
 from pipeline.runtime.run.stopping import StopSignal
 from pipeline.runtime.run.worklist import Worklist
 from tests.support.actor_pools import FakeActorPool
@@ -511,9 +512,7 @@ def test_stopped_run_counts_only_durable_rows_as_computed(make_driver, monkeypat
     with RunSession("evaluate", StopSignal(), record=Mock()) as session:
         monkeypatch.setattr(session._workers, "start", lambda _: started)
         session.lock_run_directory(settings)
-        run = _Run(
-            settings, read_options(_RunOptions, settings), driver.run, "", session.study, Mock()
-        )
+        run = _Run(settings, read_options(RunOptions, settings), driver.run, "", session.study)
         outcome = session._compute_missing_rows(run, driver.worklist, None)
     assert (outcome.computed_images, outcome.computed_rows) == (1, 1) and "1 of 4 images" in str(
         outcome.error

@@ -7,14 +7,18 @@ from jobs import evaluate
 from pipeline.core.storage import Storage
 from pipeline.data.shards import Shards
 from pipeline.runtime.run import fingerprint_cache
-from pipeline.runtime.run.fingerprint_cache import CachedFingerprints
+from pipeline.runtime.run.plan import Plan, PlannedPart, PlannedResult
 from pipeline.runtime.run.session import RunSession
 from pipeline.runtime.run.stamps import ShardStamps
 from pipeline.runtime.run.stopping import StopSignal
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
-FINGERPRINTS = CachedFingerprints([("moxi", "insertion"), ("moxi", "deletion")], {"moxi": "ab"})
+PART = PlannedPart(
+    results=(PlannedResult(method="moxi", fingerprint="ab"),),
+    expected_rows=(("moxi", "insertion"), ("moxi", "deletion")),
+)
+PLAN = Plan(parts=(PART,), dataset="x")
 
 
 class ModelLoadedError(Exception):
@@ -31,7 +35,7 @@ def make_rows(*keys, **overrides) -> list[dict]:
     return [
         make_curve_row(key, "ab", objective=o, **columns)
         for key in keys
-        for _, o in FINGERPRINTS.expected_rows
+        for _, o in PART.expected_rows
     ]
 
 
@@ -43,7 +47,7 @@ def make_settings(tmp_path, monkeypatch):
     run = write_parts(tmp_path / "run", (make_rows("red", "blue"), make_provenance("ab")))
     stamps = ShardStamps(run)
     for index, _ in Shards(name="x", shards=str(tar)).select_samples():
-        stamps.record(index, FINGERPRINTS)
+        stamps.record(index, PART)
     stamps.save()
 
     def settings(*overrides):
@@ -51,8 +55,8 @@ def make_settings(tmp_path, monkeypatch):
         return evaluate.main.settings([*required, *overrides])
 
     defaults = settings()
-    fingerprint_cache.save_cached_fingerprints(
-        run, fingerprint_cache.compute_cache_key("curves", defaults), FINGERPRINTS
+    fingerprint_cache.save_cached_plan(
+        run, fingerprint_cache.compute_cache_key("curves", defaults), PLAN
     )
     return settings
 
@@ -142,6 +146,6 @@ def test_inputs_that_can_change_unnoticed_have_no_cache_key(make_settings, overr
 def test_damaged_cache_file_is_ignored_and_replaced(tmp_path):
     (tmp_path / fingerprint_cache.CACHE_FILE).write_text("[")
     storage = Storage(str(tmp_path))
-    assert fingerprint_cache.load_cached_fingerprints(storage, "x") is None
-    fingerprint_cache.save_cached_fingerprints(storage, "x", FINGERPRINTS)
-    assert fingerprint_cache.load_cached_fingerprints(storage, "x") == FINGERPRINTS
+    assert fingerprint_cache.load_cached_plan(storage, "x") is None
+    fingerprint_cache.save_cached_plan(storage, "x", PLAN)
+    assert fingerprint_cache.load_cached_plan(storage, "x") == PLAN

@@ -15,12 +15,12 @@ from pipeline.core.storage.writer import register_writer
 from pipeline.curves.rows import CURVES
 from pipeline.data.shards import Shards
 from pipeline.runtime.run.crash_history import CrashHistory
-from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.schedule import CrashBisection, Span
 from pipeline.runtime.run.stamps import ShardStamps
 from pipeline.runtime.run.worklist import Worklist
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance
+from tests.support.worklists import build_fake_work, open_rows, scan_worklist
 
 METHODS = {"one": "f1", "two": "f2"}
 IMAGE_BYTES = b"\xff\xd8 of no concern here"
@@ -45,25 +45,7 @@ def pack(path, keys: str, **changed: bytes) -> str:
 
 
 def make_work(shards: list[str], **methods: str) -> SimpleNamespace:
-    fingerprints = methods or METHODS
-    data = Shards(name="toy", shards=shards)
-    work = SimpleNamespace(
-        source_kind=None,
-        added_column=None,
-        completed_methods=(),
-        data=data,
-        read_sample=data.read,
-        kind=CURVES,
-        expected_rows=[(name, "insertion") for name in fingerprints],
-        fingerprints=fingerprints,
-        order_fingerprints={name: f"o-{name}" for name in fingerprints},
-        source_run="",
-        discard_wrong_rows=lambda run: [],
-        reading_stamp="",
-        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
-    )
-    work.parts = [work]
-    return work
+    return build_fake_work(Shards(name="toy", shards=shards), methods or METHODS)
 
 
 def commit(out, *rows: dict) -> RunDir:
@@ -83,14 +65,8 @@ def make_row(shard: str, key: str, method: str, work: SimpleNamespace, **overrid
 
 
 def scan_run(out, work, messages=None, **options) -> Worklist:
-    run, stamps = RunDir(str(out), CURVES), ShardStamps(RunDir(str(out), CURVES))
     log = ([] if messages is None else messages).append
-    retry = options.get("retry", False)
-    worklist = prepare_worklist(run, work, work.data.select_samples(), stamps, retry=retry, log=log)
-    worklist.scan(stamps)
-    stamps.save()
-    worklist.wait_for_missing_rows()
-    return worklist
+    return scan_worklist(RunDir(str(out), CURVES), work, log=log, **options)
 
 
 def take_missing_rows(worklist: Worklist) -> dict[tuple[str, str], list[str]]:
@@ -121,8 +97,8 @@ def test_cancelled_scan_stops_before_next_shard(tmp_path, shards):
             yield shard
             worklist.is_cancelled = True
 
-    stamps = ShardStamps(run)
-    worklist = prepare_worklist(run, work, select_then_cancel(), stamps, retry=False, log=print)
+    rows, inspector = open_rows(run, work)
+    worklist, stamps = rows.find_missing(inspector, select_then_cancel())
     worklist.scan(stamps)
     assert len(worklist.shards) == len(stamps._stamps) == 1 and not worklist.is_scanned
 

@@ -5,7 +5,6 @@ import json
 import os
 from collections import Counter
 from pathlib import Path
-from types import SimpleNamespace
 from unittest.mock import DEFAULT, Mock
 
 import numpy as np
@@ -21,12 +20,10 @@ from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Engine
 from pipeline.runtime.config.sweeps import parse_sweep
-from pipeline.runtime.run.current_rows import prepare_worklist
 from pipeline.runtime.run.image_pipeline import ImagePipeline
 from pipeline.runtime.run.outcome import Outcome
+from pipeline.runtime.run.plan import build_plan
 from pipeline.runtime.run.row_counts import RowCounts, count_rows
-from pipeline.runtime.run.stamps import ShardStamps
-from pipeline.runtime.run.worklist import Worklist
 from pipeline.runtime.sweep import (
     Axis,
     CellRecord,
@@ -42,6 +39,7 @@ from pipeline.runtime.sweep.grid import iterate_combinations
 from pipeline.runtime.sweep.results import CellResult, SweepResult
 from pipeline.studies.base import CellScore, build_work, load_study
 from pipeline.studies.base.work import build_provenance, load_configured_model
+from tests.support import worklists
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
@@ -145,37 +143,13 @@ def test_search_works_without_symbolic_links(tmp_path, monkeypatch):
 def build_fake_work(shards: str, *methods: str, **dataset_options):
     """Return a stand-in for `Work`, whose fingerprints are derived from the methods' names."""
     data = Shards(name="toy", shards=shards, **dataset_options)
-    work = SimpleNamespace(
-        source_kind=None,
-        data=data,
-        read_sample=data.read,
-        kind=CURVES,
-        expected_rows=[(name, "insertion") for name in methods],
-        fingerprints={name: name for name in methods},
-        order_fingerprints={name: f"o-{name}" for name in methods},
-        source_run="",
-        reading_stamp="",
-        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
-    )
-    work.parts = [work]
-    return work
+    return worklists.build_fake_work(data, {name: name for name in methods})
 
 
 @pytest.fixture
 def shard(tmp_path) -> str:
     members = {f"{key}.{ext}": b"1" for key in "abcd" for ext in ("jpg", "cls")}
     return str(write_tar(tmp_path / "s.tar", members))
-
-
-def scan_worklist(out, work) -> Worklist:
-    run = RunDir(str(out), CURVES)
-    stamps = ShardStamps(run)
-    worklist = prepare_worklist(
-        run, work, work.data.select_samples(), stamps, retry=False, log=print
-    )
-    worklist.scan(stamps)
-    worklist.wait_for_missing_rows()
-    return worklist
 
 
 def test_rows_requested_by_several_cells_are_counted_once(tmp_path, shard):
@@ -186,7 +160,7 @@ def test_rows_requested_by_several_cells_are_counted_once(tmp_path, shard):
     ]
     rows = [make_curve_row(key, "one") for key in "abca"] + [make_curve_row("a", "two")]
     run = write_parts(tmp_path / "run", (rows, make_provenance("one")))
-    requests = [(work, list(work.data.select_samples())) for work in works]
+    requests = [(build_plan(work, {}), list(work.data.select_samples())) for work in works]
     counts = [count_rows(run, request) for request in requests]
     assert counts[0] == RowCounts(expected=1, present=1, duplicates=1)
     assert (
@@ -216,7 +190,7 @@ def test_stored_failures_count_towards_max_failed(tmp_path, shard):
         ([make_curve_row("b", "one"), build_failed_row("c", "cut off")], make_provenance("one")),
     )
     one_method, two_methods = (
-        count_rows(run, (work, work.data.select_samples()))
+        count_rows(run, (build_plan(work, {}), work.data.select_samples()))
         for work in (build_fake_work(shard, "one"), build_fake_work(shard, "one", "two"))
     )
     assert (
@@ -231,7 +205,8 @@ def test_stored_failures_count_towards_max_failed(tmp_path, shard):
 
 
 def test_partly_stored_image_needs_only_its_missing_rows(tmp_path, shard):
-    worklist = scan_worklist(tmp_path / "run", build_fake_work(shard, "one", "two"))
+    run = RunDir(str(tmp_path / "run"), CURVES)
+    worklist = worklists.scan_worklist(run, build_fake_work(shard, "one", "two"))
     (lease, *_) = worklist.build_leases(worklist.take_spans())
     assert not worklist.mark_durable_rows(lease.image, {("s.tar", "a", "one", "insertion")})
     assert worklist.get_missing_rows(lease.image) == [("two", "insertion")]
@@ -260,7 +235,7 @@ def test_cells_reuse_an_order_under_different_curve_maskings(tmp_path):
     engine, run, forwards = Engine(model), RunDir(cell_settings[0]["out"], CURVES), []
     for settings in cell_settings:
         work = build_work("evaluate", settings, model=model)
-        worklist = scan_worklist(run.out, work)
+        worklist = worklists.scan_worklist(run, work)
         writer = Writer(run, register_writer(run), build_provenance(settings, work))
         image_pipeline = ImagePipeline(
             work,

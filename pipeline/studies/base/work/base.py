@@ -20,9 +20,10 @@ import torch
 from torch import Tensor
 
 from ....core.components import compute_fingerprint
+from ....core.components.metric_settings import UNNAMED
 from ....core.components.plugin_errors import locate_plugin_error
 from ....core.components.user_code.debugging import notice_error
-from ....core.storage import RowKind, RunDir
+from ....core.storage import RowKind
 from ....data import Sample, SampleRef
 from ....data.classes.class_matching import remap_sample_label
 from ....data.content import CLASSES_INPUT, add_inputs
@@ -164,6 +165,11 @@ class Work:
         return settings
 
     @property
+    def metric_name(self) -> str:
+        """The name of this part's entry in the setting `metrics`, if it has one."""
+        return UNNAMED
+
+    @property
     def own_provenance(self) -> dict[str, Any]:
         """Further entries for the metadata of the rows, as plain values."""
         return {}
@@ -247,9 +253,14 @@ class Work:
         )
         return islice(refs, count)
 
-    def discard_wrong_rows(self, run: RunDir) -> list[str]:
-        """Remove rows that an earlier release got wrong under today's fingerprints, and say so."""
+    @property
+    def coarse_methods(self) -> list[str]:
+        """The names of the methods whose heatmaps may have fewer pixels than the metric reads."""
         return []
+
+    def has_coarse_heatmap(self, ref: SampleRef, method_name: str) -> bool:
+        """Explain a sample with one of the `coarse_methods`, or raise UsageError or ValueError."""
+        raise NotImplementedError
 
     def iter_refs_of_rows(self, rows: pa.Table) -> Iterator[SampleRef]:
         """Yield the samples of the dataset that the columns `shard` and `key` name."""

@@ -149,7 +149,7 @@ class _TimedImage(NamedTuple):
     prepared: PreparedImage
     question: Question | None
 
-    def bind_question(self, task: EngineCoroutine[Any]) -> EngineCoroutine[Any]:
+    def bind_question(self, task: EngineCoroutine[None]) -> EngineCoroutine[None]:
         """Return the task with this image's question attached to all its requests."""
         return task if self.question is None else attach_question(self.question, task)
 
@@ -346,7 +346,7 @@ def _evaluate_random_coalitions(
     n_visible = max(1, round(visible_fraction * n_players))
     random_ranks_CN = torch.rand(count, n_players).argsort(1).argsort(1)
 
-    def query_coalitions() -> Generator[Query, Any, None]:
+    def query_coalitions() -> Generator[Query, object, None]:
         """Yield a single query with all the coalitions."""
         yield Coalitions(random_ranks_CN < n_visible)
 
@@ -494,7 +494,7 @@ def _rehearse(
         )
 
 
-def _estimate_row_bytes(columns: Mapping[str, Any]) -> int:
+def _estimate_row_bytes(columns: Mapping[str, object]) -> int:
     """Return the approximate uncompressed size of a result row with these values."""
     lists = [value for value in columns.values() if isinstance(value, list | np.ndarray | Tensor)]
     return ROW_OVERHEAD_BYTES + BYTES_PER_LIST_VALUE * sum(map(len, lists))

@@ -14,7 +14,7 @@ from pipeline.attribution.methods.moxi_minus import MoxiMinus
 from pipeline.attribution.methods.random import Random
 from pipeline.attribution.methods.saliency import Saliency
 from pipeline.attribution.metrics.regions import Regions
-from pipeline.curves.plan import estimate_costs
+from pipeline.curves.costs import estimate_costs
 from pipeline.curves.work import CurvesWork
 from pipeline.data.shards import Shards
 from pipeline.errors import UsageError
@@ -247,7 +247,7 @@ class SlowSaliency(Saliency):
 def test_plan_keeps_its_time_limit_and_reports_progress(tiny_model, shard, monkeypatch):
     readings = count()
     clock = SimpleNamespace(monotonic=lambda: len(SLOW_CALLS) / 4 + next(readings) / 1000)
-    monkeypatch.setattr("pipeline.curves.plan.time", clock)
+    monkeypatch.setattr("pipeline.curves.costs.time", clock)
     methods, messages = {"slow": SlowSaliency(), "chance": Random()}, []
     work = CurvesWork(
         data=Shards(name="x", shards=shard),

@@ -1,0 +1,181 @@
+"""The plan of a run: each requested result with its identity, as plain and frozen values.
+
+A plan needs the model once, because a fingerprint covers the weights. It can then be stored, and
+`reconcile` compares it with a run directory. This module does not import PyTorch.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+
+from ...core.components.metric_settings import UNNAMED, join_row_name
+from ...core.components.options import Settings
+from ...core.components.user_code.versions import CodeVersion
+from ...core.storage.incomplete import RequiredColumn
+from ...core.storage.versions import RowVersion
+
+if TYPE_CHECKING:
+    from ...studies.base.work import Work
+
+Variant = str | int
+SMOOTHED_COLUMN = "smoothed"
+"""It is empty in the rows of version 0.2, which scored a coarse heatmap as flat blocks."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlannedResult:
+    """The rows of one method under one metric and one masking.
+
+    Attributes:
+        fingerprint: The identity of the rows. The names are not part of it.
+        order_fingerprint: The identity of their orders, which other results may share.
+        required_column: A column that the rows of earlier releases lack, and that a run adds.
+        uses_gradients: Whether the user's patch of a backward pass would falsify the method.
+        may_be_coarse: Whether the metric reads pixels, and the heatmap may have fewer.
+        version: The user's code behind the rows, if there is any.
+    """
+
+    method: str
+    metric: str = UNNAMED
+    masking: str = ""
+    fingerprint: str
+    order_fingerprint: str = ""
+    required_column: str | None = None
+    uses_gradients: bool = False
+    may_be_coarse: bool = False
+    version: RowVersion | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlannedPart:
+    """The results of one metric under one masking, which share their Parquet files.
+
+    Attributes:
+        expected_rows: The method and the variant of each row that an image should have.
+        reading_stamp: A text that changes when the part reads other samples from the same shards.
+        provenance: The entries of the rows' metadata that a later command may rename.
+        own_settings: The settings in which the part differs from its run.
+        omitted_settings: The settings of the run that the part lacks.
+    """
+
+    results: tuple[PlannedResult, ...]
+    expected_rows: tuple[tuple[str, Variant], ...]
+    reading_stamp: str = ""
+    provenance: Settings = field(default_factory=dict)
+    own_settings: Settings = field(default_factory=dict)
+    omitted_settings: tuple[str, ...] = ()
+
+    @cached_property
+    def fingerprints(self) -> dict[str, str]:
+        """The fingerprint of each method's rows."""
+        return {result.method: result.fingerprint for result in self.results}
+
+    def select_settings(self, settings: Settings) -> Settings:
+        """Return the settings that would compute this part alone, given those of its run."""
+        kept = {name: settings[name] for name in settings if name not in self.omitted_settings}
+        return {**kept, **self.own_settings}
+
+
+class PlannedTrial(NamedTuple):
+    """The revision of what the user's code has returned today, and the setting that names it."""
+
+    revision: str
+    setting: str
+    is_network: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class Plan:
+    """Everything that a run requests of a run directory.
+
+    Attributes:
+        parts: They are in the order of the work's parts.
+        borrows_orders: Whether the orders are those of another run directory.
+        retries_failed: Whether failed rows count as missing.
+        completes_rows: Whether rows without their `required_column` count as missing.
+        code: The version of each of the user's functions and plugins, by its name.
+        trials: The trials that decide whether stored rows are current, by their keys.
+    """
+
+    parts: tuple[PlannedPart, ...]
+    dataset: str = ""
+    model: str = ""
+    borrows_orders: bool = False
+    retries_failed: bool = False
+    completes_rows: bool = True
+    code: Mapping[str, CodeVersion] = field(default_factory=dict)
+    trials: Mapping[str, PlannedTrial] = field(default_factory=dict)
+
+    @cached_property
+    def results(self) -> list[PlannedResult]:
+        """The results of all parts."""
+        return [result for part in self.parts for result in part.results]
+
+    @cached_property
+    def rows(self) -> list[tuple[PlannedResult, Variant]]:
+        """Each row that an image should have, in the order of the work's `expected_rows`."""
+        return [
+            (by_method[method], variant)
+            for part in self.parts
+            for by_method in [{result.method: result for result in part.results}]
+            for method, variant in part.expected_rows
+        ]
+
+    @cached_property
+    def row_types(self) -> list[tuple[str, Variant]]:
+        """The fingerprint and the variant of each of the `rows`."""
+        return [(result.fingerprint, variant) for result, variant in self.rows]
+
+    @cached_property
+    def required(self) -> RequiredColumn | None:
+        """The column that some results add to the rows of earlier releases."""
+        columns = {x.fingerprint: x.required_column for x in self.results if x.required_column}
+        return RequiredColumn(next(iter(columns.values())), list(columns)) if columns else None
+
+    @property
+    def named_fingerprints(self) -> dict[str, str]:
+        """The fingerprints under the first masking, by the names that a sweep records."""
+        return {
+            join_row_name(result.metric, result.method): result.fingerprint
+            for result in self.results
+            if result.masking == self.results[0].masking
+        }
+
+
+def build_plan(work: "Work", settings: Settings) -> Plan:
+    """List the results of any study's work. `UserCode.add_versions` adds the user's code."""
+    from ...studies.base.work.provenance import describe_class_names
+
+    class_names = describe_class_names(work)
+
+    def plan_part(part: "Work") -> PlannedPart:
+        own = part.select_settings(settings)
+        results = (
+            PlannedResult(
+                method=method,
+                metric=part.metric_name,
+                masking=part.names.get("curve_masking", ""),
+                fingerprint=fingerprint,
+                order_fingerprint=part.order_fingerprints.get(method, ""),
+                required_column=part.added_column if method in part.completed_methods else None,
+                uses_gradients=method in part.gradient_baselines,
+                may_be_coarse=method in part.coarse_methods,
+            )
+            for method, fingerprint in part.fingerprints.items()
+        )
+        return PlannedPart(
+            results=tuple(results),
+            expected_rows=tuple(part.expected_rows),
+            reading_stamp=part.reading_stamp,
+            provenance={**part.own_provenance, "class_names": class_names},
+            own_settings={name: own[name] for name in own if own[name] != settings.get(name)},
+            omitted_settings=tuple(name for name in settings if name not in own),
+        )
+
+    return Plan(
+        parts=tuple(map(plan_part, work.parts)),
+        dataset=work.data.name,
+        model=work.model.name,
+        borrows_orders=bool(work.source_run),
+    )

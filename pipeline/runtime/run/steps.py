@@ -1,0 +1,156 @@
+"""The steps that `reconcile` can ask for, and the evidence that its questions produce."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+from ...core.storage.incomplete import RequiredColumn
+from ...core.storage.versions import RowVersion
+from .staleness import SampleComparison
+from .stored_state import RowSource
+
+
+@dataclass(frozen=True, kw_only=True)
+class Step:
+    """A change of the run directory, or a question. The `message` tells the user of it."""
+
+    message: str = ""
+
+
+@dataclass(frozen=True)
+class Shelve(Step):
+    """Move the rows of a version out of the results. Unverified rows are never restored."""
+
+    version: RowVersion
+    is_verified: bool = True
+
+
+@dataclass(frozen=True)
+class Restore(Step):
+    """Bring the shelved rows of a version back."""
+
+    version: RowVersion
+
+
+@dataclass(frozen=True)
+class RecordVersion(Step):
+    """Make a version the current one, and let it score the shelved orders of a `lender`."""
+
+    version: RowVersion
+    lender: RowVersion | None = None
+
+
+@dataclass(frozen=True)
+class WithdrawOrders(Step):
+    """Remove the orders that a shelved version has lent."""
+
+    lender: RowVersion
+
+
+@dataclass(frozen=True)
+class Drop(Step):
+    """Remove the rows of some fingerprints: all, the failed ones, or those of version 0.2."""
+
+    fingerprints: Collection[str]
+    rows: Literal["all", "failed", "unsmoothed"] = "all"
+
+
+@dataclass(frozen=True)
+class DropCompleted(Step):
+    """Remove each row that lacks a column, if a completed copy of it is stored."""
+
+    required: RequiredColumn
+
+
+@dataclass(frozen=True)
+class DropStale(Step):
+    """Remove a comparison's stale rows, hide its outdated rows, and stamp the others as valid."""
+
+    part: int
+    comparison: SampleComparison
+
+
+@dataclass(frozen=True)
+class Supersede(Step):
+    """Remove the rows of some fingerprints, whose files then name their successors."""
+
+    successors: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class RecordPatched(Step):
+    """Replace the list of the orders whose gradients a patch has falsified."""
+
+    orders: frozenset[str]
+
+
+@dataclass(frozen=True)
+class AskTrials(Step):
+    """Ask whether the code of a planned result reproduces the rows of a fingerprint.
+
+    `keys` names the trials to compare. If they cover fewer than `n_plugins` plugins, one image is
+    computed again.
+    """
+
+    part: int
+    method: str
+    fingerprint: str
+    keys: Collection[str]
+    n_plugins: int
+
+
+@dataclass(frozen=True)
+class AskSamples(Step):
+    """Ask which rows of some fingerprints and shards differ from their samples."""
+
+    part: int
+    groups: Collection[tuple[str, str]]
+
+
+@dataclass(frozen=True)
+class AskPatches(Step):
+    """Ask which patches of libraries falsify the network's gradients in this process."""
+
+
+@dataclass(frozen=True)
+class AskHeatmap(Step):
+    """Ask whether the heatmaps of a method are coarser than the image."""
+
+    part: int
+    method: str
+
+
+@dataclass(frozen=True)
+class AskFingerprints(Step):
+    """Ask which fingerprints the settings of some stored rows have today."""
+
+    source: RowSource
+
+
+@dataclass(frozen=True)
+class AskCoverage(Step):
+    """Ask whether each image with an estimate also has its whole curve."""
+
+    estimate: str
+    whole: str
+
+
+@dataclass(kw_only=True)
+class Evidence:
+    """The answers to the questions so far, by fingerprint unless their keys say otherwise.
+
+    Attributes:
+        comparisons: The answers to `AskSamples`, by the number of the part.
+        fingerprints: The answers to `AskFingerprints`, by the key of the source.
+        edited_plugins: The names of the plugins whose files have changed during the run.
+        done: The steps that have been carried out.
+    """
+
+    is_reproduced: dict[str, bool] = field(default_factory=dict)
+    comparisons: dict[int, SampleComparison] = field(default_factory=dict)
+    patches: Sequence[str] | None = None
+    is_coarse: dict[str, bool] = field(default_factory=dict)
+    fingerprints: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    is_covered: dict[str, bool] = field(default_factory=dict)
+    edited_plugins: Collection[str] = ()
+    done: list[Step] = field(default_factory=list)

@@ -1,0 +1,57 @@
+"""Reconcile a work with a run directory as a session does, but without its lock and its workers."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+from pipeline.core.components.options import read_options
+from pipeline.curves.rows import CURVES
+from pipeline.runtime.run.current_rows import CurrentRows
+from pipeline.runtime.run.inspection import Inspector
+from pipeline.runtime.run.plan import build_plan
+from pipeline.runtime.run.settings import ModelOptions
+from pipeline.runtime.run.stored_state import StateReader
+from pipeline.runtime.run.user_code import UserCode
+
+
+def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:
+    """Return a work without a model, which has one row for each method and image."""
+    work = SimpleNamespace(
+        kind=CURVES,
+        data=data,
+        read_sample=data.read,
+        model=SimpleNamespace(name="fake"),
+        classes=SimpleNamespace(names=()),
+        expected_rows=[(name, "insertion") for name in fingerprints],
+        fingerprints=fingerprints,
+        order_fingerprints={name: f"o-{name}" for name in fingerprints},
+        source_run="",
+        source_kind=None,
+        reading_stamp="",
+        metric_name="",
+        names={},
+        own_provenance={},
+        completed_methods=(),
+        gradient_baselines=(),
+        coarse_methods=(),
+        select_settings=lambda settings: settings,
+        estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
+    )
+    work.parts = [work]
+    return work
+
+
+def open_rows(run, work, settings=None, *, retry=False, log=print) -> tuple[CurrentRows, Inspector]:
+    settings = settings or {}
+    plan = replace(build_plan(work, settings), retries_failed=retry)
+    code = UserCode(run, settings, ())
+    inspector = Inspector(run, work, code, read_options(ModelOptions, settings))
+    return CurrentRows(StateReader(run), plan, log), inspector
+
+
+def scan_worklist(run, work, **options):
+    rows, inspector = open_rows(run, work, **options)
+    worklist, stamps = rows.find_missing(inspector, work.data.select_samples())
+    worklist.scan(stamps)
+    stamps.save()
+    worklist.wait_for_missing_rows()
+    return worklist
