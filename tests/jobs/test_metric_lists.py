@@ -8,8 +8,9 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from jobs import evaluate
+from jobs import evaluate, run
 from pipeline import load_comparison
+from pipeline.core.components.metric_settings import read_metrics
 from pipeline.core.storage import open_rows
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
@@ -173,3 +174,21 @@ def test_accepting_a_checkpoint_keeps_the_metrics_of_a_baseline():
         paper.promote("out=nights")
     assert {row["mean"] for row in tested} == {0}
     assert len(list(Path("baselines/main.rows").iterdir())) == 2
+
+
+@pytest.mark.parametrize(
+    ("spelling", "preset", "setting"),
+    [([], "regions", "read=log_odds"), (["judge=pointing"], "pointing", "tolerance=0")],
+)
+def test_a_single_metric_takes_settings_as_if_it_were_listed(spelling, preset, setting):
+    assignment = f"metrics.{preset}.{setting}"
+    single = read_metrics(run.main.settings(["a/", *spelling, assignment]))
+    listed = read_metrics(run.main.settings(["a/", f"metrics=[{preset}]", assignment]))
+    unchanged = read_metrics(run.main.settings(["a/", *spelling]))
+    assert [*single.values()] == [*listed.values()] != [*unchanged.values()]
+
+
+@pytest.mark.parametrize("spelling", [[], ["metrics=[regions]"], ["judge=energy"]])
+def test_a_setting_of_a_metric_that_the_run_lacks_is_refused(spelling):
+    with pytest.raises(UsageError, match=r"metrics\.pointing"):
+        run.main.settings(["a/", *spelling, "metrics.pointing.tolerance=0"])

@@ -95,6 +95,29 @@ def test_the_rows_equal_those_of_a_run_with_one_judge(first_run, judge):
             assert joint[identity][column] == row[column]
 
 
+def test_the_rows_of_further_maskings_equal_those_of_a_run_with_each_alone(project, without_report):
+    metrics = "metrics=[regions,rise,energy]"
+    _, counts = run_and_count(metrics, "curve_maskings=[blur,donors]", "out=joint")
+    assert counts == dict.fromkeys(("Fast", "Saliency", "Random"), N_IMAGES)
+    joint = read_rows("joint")
+    for masking in ("blur", "donors"):
+        run_and_count(f"masking@curve_masking={masking}", f"out={masking}")
+        alone = read_rows(masking)
+        assert len(alone) == 3 * 2 * N_IMAGES
+        for identity, row in alone.items():
+            for column in ("status", "curve_masking", "order", "evaluations", "own_value"):
+                assert joint[identity][column] == row[column]
+            assert joint[identity]["probability"] == pytest.approx(row["probability"], abs=1e-6)
+
+
+def test_a_further_masking_that_fails_leaves_the_other_rows_whole(project, without_report):
+    shutil.rmtree("pets/dog")  # A donor must be of another class.
+    Path("pets/boxes.csv").unlink()
+    run_and_count("curve_maskings=[donors,blur]", "max_failed=1", "out=cats")
+    statuses = {(row["curve_masking"], row["status"]) for row in read_rows("cats").values()}
+    assert statuses == {("zero", "ok"), ("donors", "failed"), ("blur", "ok")}
+
+
 def test_added_metrics_repeat_no_search_and_each_heatmap_once(project):
     before = read_rows("out")
     _, counts = run_and_count("metrics=[srg,smdl_iclr,average_drop,regions]", "out=out")

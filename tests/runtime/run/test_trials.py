@@ -15,8 +15,9 @@ from torchvision.models import VisionTransformer
 from pipeline.api.references import compute_reference
 from pipeline.errors import UsageError
 from pixel_quorum import compare_methods, load_comparison
-from tests.support import paper
+from tests.support import paper, pets
 from tests.support import plain_curves as plain
+from tests.support.commands import run_job_inline
 from tests.support.processes import RAY_ENVIRONMENT
 
 pytestmark = pytest.mark.usefixtures("one_thread", "without_report")
@@ -265,6 +266,29 @@ def test_patch_that_changes_the_baselines_gets_a_warning(changes_gradient, monke
     assert {key: values[key] for key in right} == pytest.approx(right, abs=1e-6)
     assert ("patched gradients" in capsys.readouterr().out) == changes_gradient
     assert not warns_under_the_patch()
+
+
+@pytest.mark.thorough
+def test_finished_run_computes_rows_again_that_a_patch_has_falsified_since(monkeypatch, capsys):
+    pets.save_pets(Path("growing"), [{"name": "cat"}, {"name": "dog"}], with_boxes=False)
+    model = ("model=timm", "model.name=test_resnet", "model.weights=random", "players=patch2")
+
+    def compute(methods, out):
+        arguments = ("growing", *model, "label_check=skip", "tracking=disabled", f"out={out}")
+        assert run_job_inline("run", *arguments, "cluster.actors=0", f"methods=[{methods}]") == 0
+        rows = pq.read_table(f"{out}/results", filters=[("method", "=", "saliency")]).to_pylist()
+        return np.array([row["scores"] for row in sorted(rows, key=lambda row: row["key"])])
+
+    compute("saliency", "run")
+    assert json.loads(Path("run/finished.json").read_text())
+    pets.draw_pet("cat", np.random.default_rng(1))[0].save("growing/cat/new.png")
+    with monkeypatch.context() as patches:
+        patches.setattr(nn.ReLU, "forward", lambda _, x: x + (x.relu() - x).detach())
+        patched = compute("trial_code.py:gradient,saliency", "run")
+    assert "A patch of ReLU" in capsys.readouterr().out
+    right = compute("saliency", "fresh")
+    assert not np.allclose(patched, right, rtol=0.01, atol=0)
+    np.testing.assert_allclose(compute("saliency", "run"), right, rtol=1e-3)
 
 
 @pytest.mark.thorough
