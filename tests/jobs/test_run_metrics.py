@@ -111,8 +111,8 @@ def test_the_rows_of_further_maskings_equal_those_of_a_run_with_each_alone(proje
 
 
 def test_a_further_masking_that_fails_leaves_the_other_rows_whole(project, without_report):
-    shutil.rmtree("pets/dog")  # A donor must be of another class.
-    Path("pets/boxes.csv").unlink()
+    shutil.rmtree("pets")
+    pets.save_pets(Path("pets"), [{"name": "cat"}], with_boxes=False)  # It has no donor.
     run_and_count("curve_maskings=[donors,blur]", "max_failed=1", "out=cats")
     statuses = {(row["curve_masking"], row["status"]) for row in read_rows("cats").values()}
     assert statuses == {("zero", "ok"), ("donors", "failed"), ("blur", "ok")}

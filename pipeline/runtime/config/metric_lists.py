@@ -70,7 +70,16 @@ def redirect_to_single_metric(config: DictConfig, assignments: Sequence[str]) ->
     if "metrics" not in config or config.metrics or not preset or is_replaced:
         return list(assignments)
     own_setting = re.compile(rf"^(\+*)metrics\.{re.escape(preset)}\.")
-    return [own_setting.sub(r"\1judge.", assignment) for assignment in assignments]
+    redirected = [own_setting.sub(r"\1judge.", assignment) for assignment in assignments]
+    keys = [assignment.lstrip("+").partition("=")[0] for assignment in redirected]
+    for key in keys:
+        match = re.match(r"metrics\.([^.]+)\.", key)
+        if match and {"metrics", f"metrics.{match[1]}", f"{match[0]}_target_"}.isdisjoint(keys):
+            raise UsageError(
+                f"{key}: The run's only metric is {preset}. List the metrics, as in "
+                f"'metrics=[{preset},{match[1]}]'."
+            )
+    return redirected
 
 
 def expand_masking_names(config: DictConfig, load_masking: Callable[[str], Any]) -> None:
