@@ -81,12 +81,9 @@ def format_problems(problems: Iterator[tuple[str, str]]) -> str:
 
 @pytest.mark.usefixtures("one_thread")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("TABLES", 0))) or DEFAULT_SEEDS)
-def test_every_output_agrees_with_the_oracle(seed, tmp_path, monkeypatch, capsys, request):
+def test_every_output_agrees_with_the_oracle(seed, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)
     case = draw_case(seed)
-    if "default" in case.features and case.requests[0].metrics[0].settings:
-        reason = "A setting of the default metric is refused unless `metrics` lists that metric."
-        request.applymarker(pytest.mark.xfail(reason=reason, strict=True))
     write_project(case)
     Path("commands.txt").write_text("".join(f"{shlex.join(x)}\n" for x in case.commands))
     terminal_text = run_commands(case, capsys)
