@@ -75,7 +75,10 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         extra_files[name] = build_typed_table(rows) if rows else None
     sweep_tables = {name: view.table for name, view in views.sweeps.items() if view.table.rows}
     subject = aggregate.subject.text
-    files = {name: replace(x, subject=subject) for name, x in (sweep_tables | tables).items()}
+    files = {
+        name: replace(x, subject=x.subject or subject)
+        for name, x in (sweep_tables | tables).items()
+    }
     files |= {name: table.build_files() for name, table in views.metric_tables.items()}
     return StudySummary(
         run=run,

@@ -161,6 +161,13 @@ def test_every_caption_names_the_model_the_target_and_the_images(tmp_path, subse
     assert "a1, target=label" in summary.tables["mask_energy"].to_all_formats()["tex"]
 
 
+def test_the_table_of_a_measure_names_only_its_own_target(tmp_path):
+    parts = score_masks("a", 0.1, "masks", target="label"), score_function("a", 0.2, "kept")
+    tables = summarize(tmp_path, *parts).tables
+    assert "explaining the labelled class, on" in tables["mask_energy"].to_all_formats()["tex"]
+    assert "explaining the predicted class, on" in tables["kept"].to_all_formats()["tex"]
+
+
 @pytest.mark.thorough
 @pytest.mark.usefixtures("one_thread")
 def test_a_night_tests_each_folder_of_masks(tmp_path, monkeypatch):

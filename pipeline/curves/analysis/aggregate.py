@@ -61,6 +61,7 @@ class CurvesAggregate:
         names: The display name of each fingerprint.
         settings: What produced the rows of each fingerprint.
         subject: The models, the targets and the images of all rows.
+        subjects: The same for the rows of each measure.
         paper_tables: The tables that the setting `table` describes.
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
         metric_grids: The methods by metrics, for each model and dataset.
@@ -82,6 +83,7 @@ class CurvesAggregate:
     names: Mapping[str, GroupName]
     settings: Mapping[str, RowSettings]
     subject: Subject
+    subjects: Mapping[str, Subject]
     stored_rows: StoredRows
     paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
@@ -172,11 +174,12 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         summaries = [group.summary for (other, _), group in groups.items() if other == fingerprint]
         _add_total_cost(summaries, settings[fingerprint].method)
 
+    measures = [group.summary["measure"] for group in groups.values()]
     scored_rows = ScoredRows(
         stored_rows=stored_rows,
         keys=keys,
         names=names,
-        measures=[group.summary["measure"] for group in groups.values()],
+        measures=measures,
         group_N=group_N,
         value_N=quantity_N,
         cluster_N=cluster_N,
@@ -214,7 +217,15 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         groups=list(groups.values()),
         names=names,
         settings=settings,
-        subject=Subject.from_rows(scored_rows, range(len(keys)), options.subset),
+        subject=Subject.from_rows(scored_rows, names, options.subset),
+        subjects={
+            name: Subject.from_rows(
+                scored_rows,
+                [key["fingerprint"] for key, x in zip(keys, measures, strict=True) if x == name],
+                options.subset,
+            )
+            for name in set(measures)
+        },
         stored_rows=stored_rows,
         edits=compare_with_previous_versions(scored_rows, options.confidence),
         paper_tables=build_paper_tables(groups, commands),
@@ -225,9 +236,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,
-        masking_comparisons=compare_under_maskings(
-            scored_rows, comparison_groups, options.confidence
-        ),
+        masking_comparisons=compare_under_maskings(scored_rows, comparison_groups, options),
         cells=cells,
         cell_rankings=rank_in_cells(cells, weak, options.confidence),
         model_comparisons=compare_models(cells, interactions, pairs.row_shares, options.confidence),

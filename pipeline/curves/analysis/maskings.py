@@ -15,6 +15,7 @@ from ...analysis.statistics.intervals import Estimate, estimate_mean, has_too_fe
 from ...attribution.methods.base import list_used_maskings
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
+from ...studies.base import AggregationOptions
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
     ComparedMethod,
@@ -27,6 +28,7 @@ from .comparison_groups import (
 from .control_tests import find_wins_over_controls
 from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
 from .marks import Conflict, choose_reference, decide_marks
+from .subject import Subject
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,6 +67,7 @@ class MaskingComparison:
     """
 
     group_label: str
+    subject: Subject
     maskings: Sequence[str]
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
@@ -88,7 +91,7 @@ class _MethodCurves:
 
 
 def compare_under_maskings(
-    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], confidence: float
+    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], options: AggregationOptions
 ) -> list[MaskingComparison]:
     """Compare the methods of each model and dataset whose AUCs exist under several maskings."""
     if len({key["curve_masking"] for key in scored_rows.keys}) < 2:
@@ -100,14 +103,17 @@ def compare_under_maskings(
             groups_by_setup.setdefault(setup, []).append(group)
     setups = [replace(own[0], labels=setup) for setup, own in groups_by_setup.items()]
     comparisons = [
-        _compare_setup(scored_rows, own, format_labels(labels), confidence)
+        _compare_setup(scored_rows, own, format_labels(labels), options)
         for own, labels in zip(groups_by_setup.values(), find_differing_labels(setups), strict=True)
     ]
     return [comparison for comparison in comparisons if comparison is not None]
 
 
 def _compare_setup(
-    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], group_label: str, confidence: float
+    scored_rows: ScoredRows,
+    groups: Sequence[ComparisonGroup],
+    group_label: str,
+    options: AggregationOptions,
 ) -> MaskingComparison | None:
     """Compare the methods of groups that differ only in their masking and their objective."""
     maskings = sorted({str(group.labels.curve_masking) for group in groups})
@@ -136,6 +142,7 @@ def _compare_setup(
             sign=1,
         )
 
+    confidence = options.confidence
     # The best method is chosen on the same images, so the intervals hold for all pairs together.
     pair_confidence = 1 - (1 - confidence) / math.comb(len(methods), 2)
 
@@ -151,8 +158,10 @@ def _compare_setup(
     wins = find_wins_over_controls(overall, confidence)
     weak = [index for index, is_win in enumerate(wins) if overall.has_controls and not is_win]
     marks = decide_marks(overall, weak=weak)
+    own = {name for group in groups for member in group.members for name in member.fingerprints}
     return MaskingComparison(
         group_label=group_label,
+        subject=Subject.from_rows(scored_rows, own, options.subset),
         maskings=maskings,
         unseen_maskings=unseen,
         methods=[

@@ -296,8 +296,7 @@ class _GridBuilder:
                 for column, cell in zip(columns, method.cells, strict=True)
             ]
         )
-        indices = [index for index, key in enumerate(self._rows.keys) if key["fingerprint"] in own]
-        subject = Subject.from_rows(self._rows, indices, self._options.subset)
+        subject = Subject.from_rows(self._rows, own, self._options.subset)
         return MetricGrid(label, subject, _name_distinctly(columns), methods)
 
     def _build_method(

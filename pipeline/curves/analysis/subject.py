@@ -1,7 +1,7 @@
 """State what a table is about: the model, the explained target and the images."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple, Self
 
 import numpy as np
@@ -22,8 +22,9 @@ class Subject(NamedTuple):
     images: str
 
     @classmethod
-    def from_rows(cls, scored_rows: ScoredRows, indices: Sequence[int], subset: str) -> Self:
-        """Describe some of `scored_rows.keys`. Images without a successful row do not count."""
+    def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
+        """Describe the rows of the `included` fingerprints. Only successful images count."""
+        indices = [i for i, key in enumerate(scored_rows.keys) if key["fingerprint"] in included]
         keys = [scored_rows.keys[index] for index in indices]
         fingerprints = [key["fingerprint"] for key in keys]
         is_counted_N = np.isin(scored_rows.group_N, indices) & scored_rows.stored_rows.ok_N

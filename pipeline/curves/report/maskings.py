@@ -84,7 +84,14 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         caption += f" {comparison.conflict.describe(aggregate.styles.format_title)}"
     headings = ["method", *comparison.maskings, "unseen ↑", "behind the best"]
     bold_cells = {(row, len(headings) - 2) for row, x in enumerate(comparison.methods) if x.is_best}
-    return Table(headings, rows, caption, records=records, bold_cells=bold_cells)
+    return Table(
+        headings,
+        rows,
+        caption,
+        records=records,
+        bold_cells=bold_cells,
+        subject=comparison.subject.text,
+    )
 
 
 def _build_record(comparison: MaskingComparison, method: MethodUnderMaskings) -> Record:

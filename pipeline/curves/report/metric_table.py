@@ -259,13 +259,14 @@ class MetricTable:
 
     def _iter_legend(self, intervals: Intervals, *, is_text: bool) -> Iterator[str]:
         cells = [cell for method in self.grid.listed_methods for cell in method.cells]
-        images = format_count(self.grid.n_images, "images")
+        is_partial = any(0 < cell.n < self.grid.n_images for cell in cells)
+        images = "up to " * is_partial + format_count(self.grid.n_images, "images")
         level = f"{100 * self.aggregate.confidence:g}%"
         if intervals == "brackets":
             yield f"Means of {images} with {level} intervals."
         else:
             yield f"Means of {images} ± the longer side of their {level} intervals."
-        if any(0 < cell.n < self.grid.n_images or (cell.n and cell.n_failed) for cell in cells):
+        if is_partial or any(cell.n and cell.n_failed for cell in cells):
             yield PARTIAL_MEANS_NOTE
         if points := " or ".join(map(str, self.grid.curve_points)):
             yield f"The estimates use about {points} points of each curve."

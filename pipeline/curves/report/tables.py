@@ -135,7 +135,9 @@ def _build_measure_files(views: ResultViews, summaries: Sequence[Summary]) -> Ta
         once = build_measure_table(shown, ["insertion"])
         heads = [heading.removeprefix("insertion ") for heading in once.heads]
         table = replace(once, heads=heads, records=table.records)
-    return replace(table, for_paper=_build_paper_layout(views, summaries[0]["measure"]))
+    measure = summaries[0]["measure"]
+    subject = views.aggregate.subjects[measure].text
+    return replace(table, for_paper=_build_paper_layout(views, measure), subject=subject)
 
 
 def build_measure_table(
@@ -243,10 +245,11 @@ def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str)
     """Describe the protocol, the marks and the cost in the table of one measure."""
     summaries = [cell.summary for cell in cells]
     measure, tables = summaries[0]["measure"], views.metric_tables.values()
+    labels = format_constant_labels(summaries, omit=("dataset", "model"))  # The subject has these.
     sentences = [
         f"Mean {' or '.join(sorted(set(map(name_measure, summaries))))} with "
         f"{100 * views.aggregate.confidence:g}% confidence intervals "
-        f"({', '.join(format_constant_labels(summaries))}).",
+        f"({', '.join(labels)}).",
         marking,
         "Only a method that beats all controls can be bold." * any(x.is_weak for x in cells),
         "The forward passes are those of all orders of a method together, without its curves.",
@@ -256,11 +259,12 @@ def _format_caption(views: ResultViews, cells: Sequence[GridCell], marking: str)
     return " ".join(filter(None, sentences))
 
 
-def format_constant_labels(summaries: Sequence[Summary]) -> list[str]:
+def format_constant_labels(summaries: Sequence[Summary], omit: Sequence[str] = ()) -> list[str]:
     """Return `<heading> <value>` for each label that has the same value in all groups."""
     return [
         f"{heading} {summaries[0][label]}"
         for label, heading in LABEL_HEADINGS.items()
+        if label not in omit
         if summaries[0].get(label) and len({summary.get(label) for summary in summaries}) == 1
     ]
 
