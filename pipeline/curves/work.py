@@ -455,7 +455,7 @@ class CurvesWork(Explainer, Work):
 
     def select_settings(self, settings: Settings) -> Settings:
         """Return the settings of a run that has this work's metric as its `judge`."""
-        kept = {name: settings[name] for name in settings if name not in LIST_SETTINGS}
+        kept = {name: x for name, x in settings.items() if not (x and name in LIST_SETTINGS)}
         return {**kept, **self.own_settings}
 
     @property

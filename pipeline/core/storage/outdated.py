@@ -5,7 +5,7 @@ earlier version of an image or its annotations. They stay stored, but summaries 
 """
 
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Container, Mapping
 
 from ..system.retry import call_with_retries
 from .directory import RunDir
@@ -42,6 +42,10 @@ class OutdatedRows:
         set means that all those rows are valid.
         """
         self._keys = {group: stale for group, stale in {**self._keys, **keys}.items() if stale}
+
+    def keep_groups(self, stored: Container[tuple[str, str]]) -> None:
+        """Forget the keys of each (fingerprint, shard) that no longer has any row."""
+        self._keys = {group: keys for group, keys in self._keys.items() if group in stored}
 
     def record_shards(self, dataset: str, location: str, shards: Collection[str]) -> None:
         """Mark the rows of the shards that have disappeared from a location as outdated.

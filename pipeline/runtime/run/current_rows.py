@@ -29,7 +29,7 @@ from .reconcile import Moment, reconcile
 from .row_counts import RowCounts, count_indexed_rows
 from .stamps import ShardStamps
 from .steps import Evidence, Step
-from .stored_state import PATCHED_ORDERS_FILE, StateReader
+from .stored_state import PATCHED_ORDERS_FILE, StateReader, StoredState
 from .worklist import ShardSelection, Worklist
 
 if TYPE_CHECKING:
@@ -66,9 +66,12 @@ class CurrentRows:
         self._selections = selections
         with translate_write_errors(self._run.out):
             recover_staging(self._run)
-            self._settle("before_run", inspector, Evidence())
-            stamps = ShardStamps(self._run)
-            if not self._run.list_parts():
+            stored = self._settle("before_run", inspector, Evidence())
+            # What was recorded about removed rows must not apply to their successors.
+            outdated, stamps = OutdatedRows(self._run), ShardStamps(self._run)
+            outdated.keep_groups({(group.fingerprint, group.shard) for group in stored.groups})
+            outdated.save()
+            if not stored.groups:
                 stamps.forget_row_stamps()
             committed = self._index_rows(inspector.work)
         return Worklist(inspector.work, committed, self._selections), stamps
@@ -93,7 +96,9 @@ class CurrentRows:
         """Remove the estimates that the plan of a whole command has replaced."""
         self._settle("after_command", None, Evidence())
 
-    def _settle(self, moment: Moment, inspector: Inspector | None, evidence: Evidence) -> None:
+    def _settle(
+        self, moment: Moment, inspector: Inspector | None, evidence: Evidence
+    ) -> StoredState:
         """Ask `reconcile` for steps, and carry them out, until there are none."""
         with translate_write_errors(self._run.out):
             while True:
@@ -102,7 +107,7 @@ class CurrentRows:
                 else:
                     stored = self._reader.read(self.plan)
                 if not (next_steps := reconcile(self.plan, stored, evidence, moment).steps):
-                    return
+                    return stored
                 for step in next_steps:
                     for line in step.message.splitlines():
                         self._log(line)
@@ -124,6 +129,8 @@ class CurrentRows:
                 VersionRecord(run).withdraw_orders(lender)
             case steps.Drop():
                 _drop_rows(run, step)
+            case steps.DropOrders(orders):
+                _drop_orders(run, orders)
             case steps.DropCompleted(required):
                 discard_completed_rows(run, required)
             case steps.DropStale():
@@ -201,6 +208,14 @@ def _drop_rows(run: RunDir, step: steps.Drop) -> None:
         return drop_R
 
     rewrite.discard_rows(run, mark_rows, [SMOOTHED_COLUMN] if step.rows == "unsmoothed" else [])
+
+
+def _drop_orders(run: RunDir, orders: Iterable[str]) -> None:
+    record, dropped, column = VersionRecord(run), pa.array(orders), "order_fingerprint"
+    for directory in (run, *map(record.open_shelf, record.shelved.values())):
+        rewrite.discard_rows(
+            directory, lambda table: np.asarray(pc.is_in(table[column], dropped)), [column]
+        )
 
 
 def _has_all_images(run: RunDir, fingerprint: str, *, of: str) -> bool:

@@ -108,10 +108,8 @@ def drop_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> It
         yield steps.AskPatches()
     elif methods and not evidence.patches:
         names = ", ".join(methods.values())
-        yield steps.Drop(
-            {group.fingerprint for group in stored.groups if group.order_fingerprint in methods},
-            message=f"{names}: The rows had patched gradients, so they are computed again.",
-        )
+        text = f"{names}: The rows had patched gradients, so they are computed again."
+        yield steps.DropOrders(frozenset(methods), message=text)
         yield steps.RecordPatched(stored.patched_orders.difference(methods))
 
 

@@ -56,6 +56,13 @@ class Drop(Step):
 
 
 @dataclass(frozen=True)
+class DropOrders(Step):
+    """Remove all rows with some order fingerprints, also from the shelves."""
+
+    orders: frozenset[str]
+
+
+@dataclass(frozen=True)
 class DropCompleted(Step):
     """Remove each row that lacks a column, if a completed copy of it is stored."""
 

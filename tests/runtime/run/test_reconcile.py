@@ -80,12 +80,12 @@ def test_rows_are_compared_with_their_samples_where_stamps_prove_nothing(changes
     assert asked == (expected if compared else [])
 
 
-def test_patched_rows_are_dropped_with_all_their_metrics_once_the_patch_is_gone():
+def test_patched_rows_are_dropped_once_the_patch_is_gone():
     plan = make_plan(replace(RESULT, uses_gradients=True))
     state = make_state(OWN, OTHER_METRIC, UNRELATED, patched_orders=frozenset("op"))
     assert decide(plan, state) == [steps.AskPatches()]
     assert decide(plan, state, patches=["ReLU"]) == [steps.RecordPatched(frozenset("op"))]
-    dropped = [steps.Drop({"f", "g"}), steps.RecordPatched(frozenset("p"))]
+    dropped = [steps.DropOrders(frozenset("o")), steps.RecordPatched(frozenset("p"))]
     assert decide(plan, state, patches=[]) == dropped
 
 

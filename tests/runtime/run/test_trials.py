@@ -9,10 +9,13 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 import torch
+from PIL import Image
 from torch import nn
 from torchvision.models import VisionTransformer
 
 from pipeline.api.references import compute_reference
+from pipeline.core.storage import open_rows
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pixel_quorum import compare_methods, load_comparison
 from tests.support import paper, pets
@@ -289,6 +292,31 @@ def test_finished_run_computes_rows_again_that_a_patch_has_falsified_since(monke
     right = compute("saliency", "fresh")
     assert not np.allclose(patched, right, rtol=0.01, atol=0)
     np.testing.assert_allclose(compute("saliency", "run"), right, rtol=1e-3)
+
+
+@pytest.mark.thorough
+def test_undone_edit_of_a_metric_restores_no_rows_with_patched_gradients(monkeypatch):
+    network = (f"model.name={__name__}.build_smooth_network", "model.weights=null")
+    arguments = (*network, "methods=[input_x_gradient]", "metrics=[trial_code.py:scored]")
+    with monkeypatch.context() as patches:
+        patches.setattr(nn.Tanh, "forward", straight_through)
+        patched = run(*arguments)[0]
+    Path("metric.txt").write_text("2")
+    run(*arguments)
+    Path("metric.txt").write_text("1")
+    right = run(*arguments, out="fresh")[0]
+    assert run(*arguments)[0] == pytest.approx(right) != patched
+
+
+@pytest.mark.thorough
+def test_row_of_a_changed_image_is_shown_again_after_an_edit_of_its_method():
+    run("methods=[trial_code.py:learned]")
+    path = next(Path("photos").rglob("*.png"))
+    Image.open(path).rotate(90).save(path)
+    run("methods=[saliency]")
+    Path("method.txt").write_text("2")
+    values = run("methods=[trial_code.py:learned]")[0]
+    assert open_rows("run", CURVES).count_rows() == len(values) == 2 * 2 * 2
 
 
 @pytest.mark.thorough
