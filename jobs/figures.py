@@ -89,11 +89,11 @@ def main(settings: dict[str, Any]) -> None:
 
 def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple[str, Figure]]":
     """Draw the grids of images by methods, and print why any image is left out of them."""
-    from pixel_quorum.analysis.report.gallery import Gallery
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.statistics.attributes import select_subset
     from pixel_quorum.analysis.statistics.stored_rows import StoredRows
     from pixel_quorum.core.storage import open_rows
+    from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.report.order_grid import build_cells, draw_order_grids
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base.titles import build_group_names
@@ -106,7 +106,7 @@ def draw_grids(config: FiguresConfig, styles: "MethodStyles") -> "Iterator[tuple
         images = [(shard, key) for _, shard, key in stored.get_first_images(N_GRID_IMAGES)]
     rows_by_image = [read_image_rows(run, key, shard) for shard, key in images]
     names = build_group_names(list(chain(*rows_by_image)), run.read_all_metadata())
-    gallery = Gallery(run, names, config.plugins)
+    gallery = OrderGallery(run, names, config.plugins)
     entries = [gallery.build_entry(rows, build_cells) for rows in rows_by_image]
     for entry in entries:
         for error in entry.errors:

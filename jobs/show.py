@@ -39,11 +39,11 @@ def main(settings: dict[str, Any]) -> None:
     """Draw the figure of one image, and print the path of the file."""
     from pixel_quorum.analysis.report import paper
     from pixel_quorum.analysis.report.file_names import key_to_file_name
-    from pixel_quorum.analysis.report.gallery import Gallery
     from pixel_quorum.analysis.report.image_rows import read_image_rows
     from pixel_quorum.analysis.report.method_styles import MethodStyles
     from pixel_quorum.core.storage import Storage, open_rows
     from pixel_quorum.curves.report import image_figure, pair_links
+    from pixel_quorum.curves.report.gallery_tiles import OrderGallery
     from pixel_quorum.curves.rows import CURVES
     from pixel_quorum.studies.base.titles import build_group_names
 
@@ -56,7 +56,7 @@ def main(settings: dict[str, Any]) -> None:
     all_rows = read_image_rows(run, config.key, config.shard)
     rows = _select_methods(all_rows, config.only, config.key)
     styles = MethodStyles.load(run, [row["method"] for row in all_rows])
-    gallery = Gallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
+    gallery = OrderGallery(run, build_group_names(rows, run.read_all_metadata()), config.plugins)
     entry = gallery.build_entry(rows, image_figure.build_panels)
     if not any(view.items for view in entry.views):
         causes = " ".join(end_sentence(error) for error in entry.errors)

@@ -271,7 +271,7 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         and math.isclose(other.summary["value"], summary["value"])
         for other in aggregate.groups
     )
-    cell = aggregate.table_cells.get((summary["fingerprint"], summary["objective"]), GridCell())
+    row_id = summary["fingerprint"], summary["objective"]
     return CellScore(
         fingerprint=summary["fingerprint"],
         name=f"{summary['objective']} {measure_name}",
@@ -279,7 +279,8 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
         n=summary["n"],
         more_is_better=aggregate.get_sign(summary) > 0,
         setup=GroupLabels.from_row(summary),
-        contradicted_by=cell.contradicted_by,
+        contradicted_by=aggregate.table_cells.get(row_id, GridCell()).contradicted_by,
+        is_weak=row_id in aggregate.weak_groups,
         shared_name=measure_name if has_twin else "",
     )
 

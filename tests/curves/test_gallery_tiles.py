@@ -15,6 +15,7 @@ SUBSET = {
     "score": {"_target_": "pipeline.scores.target.Target"},
     "search": {"_target_": "pipeline.searches.greedy.Greedy"},
 }
+PIXEL_STEPS = {"_target_": "pipeline.attribution.metrics.pixel_steps.PixelSteps", "pixels": 224}
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
 
 
@@ -22,7 +23,7 @@ SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "se
 def build_tiles(tmp_path):
     """A function that stores rows of one image and returns their gallery tiles."""
 
-    def build(*rows: dict, method_config: dict = SUBSET) -> list[dict]:
+    def build(*rows: dict, method_config: dict = SUBSET, metrics: dict | None = None) -> list[dict]:
         noise = np.random.default_rng(0).integers(0, 255, (8, 8, 3), dtype=np.uint8)
         write_tar(tmp_path / "s.tar", {"a.png": encode(Image.fromarray(noise), "PNG")})
         data = {
@@ -36,6 +37,8 @@ def build_tiles(tmp_path):
             metadata = make_provenance(
                 fingerprint, "search", dataset=data, methods={"search": method_config}
             )
+            if metrics and fingerprint in metrics:
+                metadata["config"]["judge"] = metrics[fingerprint]
             part_rows = [row for row in rows if row["fingerprint"] == fingerprint]
             parts.append((part_rows, metadata | {"preprocessing": PREPROCESSING}))
         run = write_parts(tmp_path / "run", *parts)
@@ -161,6 +164,16 @@ def test_tile_without_a_replayable_curve_shows_its_measure(build_tiles):
     )
     pixel_row = make_curve_row("a", "g", "search", judge="pixel_steps(pixels=224)", flip=190)
     pixel_row |= {"measure": "auc_probability", "value": 0.5}
-    tiles = build_tiles(fidelity_row | no_curve, pixel_row)
+    tiles = build_tiles(fidelity_row | no_curve, pixel_row, metrics={"g": PIXEL_STEPS})
     assert [tile["caption"] for tile in tiles] == ["mu_fidelity 0.250", "auc_probability 0.500"]
     assert not any("fraction" in tile for tile in tiles), "These tiles have no curve to replay."
+
+
+@pytest.mark.parametrize(
+    ("label", "metric", "is_replayed"),
+    [("steps", PIXEL_STEPS, False), ("pixel_steps_of_mine", {"_target_": "mine.Steps"}, True)],
+)
+def test_pixel_curve_is_recognised_by_its_class(build_tiles, label, metric, is_replayed):
+    row = make_curve_row("a", "f", "search", judge=label, measure="auc_probability", value=0.5)
+    (tile,) = build_tiles(row, metrics={"f": metric})
+    assert ("fraction" in tile) == is_replayed

@@ -172,3 +172,54 @@ def test_the_table_of_maskings_follows_the_same_rule(tmp_path, steady, winners):
     counts = {record["method"]: record["n"] for record in table.records}
     assert counts == {"steady": 24, "uneven": 24, "fragile": 16}
     assert ("No method is marked" in summary.texts["maskings/leads"]) == (not winners)
+
+
+def make_parts_with_control(flat, *args, **labels):
+    """Return two methods and a control, which has the values `flat`."""
+    return make_parts({"ours": (0.7, 0.7), "other": (0.3, 0.3), "flat": flat}, *args, **labels)
+
+
+@pytest.mark.parametrize(
+    ("flat", "winners", "sentence"),
+    [
+        ((0.1, 0.1), ["ours"], "ours is better than other and flat"),
+        ((0.95, 0.55), [], "ours leads, but does not significantly beat all controls"),
+        ((0.9, 0.9), [], "flat leads, but is itself a control"),
+    ],
+)
+def test_sentences_call_only_a_marked_method_the_best(tmp_path, flat, winners, sentence):
+    summary = summarize(tmp_path, make_parts_with_control(flat))
+    assert read_winners(summary) == winners
+    assert sentence in summary.terminal_text and sentence in summary.texts["verdict/insertion"]
+    texts = [summary.terminal_text, summary.main_result, summary.build_section(0).html]
+    assert ("is better than" in " ".join([*texts, *summary.texts.values()])) == bool(winners)
+
+
+@pytest.mark.parametrize(("flat", "is_weak"), [((0.1, 0.1), False), ((0.95, 0.55), True)])
+def test_the_lead_under_maskings_mentions_unbeaten_controls(tmp_path, flat, is_weak):
+    objectives = ("insertion", "deletion")
+    parts = [
+        part
+        for masking in ("zero", "blur")
+        for part in make_parts_with_control(flat, masking, objectives, curve_masking=masking)
+    ]
+    text = summarize(tmp_path, parts).texts["maskings/leads"]
+    assert ("but does not significantly beat all controls" in text) == is_weak
+
+
+@pytest.mark.parametrize(("flat", "n_stars"), [((0.1, 0.1), 1), ((0.95, 0.55), 0)])
+def test_a_swept_setting_must_beat_the_controls_for_a_star(tmp_path, flat, n_stars):
+    cells = [CellRecord({"methods.x.mode": x}, {"x": x, "flat": "flat"}) for x in ("ours", "other")]
+    summary = summarize(tmp_path, make_parts_with_control(flat), cells=cells)
+    table = build_sweep_table(match_scores_to_cells(cells, summary.cell_scores))
+    assert str(table.rows).count("*") == len(read_winners(summary)) == n_stars
+    assert "if it beats all controls" in table.title
+
+
+def test_a_weak_cell_covers_all_seeds_and_both_objectives_without_a_curve(tmp_path):
+    values = {"ours": (0.7, 0.7), "flat": (0.95, 0.55), "random_0": (0, 0), "random_1": (0, 0)}
+    parts = make_parts(values, "", ("insertion", "deletion"))
+    for _, metadata in parts:
+        metadata["config"]["judge"] = {"_target_": "pipeline.attribution.metrics.boxes.Boxes"}
+    scores = summarize(tmp_path, parts).cell_scores
+    assert [score.is_weak for score in scores] == [True] * 8

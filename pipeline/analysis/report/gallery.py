@@ -9,7 +9,6 @@ import pyarrow as pa
 
 from ...core.storage import RunDir
 from ...errors import UsageError
-from ..statistics.directions import read_metric_directions
 from . import encoding
 from .answer_details import describe_answer, get_question_key
 from .content import IMAGE_ERROR_PREFIX, GalleryEntry, GroupName, ImageView
@@ -31,7 +30,6 @@ class Gallery:
         self._names = names
         self._plugins = plugins
         self._provenance = run.index_provenance()
-        self._metric_directions = read_metric_directions(run.read_all_metadata(), plugins)
         self._readers: dict[str, RunImageReader] = {}
 
     def iter_entries(self, rows: pa.Table, draw: DrawItems, limit: int) -> Iterator[GalleryEntry]:
@@ -97,10 +95,9 @@ class Gallery:
         return self._readers[cache_key]
 
     def _add_display_columns(self, row: GalleryRow) -> GalleryRow:
-        """Return a copy of a row with its group's names and its metric's declared directions."""
+        """Return a copy of a row with its group's names."""
         name = self._names[row["fingerprint"]]
-        directions = self._metric_directions.get(row["fingerprint"])
-        return row | {"title": name.title, "model": name.model, "declared": directions}
+        return row | {"title": name.title, "model": name.model}
 
     def _group_by_view(self, rows: list[GalleryRow]) -> list[list[GalleryRow]]:
         """Group an image's successful rows by their model input and explained output.

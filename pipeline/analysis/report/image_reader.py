@@ -25,8 +25,7 @@ from . import encoding
 logger = logging.getLogger(__name__)
 
 GalleryRow = dict[str, Any]
-"""A result row. `Gallery` adds the "title" and "model" of its group's name, and under "declared"
-the directions that its metric declares."""
+"""A result row. `Gallery` adds the "title" and "model" of its group's name."""
 CLASS_COLUMNS = {"predicted": "prediction", "target": "target", "label": "label"}
 """The column behind each key of `ImageView.classes`."""
 

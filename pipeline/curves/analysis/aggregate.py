@@ -35,12 +35,7 @@ from .curve_sums import (
 from .edits import Edit, compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
-from .metric_grid import (
-    GridCell,
-    MetricGrid,
-    build_metric_grids,
-    index_cells,
-)
+from .metric_grid import GridCell, MetricGrid, build_metric_grids, find_weak_groups, index_cells
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
@@ -66,6 +61,7 @@ class CurvesAggregate:
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
         metric_grids: The methods by metrics, for each model and dataset.
         verdicts: The best method of each set of comparable methods.
+        weak_groups: The fingerprint and objective of the groups that do not beat the controls.
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
         pairs: The results of `banzhaf_pairs`, for each model and setting.
@@ -90,6 +86,7 @@ class CurvesAggregate:
     comparisons: Comparisons
     metric_grids: list[MetricGrid]
     verdicts: list[BestMethod]
+    weak_groups: set[tuple[str, str]]
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
     pairs: list[PairSummary]
@@ -211,7 +208,7 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         comparisons,
         options,
     )
-    weak = {row_id for row_id, cell in index_cells(metric_grids).items() if cell.is_weak}
+    weak = find_weak_groups(metric_grids, scored_rows)
     styles = MethodStyles.load(run, methods, options.display_names)
     return CurvesAggregate(
         groups=list(groups.values()),
@@ -232,7 +229,8 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
         pools=pools,
         metric_grids=metric_grids,
         comparisons=comparisons,
-        verdicts=find_best_methods(comparison_groups, comparisons, options.confidence),
+        verdicts=find_best_methods(comparison_groups, comparisons, weak, options.confidence),
+        weak_groups=weak,
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,

@@ -3,17 +3,18 @@
 The statements word the reference and the tests from which the marks are decided.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import get_min_sample_size
+from ...attribution.methods.base import MethodTraits
 from ...core.system.counts import format_count, format_subject
 from ...studies.base.titles import shorten_title
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
 from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES
-from .marks import Conflict, choose_reference
+from .marks import DOES_NOT_BEAT_CONTROLS, Conflict, choose_reference
 from .subject import join_words
 
 MAX_NAMED_METHODS = 3
@@ -63,6 +64,7 @@ class BestMethod:
         rivals: The other methods, with the closest first.
         has_untested: Whether any further method shares too few images with it for a comparison.
         conflict: Why it is not marked as the best despite its mean, if that is so.
+        is_weak: Whether the tables give it no mark, because it is not shown to beat the controls.
     """
 
     labels: GroupLabels
@@ -73,6 +75,8 @@ class BestMethod:
     rivals: Sequence[Rival]
     has_untested: bool
     conflict: Conflict | None
+    is_weak: bool
+    is_control: bool
 
     @property
     def tied_rivals(self) -> Sequence[Rival]:
@@ -91,6 +95,9 @@ class BestMethod:
             return self._describe_equal_means()
         if self.too_few_note:
             return f"is ahead on these images only; {self.too_few_note}"
+        if self.is_weak:
+            reason = "is itself a control" if self.is_control else DOES_NOT_BEAT_CONTROLS
+            return f"leads, but {reason}"
         beaten = [rival.title for rival in self.rivals if not rival.tied]
         if not (self.tied_rivals or self.has_untested) and len(beaten) > MAX_NAMED_METHODS:
             return f"is better than all {len(beaten)} others"
@@ -104,9 +111,8 @@ class BestMethod:
     def more_images_text(self) -> str:
         """A sentence on how many more images would separate the top two, or an empty string."""
         runner_up = self.rivals[0]
-        if self.too_few_note or not (
-            runner_up.tied and runner_up.difference and runner_up.more_images
-        ):
+        is_open = runner_up.tied and runner_up.difference and not self.is_weak
+        if self.too_few_note or not is_open or not runner_up.more_images:
             return ""
         count = round_to_two_digits(runner_up.more_images)
         return f"About {count:,} more {'image' if count == 1 else 'images'} would settle it."
@@ -156,11 +162,15 @@ class BestMethod:
 
 
 def find_best_methods(
-    groups: Sequence[ComparisonGroup], comparisons: Comparisons, confidence: float = 0.95
+    groups: Sequence[ComparisonGroup],
+    comparisons: Comparisons,
+    weak: Container[tuple[str, str]],
+    confidence: float,
 ) -> list[BestMethod]:
     """Describe the best method of every group in which methods have been compared.
 
-    Insertion groups come first. `confidence` must be the level of the comparisons.
+    Insertion groups come first. `weak` is the result of `find_weak_groups`, and `confidence` must
+    be the level of the comparisons.
     """
     rows_by_group: dict[GroupLabels, list[Row]] = {}
     for row in comparisons.comparisons:
@@ -168,7 +178,7 @@ def find_best_methods(
             rows_by_group.setdefault(GroupLabels.from_row(row), []).append(row)
     groups = [group for group in groups if group.labels in rows_by_group]
     best_methods = [
-        _build_best_method(group, rows_by_group[group.labels], labels, confidence)
+        _build_best_method(group, rows_by_group[group.labels], labels, weak, confidence)
         for group, labels in zip(groups, find_differing_labels(groups), strict=True)
     ]
     return sorted(best_methods, key=lambda best: best.labels.objective != "insertion")
@@ -180,12 +190,17 @@ def round_to_two_digits(count: int) -> int:
 
 
 def _build_best_method(
-    group: ComparisonGroup, rows: Sequence[Row], labels: Mapping[str, str], confidence: float
+    group: ComparisonGroup,
+    rows: Sequence[Row],
+    labels: Mapping[str, str],
+    weak: Container[tuple[str, str]],
+    confidence: float,
 ) -> BestMethod:
     """Word the comparisons of a group's other methods with its best method."""
     means = dict(zip((x.fingerprints[0] for x in group.members), group.mean_M, strict=True))
     rows = sorted(rows, key=lambda row: -group.sign * means[row["fingerprint"]])
     shown, quantity = list(labels.values()), rows[0]["quantity"]
+    leader = next(x for x in group.members if x.fingerprints[0] == rows[0]["against_fingerprint"])
     return BestMethod(
         labels=group.labels,
         group_label=format_labels(labels),
@@ -195,6 +210,8 @@ def _build_best_method(
         rivals=[_build_rival(row, shorten_title(row["method"], shown)) for row in rows],
         has_untested=len(rows) < len(group.members) - 1,
         conflict=choose_reference(group)[1],
+        is_weak=(leader.fingerprints[0], group.labels.objective) in weak,
+        is_control=MethodTraits(leader.component).is_control,
     )
 
 

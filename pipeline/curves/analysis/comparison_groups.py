@@ -88,6 +88,11 @@ class ScoredRows:
     settings: Mapping[str, RowSettings]
     plugins: Sequence[str]
 
+    def list_seeds(self, fingerprint: str) -> tuple[str, ...]:
+        """Return the fingerprints of all seeds that are pooled with a fingerprint, including it."""
+        pools = (pool.fingerprints for pool in self.pools)
+        return next((seeds for seeds in pools if fingerprint in seeds), (fingerprint,))
+
 
 @dataclass(frozen=True, kw_only=True)
 class ComparedMethod:

@@ -15,6 +15,7 @@ from ...core.system.counts import format_count
 from .comparison_groups import ComparisonGroup
 
 Mark = Literal["best", "tie"]
+DOES_NOT_BEAT_CONTROLS = "does not significantly beat all controls"
 
 
 class Conflict(NamedTuple):

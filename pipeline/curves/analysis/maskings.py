@@ -63,6 +63,7 @@ class MaskingComparison:
         group_label: The labels that distinguish this comparison from others, or an empty string.
         methods: The methods, the best under the unseen maskings first.
         conflict: Why the first method is not marked as the best despite its mean, if that is so.
+        is_leader_weak: Whether the first method has no mark, because of the controls.
         is_estimate: Whether the rows were scored with `curve_points`.
     """
 
@@ -72,6 +73,7 @@ class MaskingComparison:
     unseen_maskings: Sequence[str]
     methods: Sequence[MethodUnderMaskings]
     conflict: Conflict | None
+    is_leader_weak: bool
     is_estimate: bool = False
 
 
@@ -178,6 +180,7 @@ def _compare_setup(
             for index, method in enumerate(methods)
         ],
         conflict=choose_reference(overall)[1],
+        is_leader_weak=0 in weak,
         is_estimate=groups[0].labels.measure != DEFAULT_MEASURE,
     )
 

@@ -24,6 +24,7 @@ from ...attribution.metrics.direction import (
 )
 from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
+from ...inference.game import OBJECTIVES
 from ...studies.base import AggregationOptions
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
@@ -198,6 +199,22 @@ def index_cells(grids: Sequence[MetricGrid]) -> dict[tuple[str, str], GridCell]:
     return {_identify(cell.summary): cell for column in columns for cell in column.cells.values()}
 
 
+def find_weak_groups(grids: Sequence[MetricGrid], scored_rows: ScoredRows) -> set[tuple[str, str]]:
+    """Return the fingerprint and objective of all rows whose cell does not beat the controls.
+
+    A cell stands for all seeds of its method, and for both objectives of a metric without curves.
+    """
+    return {
+        (seed, objective)
+        for grid in grids
+        for column in grid.columns
+        for cell in column.cells.values()
+        if cell.is_weak
+        for seed in scored_rows.list_seeds(cell.summary["fingerprint"])
+        for objective in ([column.objective] if column.objective else OBJECTIVES)
+    }
+
+
 @dataclass
 class _RowFacts:
     """What the rows of one fingerprint and objective record besides their values."""
@@ -237,7 +254,7 @@ class _GridBuilder:
         cells = {}
         for summary in self._summaries.values():
             if GroupLabels.from_row(summary) == labels:
-                seeds = self._list_seeds(summary["fingerprint"])
+                seeds = self._rows.list_seeds(summary["fingerprint"])
                 row_ids = [(seed, objective) for seed in seeds if (seed, objective) in self._facts]
                 orders = (self._facts[row_id].order_fingerprint or row_id[0] for row_id in row_ids)
                 cells[frozenset(orders)] = self._build_cell(row_ids)
@@ -365,10 +382,6 @@ class _GridBuilder:
                     contradicted_by=frozenset(members[x].fingerprints[0] for x in rivals),
                 )
         return replace(column, cells=cells, conflict=choose_reference(group)[1])
-
-    def _list_seeds(self, fingerprint: str) -> tuple[str, ...]:
-        pools = (pool.fingerprints for pool in self._rows.pools)
-        return next((seeds for seeds in pools if fingerprint in seeds), (fingerprint,))
 
     def _has_curve(self, summary: Summary) -> bool:
         """Check whether a metric's value depends on the objective."""

@@ -10,9 +10,10 @@ from functools import cached_property
 
 from ...analysis.statistics.directions import read_metric_directions
 from ...attribution.methods.base import Method
-from ...attribution.metrics.direction import Directions
+from ...attribution.metrics.direction import Directions, is_most_important_first
 from ...attribution.metrics.estimated import Estimated, apply_curve_points
 from ...attribution.metrics.function import FunctionMetric
+from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, compute_fingerprint, describe_component
@@ -53,6 +54,11 @@ class StoredMetric:
     def has_class(self, *classes: type) -> bool:
         """Check whether the metric is of one of our classes, even if it cannot be built."""
         return any(metric_class.__name__ == self.own_class for metric_class in classes)
+
+    def follows_order(self, measure: str | None, objective: str) -> bool:
+        """Check whether its curve, if any, takes one player per step, the most important first."""
+        is_forward = is_most_important_first(measure or "", objective, self.directions)
+        return is_forward and not self.has_class(PixelSteps)
 
     @property
     def name(self) -> str | None:

@@ -7,10 +7,11 @@ from typing import Literal
 import pyarrow as pa
 
 from ...analysis.report import GroupName, Section, encoding
-from ...analysis.report.gallery import DrawItems, Gallery
+from ...analysis.report.gallery import DrawItems
 from ...analysis.report.image_reader import GalleryRow
 from ...analysis.report.templates import render_template
 from ...core.storage import RunDir, parts
+from ..report.gallery_tiles import OrderGallery
 from .agreement import Agreement, build_agreement_table
 from .drift import DisplayedDrift, DriftedImage, find_most_drifted_images
 
@@ -107,7 +108,7 @@ class _TilePainter:
         self._draw = draw
         # The gallery looks names up in this dictionary, which is filled as rows are read.
         self._group_names: dict[str, GroupName] = {}
-        self._gallery = Gallery(run, self._group_names, plugins)
+        self._gallery = OrderGallery(run, self._group_names, plugins)
 
     def draw_tiles(self, drift_row: DisplayedDrift) -> tuple[list[dict[str, str]], list[str]]:
         """Return the tiles of the plain image and of the row's order, and any error messages."""

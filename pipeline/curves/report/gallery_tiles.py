@@ -10,12 +10,14 @@ from typing import Any, TypedDict
 
 import numpy as np
 
-from ...analysis.report import encoding
+from ...analysis.report import GroupName, encoding
+from ...analysis.report.gallery import Gallery
 from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...attribution.methods.pairs.details import PairDetails
-from ...attribution.metrics.direction import is_most_important_first
+from ...core.storage import RunDir
 from ...errors import UsageError
 from ...inference.players import compute_assigned_values, compute_two_sided_values
+from ..analysis.row_settings import StoredMetric, read_row_settings
 from .pair_links import describe_pairs, draw_links, iter_pair_rows
 
 CURVE_ENCODERS = {
@@ -42,6 +44,22 @@ class BestRegion(TypedDict):
 
 SearchFields = dict[str, str | bool | BestRegion | None]
 """The fields of a tile that only the order of a search has."""
+
+
+class OrderGallery(Gallery):
+    """Gives each row its `StoredMetric` as "metric", without which an order cannot be drawn."""
+
+    def __init__(self, run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str]):
+        super().__init__(run, names, plugins)
+        self._metadata = run.read_all_metadata()
+        self._metrics: dict[str, StoredMetric] = {}
+
+    def _add_display_columns(self, row: GalleryRow) -> GalleryRow:
+        fingerprint = row["fingerprint"]
+        if fingerprint not in self._metrics:
+            settings = read_row_settings(self._metadata, {fingerprint: row["judge"]}, self._plugins)
+            self._metrics[fingerprint] = settings[fingerprint].metric
+        return super()._add_display_columns(row) | {"metric": self._metrics[fingerprint]}
 
 
 def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
@@ -258,11 +276,8 @@ def _encode_pairs(pairs: Sequence[float]) -> dict[str, float | str]:
 
 def curve_follows_order(row: GalleryRow) -> bool:
     """Return whether a row has a curve with one step per player, the most important first."""
-    if row.get("stride") is not None:
-        return False
-    if row["fraction"] is None or (row.get("judge") or "").startswith("pixel_steps"):
-        return False
-    return is_most_important_first(row.get("measure") or "", row["objective"], row.get("declared"))
+    has_whole_curve = row["fraction"] is not None and row.get("stride") is None
+    return has_whole_curve and row["metric"].follows_order(row.get("measure"), row["objective"])
 
 
 def _is_search_result(row: GalleryRow, reader: RunImageReader) -> bool:

@@ -5,6 +5,7 @@ import math
 from ...analysis.report.tables import Record, Table, format_interval
 from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
+from ..analysis.marks import DOES_NOT_BEAT_CONTROLS
 from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
 
 USED_MARK = "*"
@@ -29,9 +30,10 @@ def describe_leads(aggregate: CurvesAggregate) -> list[str]:
             outcome = _describe_lead(comparison, rival)
             rivals_by_outcome.setdefault(outcome, []).append(format_title(rival.title))
         context = f" ({comparison.group_label})" if comparison.group_label else ""
+        caveat = f", but {DOES_NOT_BEAT_CONTROLS}" if comparison.is_leader_weak else ""
         sentences = [
             f"{format_title(best.title)} has the best mean under the maskings that no method has "
-            f"used{context}.",
+            f"used{context}{caveat}.",
             *(
                 f"Its lead over {' and '.join(names)} {outcome}."
                 for outcome, names in rivals_by_outcome.items()

@@ -27,7 +27,7 @@ from ..analysis import edits
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.curve_sums import CURVE_COLUMNS
 from ..analysis.summaries import GroupSummary, Summary
-from .gallery_tiles import build_tiles
+from .gallery_tiles import OrderGallery, build_tiles
 from .interactions import build_interaction_views, list_example_images
 from .method_pictures import PictureLine, draw_images_by_methods
 from .pair_links import LINKS_LEGEND
@@ -68,7 +68,7 @@ def build_section(
     first_images = stored_rows.get_first_images(n_gallery_images)
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))
     gallery_rows = _drop_repeated_orders(stored_rows.read_full_rows(images).drop_columns(["heat"]))
-    gallery = Gallery(run, aggregate.names, options.plugins)
+    gallery = OrderGallery(run, aggregate.names, options.plugins)
     pair_views = build_pair_views(aggregate, gallery if n_gallery_images else None)
     pictures = [
         draw_images_by_methods(

@@ -85,9 +85,10 @@ def build_sweep_table(cells: Sequence[CellScores]) -> Table:
         rows.append([*row, f"{n_images}"])
         option_values = {option: cell.options.get(option) for option in options}
         records.append({**option_values, **values, "images": n_images})
-    caption = (
-        "Cells of the sweep (* marks the best value among cells that are scored in the same way)"
-    )
+    rule = "* marks the best value among cells that are scored in the same way"
+    if any(score.is_weak for cell in cells for score in cell.scores.values()):
+        rule += ", if it beats all controls"
+    caption = f"Cells of the sweep ({rule})"
     return Table([*options, *headings.values(), "images"], rows, title=caption, records=records)
 
 
@@ -206,7 +207,11 @@ def _draw_panel(
 
 
 def _find_best_cells(cells: Sequence[CellScores], title: str) -> list[int]:
-    """Return the index of the best cell in each set of cells whose scores can be compared."""
+    """Return the index of the best cell in each set of cells whose scores can be compared.
+
+    As in the main tables, a lead does not count if it comes from other images, or if the method
+    does not beat the controls.
+    """
     rivals_by_setup: dict[Any, dict[int, CellScore]] = {}
     for index, cell in enumerate(cells):
         if not math.isnan(_get_score(cell, title)):
@@ -221,7 +226,8 @@ def _find_best_cells(cells: Sequence[CellScores], title: str) -> list[int]:
         is_borne_out = all(
             x.fingerprint not in rivals[best].contradicted_by for x in rivals.values()
         )
-        if is_borne_out and len({score.value for score in rivals.values()}) > 1:
+        values_differ = len({score.value for score in rivals.values()}) > 1
+        if is_borne_out and values_differ and not rivals[best].is_weak:
             best_cells.append(best)
     return best_cells
 

@@ -63,6 +63,7 @@ class CellScore:
         shared_name: The heading without the objective, if both objectives have this value.
         contradicted_by: The fingerprints of the scores over which this score leads only because it
             covers other images.
+        is_weak: Whether the run has controls, and the method is not shown to beat them.
     """
 
     fingerprint: str
@@ -73,6 +74,7 @@ class CellScore:
     setup: tuple[Any, ...] = ()
     shared_name: str = ""
     contradicted_by: frozenset[str] = frozenset()
+    is_weak: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
