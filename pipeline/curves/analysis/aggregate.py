@@ -29,13 +29,11 @@ from .best_method import BestMethod, find_best_methods
 from .cells import Cell, Ranking, collect_cells, rank_in_cells
 from .comparison_groups import ScoredRows, build_comparison_groups
 from .comparisons import Comparisons, compare_methods
-from .curve_sums import (
-    accumulate_sums,
-)
+from .curve_sums import accumulate_sums
 from .edits import Edit, compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
-from .metric_grid import GridCell, MetricGrid, build_metric_grids, find_weak_groups, index_cells
+from .metric_grid import GridCell, MetricGrid, build_metric_grids, find_weak_groups
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
@@ -112,7 +110,9 @@ class CurvesAggregate:
     @cached_property
     def table_cells(self) -> dict[tuple[str, str], GridCell]:
         """The cells of all grids by fingerprint and objective, under the first seed for a pool."""
-        return index_cells(self.metric_grids)
+        columns = (column for grid in self.metric_grids for column in grid.columns)
+        cells = (cell for column in columns for cell in column.cells.values())
+        return {(cell.summary["fingerprint"], cell.summary["objective"]): cell for cell in cells}
 
     @cached_property
     def curveless_fingerprints(self) -> set[str]:
@@ -155,8 +155,8 @@ def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregat
     keys = add_question_labels(keys, settings)
     names = build_group_names(keys, provenance)
 
-    objective_by_group = {index: key["objective"] for index, key in enumerate(keys)}
-    sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, objective_by_group, options)
+    is_deletion_N = np.array([key["objective"] == "deletion" for key in keys])[group_N]
+    sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, is_deletion_N, options)
     summarizer = GroupSummarizer(stored_rows, keys, settings, group_N, unit_N, sums, options)
     commands = list(map(StoredSettings.parse, provenance))
     published_entries = collect_published_entries(commands)

@@ -7,15 +7,15 @@ from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from ...analysis.report.tables import format_interval
-from ...analysis.statistics.intervals import get_min_sample_size
+from ...analysis.statistics.intervals import Interval, get_min_sample_size
 from ...attribution.methods.base import MethodTraits
-from ...core.system.counts import format_count, format_subject
+from ...core.system.counts import format_subject
 from ...studies.base.titles import shorten_title
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
 from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES
 from .marks import DOES_NOT_BEAT_CONTROLS, Conflict, choose_reference
-from .subject import join_words
+from .subject import format_image_range, join_words
 
 MAX_NAMED_METHODS = 3
 """A sentence names up to this many beaten methods. For more methods it gives only their number."""
@@ -48,8 +48,8 @@ class Rival:
     @property
     def difference_text(self) -> str:
         """The lead with its interval, such as `0.042 [0.007, 0.077]`."""
-        columns = {"lead": self.difference, "lead_low": self.low, "lead_high": self.high}
-        return format_interval(columns, "lead")
+        lead = Interval(self.difference, self.low, self.high)
+        return format_interval(lead.to_columns("lead"), "lead")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -138,8 +138,7 @@ class BestMethod:
         """The whole conclusion as one line for the terminal."""
         if self.conflict:
             return f"{self.context}: {self.conflict.describe()}"
-        fewest, most = min(x.n for x in self.rivals), max(x.n for x in self.rivals)
-        images = f"{fewest:,} to " * (fewest < most) + format_count(most, "images")
+        images = format_image_range([rival.n for rival in self.rivals])
         line = f"{self.context}, {images}: {self.title} {self.outcome}"
         if self.lead_text:
             line += f"; {self.lead_text}"

@@ -246,7 +246,7 @@ def _name_distinctly(joined: Sequence[_JoinedRecords]) -> list[str]:
 
 def _restrict(scored_rows: ScoredRows, fingerprints: frozenset[str]) -> ScoredRows:
     """Keep the groups of some fingerprints. All other rows get the group -1."""
-    kept = [i for i, key in enumerate(scored_rows.keys) if key["fingerprint"] in fingerprints]
+    kept = scored_rows.find_groups(fingerprints)
     new_groups = np.full(len(scored_rows.keys), -1, np.int16)
     new_groups[kept] = range(len(kept))
     return replace(

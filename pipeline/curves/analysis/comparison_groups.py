@@ -5,7 +5,7 @@ several seeds takes one column, which holds the mean of its seeds.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
@@ -87,6 +87,10 @@ class ScoredRows:
     quantity: str
     settings: Mapping[str, RowSettings]
     plugins: Sequence[str]
+
+    def find_groups(self, fingerprints: Container[str]) -> list[int]:
+        """Return the indices of the `keys` that have one of some fingerprints."""
+        return [index for index, key in enumerate(self.keys) if key["fingerprint"] in fingerprints]
 
     def list_seeds(self, fingerprint: str) -> tuple[str, ...]:
         """Return the fingerprints of all seeds that are pooled with a fingerprint, including it."""
@@ -186,15 +190,10 @@ def build_comparison_groups(scored_rows: ScoredRows) -> list[ComparisonGroup]:
 
     The groups are in the order in which their first methods occur in the keys.
     """
-    pool_by_fingerprint = {
-        fingerprint: pool.fingerprints
-        for pool in scored_rows.pools
-        for fingerprint in pool.fingerprints
-    }
     methods_by_labels: dict[GroupLabels, _KeysByMethod] = {}
     for index, key in enumerate(scored_rows.keys):
         labels = GroupLabels.from_row({**key, "measure": scored_rows.measures[index]})
-        fingerprints = pool_by_fingerprint.get(key["fingerprint"], (key["fingerprint"],))
+        fingerprints = scored_rows.list_seeds(key["fingerprint"])
         methods_by_labels.setdefault(labels, {}).setdefault(fingerprints, []).append(index)
     return [
         _build_group(scored_rows, labels, keys_by_method)

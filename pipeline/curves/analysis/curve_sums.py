@@ -7,7 +7,6 @@ followed by each of `CURVE_COLUMNS` at every grid point.
 
 import math
 from collections import Counter
-from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -82,7 +81,7 @@ def accumulate_sums(
     stored_rows: StoredRows,
     group_N: np.ndarray,
     unit_N: np.ndarray,
-    objective_by_group: Mapping[int, str],
+    is_deletion_N: np.ndarray,
     options: AggregationOptions,
 ) -> tuple[dict[int, GroupSums], np.ndarray]:
     """Stream the successful rows of a run, and add each row to the sums of its group.
@@ -98,8 +97,6 @@ def accumulate_sums(
     sums = {group: GroupSums() for group in groups}
     quantity_N = np.full(len(stored_rows), np.nan)
     pooled_N = pool_values(quantity_N, stored_rows.rows["counts"], group_N)
-    deletion_groups = [group for group in groups if objective_by_group[group] == "deletion"]
-    is_deletion_N = np.isin(group_N, deletion_groups)
 
     # A group typically has two float64 sums, one for correct and one for wrong predictions.
     bytes_per_group = 2 * 8 * options.resamples * _count_values(options.grid)

@@ -18,10 +18,7 @@ import pyarrow.compute as pc
 from ...attribution.methods.base import Method, MethodTraits, list_used_maskings
 from ...attribution.methods.controls import AlmostFlat
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
-from ...attribution.metrics.direction import (
-    ESTIMATE_PREFIX,
-    is_most_important_first,
-)
+from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
 from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
@@ -191,12 +188,6 @@ def build_metric_grids(
     varying = [name for name in setups[0] if len({setup[name] for setup in setups}) > 1]
     labels = [format_labels({x: setup[x] for x in varying if setup[x]}) for setup in setups]
     return [builder.build_grid(*pair) for pair in zip(labels, families, strict=True)]
-
-
-def index_cells(grids: Sequence[MetricGrid]) -> dict[tuple[str, str], GridCell]:
-    """Return all cells that have rows, by their fingerprint and objective."""
-    columns = (column for grid in grids for column in grid.columns)
-    return {_identify(cell.summary): cell for column in columns for cell in column.cells.values()}
 
 
 def find_weak_groups(grids: Sequence[MetricGrid], scored_rows: ScoredRows) -> set[tuple[str, str]]:

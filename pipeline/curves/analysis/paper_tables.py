@@ -238,15 +238,13 @@ def _read_result(read: str, group: GroupSummary) -> Cell:
     name, at_sign, fraction = read.partition("@")
     if at_sign and name in group.curves:
         band = group.curves[name]
+        if np.isnan(band.mean_G).all():
+            return {}
         curves = {"value": band.mean_G, "low": band.low_G, "high": band.high_G}
-        return (
-            {}
-            if np.isnan(band.mean_G).all()
-            else {
-                kind: float(np.interp(float(fraction), group.fraction_G, y_G))
-                for kind, y_G in curves.items()
-            }
-        )
+        return {
+            kind: float(np.interp(float(fraction), group.fraction_G, y_G))
+            for kind, y_G in curves.items()
+        }
     summary = group.summary
     if summary.get(name) is None or np.isnan(summary[name]):
         return {}

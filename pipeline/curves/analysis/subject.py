@@ -24,7 +24,7 @@ class Subject(NamedTuple):
     @classmethod
     def from_rows(cls, scored_rows: ScoredRows, included: Container[str], subset: str) -> Self:
         """Describe the rows of the `included` fingerprints. Only successful images count."""
-        indices = [i for i, key in enumerate(scored_rows.keys) if key["fingerprint"] in included]
+        indices = scored_rows.find_groups(included)
         keys = [scored_rows.keys[index] for index in indices]
         fingerprints = [key["fingerprint"] for key in keys]
         is_counted_N = np.isin(scored_rows.group_N, indices) & scored_rows.stored_rows.ok_N
@@ -50,6 +50,12 @@ def join_words(words: Sequence[str], conjunction: str = "and") -> str:
     """Return "a, b and c", with each word once."""
     words = list(dict.fromkeys(words))
     return f" {conjunction} ".join(filter(None, [", ".join(words[:-1]), *words[-1:]]))
+
+
+def format_image_range(counts: Sequence[int]) -> str:
+    """Return "16 to 24 images", or "24 images" if all counts are equal."""
+    fewest, most = min(counts), max(counts)
+    return f"{fewest:,} to " * (fewest < most) + format_count(most, "images")
 
 
 def _name_target(stored: StoredSettings) -> str:

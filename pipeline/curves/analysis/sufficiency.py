@@ -15,8 +15,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.statistics.stored_rows import StoredRows
-from ...attribution.metrics.direction import is_most_important_first
-from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.storage.parts import to_float_array
 from ...studies.base.titles import shorten_title
 from .comparison_groups import (
@@ -182,8 +180,7 @@ def read_flips(stored_rows: StoredRows) -> Flips:
 def has_player_steps(scored_rows: ScoredRows, group: ComparisonGroup) -> bool:
     """Return whether a group's curves take one player per step, the most important first."""
     metric = scored_rows.settings[group.members[0].fingerprints[0]].metric
-    is_forward = is_most_important_first(group.labels.measure, "insertion", metric.directions)
-    return is_forward and not metric.has_class(PixelSteps)
+    return metric.follows_order(group.labels.measure, "insertion")
 
 
 def _measure_group(
@@ -211,12 +208,7 @@ def _measure_group(
 
     needed_n = group.value_nM[:, best_index]
     needed_n = np.sort(needed_n[needed_n > 0])
-    best_key_indices = [
-        index
-        for index, key in enumerate(scored_rows.keys)
-        if key["fingerprint"] in best.fingerprints
-    ]
-    is_best_N = np.isin(scored_rows.group_N, best_key_indices)
+    is_best_N = np.isin(scored_rows.group_N, scored_rows.find_groups(best.fingerprints))
     is_counted_N = is_best_N & (flips.needed_N > 0)
     explains_answers = scored_rows.settings[best.fingerprints[0]].stored.answer
     is_grid = str(group.labels.players).startswith(("grid", "patch"))

@@ -12,8 +12,7 @@ import pyarrow as pa
 
 from ...analysis.report.tables import Record
 from ...analysis.statistics.pooled_ratios import linearise_ratios
-from ...attribution.metrics.direction import get_direction_sign, is_most_important_first
-from ...attribution.metrics.pixel_steps import PixelSteps
+from ...attribution.metrics.direction import get_direction_sign
 from ..analysis.row_settings import read_row_settings
 from ..class_orders import map_classes
 from ..rows import hide_sampled_curves
@@ -193,10 +192,8 @@ class _RunColumns:
         Otherwise it is a view of the shared array of orders, so do not write to it.
         """
         metric = self.settings[self["fingerprint"][index]].metric
-        if not self._has_curve[index] or metric.has_class(PixelSteps):
-            return None
-        measure = self["measure"][index] or ""
-        if not is_most_important_first(measure, self["objective"][index], metric.directions):
+        follows_order = metric.follows_order(self["measure"][index], self["objective"][index])
+        if not (self._has_curve[index] and follows_order):
             return None
         return self.get_order(index)[: self["flip"][index]]
 

@@ -87,12 +87,11 @@ def list_link_panels(entry: GalleryEntry) -> list[Panel]:
     return [panel for view in entry.views for panel in view.items if "pair_details" in panel]
 
 
-def draw_image_figure(entry: GalleryEntry, styles: MethodStyles | None = None) -> Figure:
+def draw_image_figure(entry: GalleryEntry, styles: MethodStyles) -> Figure:
     """Draw one image with a row of panels for each objective, its curves, gains and pairs.
 
     `entry` must have been built with `build_panels`.
     """
-    styles = styles or MethodStyles()
     grid = [row for view in entry.views for row in _arrange_panels(view.items)]
     rows = [panel["row"] for view in entry.views for panel in view.items if "row" in panel]
     curve_rows = [row for row in rows if row["probability"] and row.get("stride") is None]

@@ -3,10 +3,10 @@
 import math
 
 from ...analysis.report.tables import Record, Table, format_interval
-from ...core.system.counts import format_count
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.marks import DOES_NOT_BEAT_CONTROLS
 from ..analysis.maskings import MaskingComparison, MethodUnderMaskings
+from ..analysis.subject import format_image_range
 
 USED_MARK = "*"
 
@@ -71,10 +71,7 @@ def _build_table(aggregate: CurvesAggregate, comparison: MaskingComparison) -> T
         for method, record in zip(comparison.methods, records, strict=True)
     ]
     context = f" ({comparison.group_label})" if comparison.group_label else ""
-    counts = [method.n for method in comparison.methods]
-    images = f"{min(counts):,} to " * (min(counts) < max(counts)) + format_count(
-        max(counts), "images"
-    )
+    images = format_image_range([method.n for method in comparison.methods])
     caption = (
         "Mean of the insertion AUC and of 1 minus the deletion AUC under each masking, on "
         f"{images}{context}. A star marks a masking that a method "

@@ -163,16 +163,13 @@ class MetricTable:
             f"{subject} in {'; '.join(heads)}: {note}"
             for (subject, note), heads in headings_by_note.items()
         ]
-        return (
-            notes
-            + self.list_conflicts()
-            + [
-                f"{self._name(method)}: The heatmap is empty for "
-                f"{format_count(method.n_empty, 'images')}, which the means include."
-                for method in self.grid.methods
-                if method.n_empty
-            ]
-        )
+        empty_notes = [
+            f"{self._name(method)}: The heatmap is empty for "
+            f"{format_count(method.n_empty, 'images')}, which the means include."
+            for method in self.grid.methods
+            if method.n_empty
+        ]
+        return [*notes, *self.list_conflicts(), *empty_notes]
 
     def list_conflicts(self, measure: str | None = None) -> list[str]:
         """Explain each column whose best mean has no mark because of its images."""
@@ -223,9 +220,8 @@ class MetricTable:
             if column.objective and not all(map(math.isnan, published)):
                 texts = [format_number(value, ".4f") for value in published]
                 columns.append((f"published {column.objective}", texts))
-        passes = [format_number(method.forwards, ",.0f") for method in methods] + [
-            "0"
-        ] * has_controls
+        passes = [format_number(method.forwards, ",.0f") for method in methods]
+        passes += ["0"] * has_controls
         if intervals == "brackets":
             counts = [str(max(cell.n for cell in method.cells)) for method in methods]
             columns += [("forwards/image", passes), ("images", counts)]

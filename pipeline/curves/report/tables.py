@@ -12,18 +12,14 @@ import pyarrow.compute as pc
 
 from ...analysis.report.file_names import slugify_distinctly
 from ...analysis.report.tables import Table, format_image_count, format_interval, format_number
+from ...analysis.statistics.intervals import Interval
 from ...inference.game import OBJECTIVES
 from ...studies.base.titles import LABEL_HEADINGS, find_varying_labels
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.comparison_groups import GroupLabels
 from ..analysis.comparisons import Row
 from ..analysis.curve_readout import AREA_BUDGETS_PERCENT, SMALL_AREA_PERCENT
-from ..analysis.curve_sums import (
-    AUC_NAMES,
-    DEFAULT_MEASURE,
-    HIGHEST_COLUMNS,
-    REMOVAL_COLUMNS,
-)
+from ..analysis.curve_sums import AUC_NAMES, DEFAULT_MEASURE, HIGHEST_COLUMNS, REMOVAL_COLUMNS
 from ..analysis.edits import format_edits
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
@@ -366,11 +362,7 @@ def build_two_phase_table(aggregate: CurvesAggregate) -> Table | None:
         title = estimate["exact"]
         if estimate["against"] is not None:
             title += f" - {estimate['against']}"
-        mean = {
-            "mean": estimate["mean"],
-            "mean_low": estimate["low"],
-            "mean_high": estimate["high"],
-        }
+        mean = Interval(estimate["mean"], estimate["low"], estimate["high"]).to_columns("mean")
         rows.append(
             [
                 title,
