@@ -26,16 +26,13 @@ TOKEN_DROP_HINT = (
 
 @dataclass
 class RunAnnouncer:
-    """Prints the plan of a run and its expected duration.
-
-    It is the `on_worklist` callback of the run, and does nothing after its first call.
+    """The `on_worklist` callback of a run, which prints its plan and its expected duration.
 
     Attributes:
         data: The whole dataset.
         is_local: Whether the workers run on this machine. Only then can the duration be estimated.
         total_images: The number of all images, if the first worklist is only a preview.
         estimated_s: The estimated duration of the whole run, or 0 if there is no estimate.
-        has_announced: Whether it has been called.
     """
 
     data: Shards

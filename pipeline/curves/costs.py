@@ -58,8 +58,6 @@ class MethodCost:
 
     Attributes:
         method: The name of the method, or "(end points)" for the work that all methods share.
-        images: The number of images in the dataset.
-        forwards: The number of forward passes.
         device_hours: The time on one device like the device that was timed.
         bytes: The size of the result rows before compression.
         peak_bytes: The most memory that one batch needed in addition to the model. See
@@ -161,7 +159,6 @@ class _TimingSet(NamedTuple):
         images: The sampled images that can be explained.
         failures: The number of sampled images that have no answer to explain, by error message.
         question_counters: The device work that was needed to choose the questions.
-        n_dataset_images: The number of images in the dataset.
     """
 
     images: list[_TimedImage]
@@ -217,7 +214,6 @@ class _RehearsalTotals:
         metric_coalitions: The same counts for the metric.
         seconds: The device time of the requests that were really computed.
         method_seconds: The part of `seconds` that the method has needed.
-        row_bytes: The size of the result rows.
         failures: The number of failed images, by error message.
     """
 
@@ -297,7 +293,6 @@ def _time_masking(
     engine = Engine(work.model)
 
     def run_coalitions(selected: list[_TimedImage], visible_fraction: float, count: int) -> None:
-        """Evaluate `count` random coalitions on each of the selected images."""
         tasks = [
             image.bind_question(
                 _evaluate_random_coalitions(work, masking, image.prepared, visible_fraction, count)
@@ -347,7 +342,6 @@ def _evaluate_random_coalitions(
     random_ranks_CN = torch.rand(count, n_players).argsort(1).argsort(1)
 
     def query_coalitions() -> Generator[Query, object, None]:
-        """Yield a single query with all the coalitions."""
         yield Coalitions(random_ranks_CN < n_visible)
 
     yield from session.play(query_coalitions(), masking)

@@ -70,7 +70,6 @@ class CurvesAggregate:
         edits: The differences of edited methods from their previous versions.
         styles: The display name and the colour of each method.
         quantity: The column of the summary by which the methods are compared.
-        confidence: The confidence level of all intervals.
     """
 
     groups: list[GroupSummary]

@@ -27,8 +27,7 @@ class Rival:
 
     Attributes:
         difference: The best method's mean lead. It is positive for either direction of the metric.
-        low: The lower bound of the lead, or NaN if there are too few images.
-        high: The upper bound of the lead.
+        low: The lower bound of the lead. Both bounds are NaN if there are too few images.
         n_worse: The number of images on which the other method is worse.
         n: The number of images on which both methods have a value.
         tied: True if the lead is not significant.

@@ -59,7 +59,6 @@ class GroupSums:
     Attributes:
         by_correctness: The sums of the K values, for each key of `CORRECTNESS_NAMES` that occurs.
         partial: The sums of each of `PARTIAL_COLUMNS`.
-        all_have_curves: Whether every row has a curve.
         missed_B: For each area budget, the number of curves without a step inside it.
         totals: The sum of each of `MEAN_COLUMNS`.
         counts: The number of rows that have each of `MEAN_COLUMNS`.
@@ -129,7 +128,6 @@ class _CurveBatch:
     """A batch of n rows of any groups, converted to the arrays that are summed.
 
     Attributes:
-        has_curve_n: Whether each row has a curve.
         scalars: Each of `RESULT_COLUMNS`, `MEAN_COLUMNS` and `PARTIAL_COLUMNS`, with shape (n,).
         values_nK: The vector of each row. Values that a row does not have are NaN.
         missed_nB: Whether each curve has no step inside each area budget.

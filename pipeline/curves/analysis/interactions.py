@@ -50,14 +50,12 @@ MIN_GAIN_OF_EXAMPLES = 0.5
 
 
 class InteractionShare(NamedTuple):
-    """The share of interactions in the gain of some images.
+    """The share of interactions in the gain of `n` images.
 
     Attributes:
         share: The share, or NaN if the images gain nothing.
-        low: The lower bound of its interval, which is NaN for too few images.
-        high: The upper bound.
+        low: The lower bound of its interval. Both bounds are NaN for too few images.
         gain: The mean gain in log-odds.
-        n: The number of images.
     """
 
     share: float

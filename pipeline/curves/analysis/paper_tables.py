@@ -226,12 +226,10 @@ class _TableBuilder:
 
 
 def _read_result(read: str, group: GroupSummary) -> Cell:
-    """Read a summary column or a point of a mean curve from a group, with its interval.
+    """Read a summary column or a point of a mean curve from a group, with any interval.
 
-    The result is empty if the group has no images or no such value.
-
-    `read` is a column name or `<curve>@<fraction>`. The result has the key `value`, and the keys
-    `low` and `high` only if there is an interval.
+    `read` is a column name or `<curve>@<fraction>`. The result is empty if the group has no images
+    or no such value.
     """
     if not group.summary["n"]:
         return {}

@@ -111,7 +111,6 @@ class Flips(NamedTuple):
 
     Attributes:
         needed_N: The number of visible players, or NaN if the curve never reaches the prediction.
-        n_players_N: The number of all players.
         probability_N: The probability of the prediction with the visible players.
         whole_probability_N: The probability of the prediction with all players.
     """

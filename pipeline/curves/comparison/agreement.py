@@ -46,8 +46,7 @@ class Agreement:
         n: The number of images that both runs contain.
         similarities: The mean of each column of `SIMILARITY_HEADERS`.
         difference: The mean paired difference of the metric.
-        low: The lower bound of the confidence interval of `difference`.
-        high: The upper bound of that interval.
+        low: With `high`, the confidence interval of `difference`.
         largest: The largest absolute difference of an image.
         loss: The mean difference, signed so that larger is worse. It is NaN if the metric has no
             better direction.

@@ -15,7 +15,6 @@ class OrderSimilarity:
     """The similarity of two orders. The fields are columns of `drift.parquet`.
 
     Attributes:
-        same_order: Whether the orders are identical.
         same_picks: The fraction of positions at which both orders have the same player.
         parting: The fraction of positions that come before the first difference.
         overlap: The fraction of the top players that both orders share.

@@ -28,11 +28,6 @@ class IndexEntry(NamedTuple):
     """One row of the index. The field names are its columns.
 
     Attributes:
-        dataset: The name of the image's dataset.
-        shard: The name of the image's shard.
-        key: The key of the image in its shard.
-        model: The name of the model.
-        method: The name of the method.
         objective: "insertion" or "deletion", or None if both objectives have the same map.
         target: The explained class.
         prediction: The model's top-1 class for the whole image.

@@ -30,7 +30,6 @@ class RowSelection:
     """The rows of a run that are exported.
 
     Attributes:
-        run: The run directory.
         selected_by_part: For each result file, a boolean array that marks the selected rows. A
             failed row is selected if its image and folder have no successful row.
         folders: The folder for each (fingerprint, objective).

@@ -30,7 +30,6 @@ class Recommendation:
         names: The usable methods, the cheapest method first.
         comparisons: The comparisons of the last round.
         margin: The gain in quality that justifies a higher cost.
-        confidence: The confidence level of the displayed intervals.
         refused: The reason why each other method could not be used.
     """
 

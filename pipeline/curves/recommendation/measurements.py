@@ -70,7 +70,6 @@ class Measurements:
         qualities = self.get_quality_arrays()
 
         def get_sort_key(method: str) -> tuple[float, float, str]:
-            """Return the cost, the negated quality among equally costly methods, and the name."""
             rivals = [
                 quality_n
                 for rival, quality_n in qualities.items()

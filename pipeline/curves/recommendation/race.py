@@ -28,11 +28,9 @@ Verdict = Literal["better", "no better", "open"]
 
 @dataclass(frozen=True, kw_only=True)
 class Comparison:
-    """The comparison of a method with the best cheaper method.
+    """The comparison of `method` with `against`, which is the best cheaper method.
 
     Attributes:
-        method: The more expensive method.
-        against: The best of the cheaper methods.
         verdict: Whether `method` is better by more than the margin.
         gain: The mean quality of `method` minus that of `against`, on the images that both have.
     """
@@ -83,9 +81,7 @@ class Race:
     ) -> Comparison:
         """Test one pair of methods, with a Bonferroni correction for the number of rounds.
 
-        The verdict is "better" if the interval of the gain over `against` lies above 0 and its mean
-        exceeds `margin`. Otherwise it is "no better" if the interval lies below `margin`. It is
-        "open" in the remaining cases, and whenever there are too few images.
+        The module's docstring defines the verdicts. With too few images, the verdict is "open".
         """
         confidence = 1 - self.alpha / self.rounds
         gain = estimate_gain(qualities[method], qualities[against], confidence)

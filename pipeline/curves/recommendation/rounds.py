@@ -53,13 +53,9 @@ def find_recommendation(
 ) -> tuple[Recommendation, int]:
     """Evaluate the methods in rounds until every comparison is settled or the images are used up.
 
-    Args:
-        settings: The complete settings of an evaluation with all candidate methods.
-        session: The session that computes the rows.
-        objective: "insertion", "deletion" or "both".
-        margin: The gain in mean AUC that justifies a higher cost.
-        confidence: The probability that a comparison is settled correctly.
-        thorough: Whether to run every method on every image in a single round.
+    `settings` describes an evaluation with all candidates, and `objective` may also be "both".
+    `margin` is the gain in mean AUC that justifies a higher cost, and `confidence` the probability
+    that a comparison is settled correctly. With `thorough`, a single round covers all images.
 
     Returns:
         The recommendation, and an estimate of the forward passes that running every method on every

@@ -215,7 +215,7 @@ def format_caption(row: GalleryRow) -> str:
 def _encode_row(row: GalleryRow) -> dict[str, Any]:
     """Encode the fields that every tile has. The curve is included only if it can be replayed.
 
-    A tile shows one row in the report's gallery. Fields that do not apply to the row are None.
+    Fields that do not apply to the row are None.
     """
     follows_order = curve_follows_order(row)
     # Tested pairs are drawn as links instead.

@@ -295,7 +295,6 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[GalleryRow]:
     """Read the successful rows of the first `limit` images, in the order of their names."""
 
     def list_first_images(_: str, table: pa.Table) -> list[tuple[str, ...]]:
-        """Return the first images of one file that have a successful row."""
         ok_rows = table.filter(pc.equal(table["status"], "ok")).to_pylist()
         return sorted({_get_image_name(row) for row in ok_rows})[:limit]
 
@@ -304,7 +303,6 @@ def _read_first_image_rows(run: RunDir, limit: int) -> list[GalleryRow]:
     keys = pa.array([key for *_, key in images], pa.string())
 
     def select_rows(_: str, table: pa.Table) -> list[GalleryRow]:
-        """Return the successful rows of the chosen images in one file."""
         mask = pc.and_(pc.equal(table["status"], "ok"), pc.is_in(table["key"], value_set=keys))
         rows = hide_sampled_curves(table.filter(mask)).to_pylist()
         return [row for row in rows if _get_image_name(row) in images]
