@@ -3,7 +3,7 @@
 If the command is interrupted, run it again to finish. It always produces the same tars.
 
     pixel-quorum pack images=/data/photos dataset.name=photos
-    pixel-quorum pack images=/data/pets dataset.name=pets source=image_folder
+    pixel-quorum pack images=pets dataset.name=pets source=image_folder dataset.boxes=boxes.csv
     pixel-quorum pack dataset=cub images=/data/CUB_200_2011
     pixel-quorum pack dataset=celeba images=/data/celeba source.target=Smiling
     pixel-quorum pack dataset=vggface2 images=/data/VGG-Face2/data
@@ -49,11 +49,19 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.core.storage import Storage
     from pixel_quorum.core.system.progress_bars import show_progress
     from pixel_quorum.data.description import describe_reader
+    from pixel_quorum.data.packers.boxes.coordinates import BoxConvention
     from pixel_quorum.data.packing import pack_shards, plan_packing
+    from pixel_quorum.data.packing.given_boxes import ReaderWithBoxes
     from pixel_quorum.data.summary import summarize_packing
 
     config = read_options(PackConfig, settings)
     reader = build_component(config.source, "source", config.plugins)
+    if (boxes := config.dataset.get("boxes")) and boxes != "none":
+        convention = BoxConvention(
+            config.dataset.get("box_format"), config.dataset.get("box_units")
+        )
+        paths = [boxes] if isinstance(boxes, str) else boxes
+        reader = ReaderWithBoxes(reader=reader, paths=paths, convention=convention)
     with show_progress("inspected") as on_progress:
         plan = plan_packing(
             reader,

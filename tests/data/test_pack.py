@@ -14,6 +14,7 @@ from pathlib import Path
 
 import fsspec
 import pytest
+from PIL import Image
 
 from pipeline.data.packers import derive_key
 from pipeline.data.packers.celeba import CelebA
@@ -484,4 +485,33 @@ def test_split_folders_are_not_packed_as_classes(tmp_path):
     assert list(get_class_counts(run_pack(split, tmp_path / "pets", "source=image_folder"))) == [
         "train",
         "val",
+    ]
+
+
+def test_the_boxes_of_the_dataset_setting_are_packed(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    for name in ("cat/1", "cat/2", "dog/1"):
+        Path("pets", name).parent.mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (40, 30)).save(f"pets/{name}.png")
+    lines = [
+        "path,x,y,width,height",
+        "cat/1.png,1,2,10,20",
+        "dog/1.png,5,6,7,8",
+        "dog/1.png,0,0,4,4",
+    ]
+    Path("boxes.csv").write_text("\n".join(lines))
+    settings = (
+        "images=pets",
+        "dataset.name=pets",
+        "source=image_folder",
+        "dataset.boxes=boxes.csv",
+    )
+    assert run_job_inline("pack", *settings) == 0
+    assert "2 with boxes" in capsys.readouterr().out
+    data = Shards(name="pets", shards="data/pets")
+    samples = [data.read(ref, ["json"]) for ref in data.index()]
+    assert [(x.label, json.loads(x.members["json"])["boxes"]) for x in samples] == [
+        (0, [[1, 2, 11, 22]]),
+        (0, []),
+        (1, [[5, 6, 12, 14], [0, 0, 4, 4]]),
     ]

@@ -68,8 +68,8 @@ class AttachedBoxes:
             are replaced.
         """
         samples = [(index.shard, position) for position in range(len(index))]
-        fields = [json.dumps(self._get_fields(sample)).encode() for sample in samples]
-        labels = [self._get_labels(sample) if self.gives_labels else () for sample in samples]
+        fields = [json.dumps(self.get_fields(sample)).encode() for sample in samples]
+        labels = [self.get_labels(sample) if self.gives_labels else () for sample in samples]
 
         def get_members(position: int) -> Mapping[str, Any]:
             """Return a sample's members with the extended JSON, and with the labels."""
@@ -106,14 +106,14 @@ class AttachedBoxes:
             notes=[*description.notes, *problems, *self.notes],
         )
 
-    def _get_fields(self, sample: SampleId) -> dict[str, Any]:
+    def get_fields(self, sample: SampleId) -> dict[str, Any]:
         """Return the JSON fields of a sample: its boxes, or the reason why they are unknown."""
         if image := self.image_by_sample.get(sample):
             return image.to_json_fields()
         problem = self.problem or self.problem_by_sample.get(sample)
         return {"boxes": [], "box_error": problem} if problem else {"boxes": []}
 
-    def _get_labels(self, sample: SampleId) -> tuple[int, ...]:
+    def get_labels(self, sample: SampleId) -> tuple[int, ...]:
         """Return the distinct class indices of a sample's boxes, in the order of the boxes."""
         image = self.image_by_sample.get(sample)
         classes = image.classes if image else []
