@@ -81,14 +81,18 @@ def choose_preprocessing(
         own, transform = _read_module_config(module, overrides)
     else:
         return None
-    changed = [key for key, value in overrides.items() if not are_equal_values(value, own[key])]
+    changed = [
+        key
+        for key, value in overrides.items()
+        if key not in own or not are_equal_values(value, own[key])
+    ]
     passed = own
     if data_config is None and overrides:
         # A key that repeats the loader's default would change the fingerprints of stored rows.
         defaults = read_preprocessing(release.network) if release else DEFAULT_PREPROCESSING
         passed = {key: own[key] for key in own if not are_equal_values(own[key], defaults[key])}
     elif changed:
-        replaced = ", ".join(f"{key}={own[key]} by {overrides[key]}" for key in changed)
+        replaced = ", ".join(f"{key}={own.get(key)} by {overrides[key]}" for key in changed)
         warn_caller(
             f"{SETTING} replaces {replaced}, so the model may get other inputs than your transform "
             "or data set gives. Remove these settings to use your own inputs."

@@ -16,7 +16,13 @@ from torch import Tensor
 
 from ..core.system.error_messages import translate_errors
 from ..errors import UsageError
-from .preprocessing import PREPROCESSING_KEYS, ImagePreprocessor, build_resize_config
+from .preprocessing import (
+    BGR,
+    CHANNELS_KEY,
+    PREPROCESSING_KEYS,
+    ImagePreprocessor,
+    build_resize_config,
+)
 
 ImageSizes = Sequence[tuple[int, int]]
 """The width and height of each test image."""
@@ -91,6 +97,21 @@ def read_mean_and_std(
     }
 
 
+def read_channel_order(processor: Any) -> dict[str, tuple[int, ...]]:
+    """Return the entry of a data config for a processor that gives BGR, or else no entry."""
+    try:
+        black_CHW, red_CHW = (
+            processor(Image.new("RGB", SQUARE_TEST_SIZES[0], colour), return_tensors="pt")[
+                "pixel_values"
+            ][0]
+            for colour in ("black", "red")
+        )
+        change_C = (red_CHW - black_CHW).flatten(1).mean(1)
+    except Exception:  # Processors raise errors of every type, and their other uses report them.
+        return {}
+    return {CHANNELS_KEY: BGR} if len(change_C) == len(BGR) and change_C.argmax() == BGR[0] else {}
+
+
 def _process_test_images(processor: Any, sizes: ImageSizes, **options: Any) -> list[Tensor]:
     """Return the processor's output (C, H, W) for a test image of each size."""
     context = f"model: Its {type(processor).__name__} cannot read an image"
@@ -112,15 +133,19 @@ def _find_matching_config(
             f"model: Its {class_name} does not produce (C, H, W) images of one size, but of the "
             f"shapes {sorted(shapes)}. {PREPROCESSING_ADVICE}"
         )
-    candidates = _list_candidate_configs(processor.to_dict(), expected_images[0].shape)
+    candidates = list(_list_candidate_configs(processor.to_dict(), expected_images[0].shape))
+    if order := read_channel_order(processor):
+        # A processor may normalise before or after it reverses the channels.
+        candidates += [x | {key: x[key][::-1] for key in ("mean", "std")} for x in candidates]
+        candidates = [config | order for config in candidates]
     scored = [
         (_measure_pixel_error(config, expected_images, sizes), config) for config in candidates
     ]
     pixel_error, best_config = min(scored, key=lambda pair: pair[0])
     if not pixel_error < MAX_MEAN_PIXEL_ERROR:
         raise UsageError(
-            f"model: Its {class_name} has steps that timm's transforms do not have, such as "
-            f"another order of channels. {PREPROCESSING_ADVICE}"
+            f"model: Its {class_name} has steps that timm's transforms do not have. "
+            f"{PREPROCESSING_ADVICE}"
         )
     return best_config
 

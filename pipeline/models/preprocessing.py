@@ -20,6 +20,9 @@ from torchvision.transforms.functional import pil_to_tensor, resize
 from ..errors import UsageError
 
 PREPROCESSING_KEYS = ("input_size", "interpolation", "mean", "std", "crop_pct", "crop_mode")
+CHANNELS_KEY = "rgb_channels"
+"""An optional key with the channels of the input that hold red, green and blue."""
+RGB, BGR = (0, 1, 2), (2, 1, 0)
 NO_ANTIALIAS = "bilinear_no_antialias"
 """The interpolation of TensorFlow and OpenCV, which do not smooth an image that they shrink."""
 FLOAT_SUFFIX = "_float"
@@ -56,6 +59,22 @@ class ImagePreprocessor(Compose):
     def __init__(self, preprocessing: Mapping[str, Any]):
         self.channels = preprocessing["input_size"][0]
         self.resizes_floats = str(preprocessing.get("interpolation")).endswith(FLOAT_SUFFIX)
+        rgb_channels = list(preprocessing.get(CHANNELS_KEY) or RGB)
+        self._colour_by_channel = None
+        if rgb_channels != list(RGB):
+            if self.channels != len(RGB) or sorted(rgb_channels) != list(RGB):
+                raise UsageError(
+                    f"model.preprocessing.{CHANNELS_KEY}={rgb_channels}: Give the places of red, "
+                    "green and blue among three channels, such as [2,1,0] for BGR."
+                )
+            # The steps run in RGB, so they need the mean and the std in that order.
+            self._colour_by_channel = np.argsort(rgb_channels).tolist()
+            preprocessing = dict(preprocessing) | {
+                key: self._read_channel_values(preprocessing, key, default)
+                .flatten()[rgb_channels]
+                .tolist()
+                for key, default in (("mean", IMAGENET_DEFAULT_MEAN), ("std", IMAGENET_DEFAULT_STD))
+            }
         self._mean_C11 = self._read_channel_values(preprocessing, "mean", IMAGENET_DEFAULT_MEAN)
         self._std_C11 = self._read_channel_values(preprocessing, "std", IMAGENET_DEFAULT_STD)
         # Each channel has its own steps, because borders are padded with the channel's mean.
@@ -79,7 +98,7 @@ class ImagePreprocessor(Compose):
 
     def normalise(self, image: Image.Image) -> Tensor:
         """Turn a result of `resize_and_crop` into the normalised image (C, H, W)."""
-        return cast(Tensor, Compose(self.transforms[-2:])(image))
+        return self._order_channels(cast(Tensor, Compose(self.transforms[-2:])(image)))
 
     def __call__(self, img: Image.Image | np.ndarray) -> Tensor:
         """Preprocess one image.
@@ -92,15 +111,18 @@ class ImagePreprocessor(Compose):
         if isinstance(img, np.ndarray):
             n_channels = img.shape[2]
             if n_channels == self.channels:
-                return self._preprocess_array(img)
+                return self._order_channels(self._preprocess_array(img))
         else:
             n_channels = len(img.getbands())
             if self.transforms:
-                return cast(Tensor, super().__call__(img))
+                return self._order_channels(cast(Tensor, super().__call__(img)))
         raise UsageError(
             f"The image has {n_channels} channels, but the model reads {self.channels}. Use images "
             "and a model with the same number of channels."
         )
+
+    def _order_channels(self, image_CHW: Tensor) -> Tensor:
+        return image_CHW if self._colour_by_channel is None else image_CHW[self._colour_by_channel]
 
     def _read_channel_values(
         self, preprocessing: Mapping[str, Any], key: str, default: Sequence[float]
@@ -158,6 +180,7 @@ def _create_geometry_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
 
 def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
     """Return the steps of timm's evaluation transform for a data config."""
+    preprocessing = {key: value for key, value in preprocessing.items() if key != CHANNELS_KEY}
     interpolation = str(preprocessing.get("interpolation"))
     if interpolation.endswith(FLOAT_SUFFIX):
         preprocessing = {**preprocessing, "interpolation": interpolation.removesuffix(FLOAT_SUFFIX)}

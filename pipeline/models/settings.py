@@ -7,7 +7,7 @@ from typing import Any, Literal, get_args
 import torch
 
 from ..errors import UsageError
-from .preprocessing import PREPROCESSING_KEYS
+from .preprocessing import CHANNELS_KEY, PREPROCESSING_KEYS
 
 PRECISION_DTYPES = {
     "fp32": torch.float32,
@@ -36,10 +36,10 @@ def check_model_settings(
         raise UsageError(f"model.output={output!r}: Use one of {', '.join(OUTPUT_KINDS)}.")
     if match not in ("name", "order"):
         raise UsageError(f"model.match={match!r}: Use 'name' or 'order'.")
-    if unknown_keys := set(preprocessing) - set(PREPROCESSING_KEYS):
+    if unknown_keys := set(preprocessing) - {*PREPROCESSING_KEYS, CHANNELS_KEY}:
         raise UsageError(
             f"model.preprocessing: The keys {sorted(unknown_keys)} are unknown. The valid keys are "
-            f"{', '.join(PREPROCESSING_KEYS)}."
+            f"{', '.join(PREPROCESSING_KEYS)}, {CHANNELS_KEY}."
         )
 
 

@@ -17,6 +17,7 @@ from ..core.system.error_messages import end_sentence, format_one_line
 from ..core.system.torch_state import seed_host_generator
 from ..errors import UsageError
 from .downloads import describe_hub_error
+from .image_processors import read_channel_order
 from .loading import hash_weights, prepare_model
 from .model import Model
 from .preprocessing import PREPROCESSING_KEYS
@@ -362,16 +363,14 @@ class TransformersModel:
     ) -> tuple[Any, dict[str, Any]]:
         """Return the model's processor and the data config that reproduces it.
 
-        The processor is None if a model without text input does not need or have one. The data
-        config is empty if `preprocessing` already sets every key.
+        The processor is None if a model without text input does not have one. The data config
+        has at most the order of the channels if `preprocessing` already sets every other key.
 
         If no processor loads, a default config is used for random weights or if `preprocessing`
         sets the mean and std. Otherwise, and always for a model with text input, UsageError is
         raised.
         """
         is_fully_specified = set(PREPROCESSING_KEYS) <= set(self.preprocessing)
-        if is_fully_specified and not task.reads_text:
-            return None, {}
         try:
             processor_class = getattr(transformers, task.processor_class)
             location = self._locate_processor()
@@ -383,6 +382,8 @@ class TransformersModel:
                     f"tokens, or it fails to load ({format_one_line(error)}). If it is missing, "
                     "save the processor next to the model with processor.save_pretrained."
                 ) from None
+            if is_fully_specified:
+                return None, {}
             if self.weights == "random" or {"mean", "std"} <= set(self.preprocessing):
                 return None, build_default_preprocessing(config)
             raise UsageError(
@@ -390,7 +391,9 @@ class TransformersModel:
                 f"normalisation is unknown ({format_one_line(error)}). Save the processor next to "
                 "the model, or set model.preprocessing.mean and model.preprocessing.std."
             ) from None
-        return processor, {} if is_fully_specified else task.read_preprocessing(processor)
+        if is_fully_specified:
+            return processor, {} if task.reads_text else read_channel_order(processor)
+        return processor, task.read_preprocessing(processor)
 
     def _save_processor(self, transformers: Any, config: Any, directory: Path) -> None:
         """Write the classifier's image processor, if it has one."""

@@ -17,9 +17,11 @@ from torch.nn.functional import normalize
 
 from pipeline.api import explain
 from pipeline.errors import UsageError
+from pipeline.inference.players import View
 from pipeline.models import ImagePreprocessor
 from pipeline.models.dual_encoder import DualEncoder
 from pipeline.models.image_processors import translate_processor, translate_processor_to_fixed_size
+from pipeline.models.preprocessing import build_resize_config
 from pipeline.models.transformers import TransformersModel
 from pipeline.models.transformers_utils import build_default_preprocessing
 from pipeline.studies.base.work import get_architecture_name, resolve_target
@@ -66,6 +68,7 @@ def edit_config(folder: str, **settings) -> str:
         ("ConvNext", {"size": {"shortest_edge": 384}}),
         ("DINOv3ViT", {"size": {"height": 256, "width": 192}}),
         ("EfficientNet", {}),
+        ("MobileViT", {}),
     ],
 )
 def test_preprocessing_matches_image_processor(kind, settings, photographs):
@@ -83,7 +86,15 @@ def test_preprocessing_matches_image_processor(kind, settings, photographs):
     ("kind", "settings", "message"),
     [
         ("ViT", {"size": {"shortest_edge": 224}}, r"images of one size.*\(3, 224, 298\)"),
-        ("MobileViT", {}, "another order of channels"),
+        (
+            "ViT",
+            {
+                "do_center_crop": True,
+                "crop_size": {"height": 96, "width": 96},
+                "size": {"height": 400, "width": 100},
+            },
+            "steps that timm",
+        ),
         ("Siglip2", {}, r"images of one size, but of the shapes \[\(256, 768\)\]"),
     ],
 )
@@ -291,3 +302,20 @@ def test_unloadable_models_raise_one_line_errors(folder, vit, tmp_path_factory, 
     monkeypatch.setitem(sys.modules, "transformers", None)
     with pytest.raises(UsageError, match=r"pip install 'pixel-quorum\[transformers\]'"):
         TransformersModel(name=folder).load()
+
+
+@pytest.mark.parametrize("states_all_keys", [False, True])
+def test_a_saved_processor_that_gives_bgr_is_followed(states_all_keys, tmp_path):
+    sizes = {"image_size": 64, "hidden_sizes": [16] * 3, "neck_hidden_sizes": [8] * 6 + [16]}
+    config = transformers.MobileViTConfig(num_labels=3, **sizes)
+    transformers.MobileViTForImageClassification(config).save_pretrained(tmp_path)
+    processor = transformers.MobileViTImageProcessor(
+        size={"shortest_edge": 64}, crop_size={"height": 64, "width": 64}
+    )
+    processor.save_pretrained(tmp_path)
+    given = build_resize_config((3, 64, 64)) if states_all_keys else {}
+    model = TransformersModel(name=str(tmp_path), preprocessing=given).load()
+    image = Image.new("RGB", (64, 64), (200, 100, 20))
+    expected_CHW = processor(image, return_tensors="pt")["pixel_values"][0]
+    assert torch.allclose(model.transform(image), expected_CHW, atol=1e-5)
+    assert View(expected_CHW, model.preprocessing).pixels_HWC[0, 0].tolist() == [200, 100, 20]
