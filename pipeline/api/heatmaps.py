@@ -7,6 +7,7 @@ from torch import Tensor
 
 from ..attribution.methods import HeatMap, HeatmapCoroutine
 from ..attribution.methods.heatmap_alignment import is_grid_of_input
+from ..attribution.methods.heatmaps import check_is_finite
 from ..errors import UsageError
 
 
@@ -76,4 +77,6 @@ class _FixedHeatmap(HeatMap):
                 f"attributions_BHW: The heatmaps have {size} pixels, but the model's input has "
                 f"{input_hw}. Resize and crop them like the images, to at most that size."
             )
+        advice = "Check whether its method divides by zero."
+        check_is_finite(self.heatmap_HW, "attributions_BHW: The heatmap", advice)
         return self.heatmap_HW

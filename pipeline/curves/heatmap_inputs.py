@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 
 from ..attribution.methods import Method
+from ..attribution.methods.heatmap_files import InputLayout
 from ..attribution.methods.stored_heatmaps import find_stored_heatmaps
 from ..data import Sample
 from ..data.content import keep_own_heatmaps
@@ -13,7 +14,7 @@ from ..errors import UsageError
 from ..models import Model
 from ..studies.base.work.base import ModelFiles, Row
 
-READER_VERSION = 2
+READER_VERSION = 3
 """Increase it to have stored rows compared with their heatmaps once more."""
 
 
@@ -28,6 +29,7 @@ class HeatmapInputs:
             for of_method in self._by_method.values()
             for stored in of_method
         }
+        self._layout = InputLayout.of_model(model) if self._matchers else InputLayout()
 
     @cached_property
     def stamps(self) -> dict[str, str]:
@@ -40,7 +42,7 @@ class HeatmapInputs:
     def attach(self, sample: Sample) -> Sample:
         """Add all heatmaps of a sample to its members and its content."""
         for stored, matcher in self._matchers.items():
-            sample = stored.attach_heatmap(sample, matcher, self._preprocessing)
+            sample = stored.attach_heatmap(sample, matcher, self._preprocessing, self._layout)
         return sample
 
     def keep_own_inputs(self, row: Row) -> Row:

@@ -1,8 +1,10 @@
-"""Check before a run that a metric's labels exist, and say how its masks are read."""
+"""Check before a run that a metric's labels exist, and say how it reads masks and heatmaps."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 
+from ..attribution.methods import Method
+from ..attribution.methods.base import MethodTraits
 from ..attribution.metrics import Judge
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.masks import MaskReader
@@ -15,9 +17,11 @@ from ..studies.base.work import Work
 N_INSPECTED_SAMPLES = 128
 
 
-def describe_metric_inputs(work: Work, metric: Judge, name: str) -> list[str]:
-    """Describe how the masks are read, or raise UsageError if required labels are missing."""
-    lines = []
+def describe_metric_inputs(
+    work: Work, metric: Judge, name: str, methods: Mapping[str, Method]
+) -> list[str]:
+    """Say how masks and heatmaps are read, or raise UsageError if required labels are missing."""
+    lines = _describe_coarse_cells(methods) if MetricTraits(metric).is_over_players else []
     if MetricTraits(metric).reads_labels:
         _check_labels(work, format_metric_key(name))
     if isinstance(metric, FunctionMetric) and work.target != "label":
@@ -25,6 +29,19 @@ def describe_metric_inputs(work: Work, metric: Judge, name: str) -> list[str]:
     if isinstance(metric, MaskReader) and metric.reads_masks:
         lines += metric.describe_masks(_iter_samples(work))
     return lines
+
+
+def _describe_coarse_cells(methods: Mapping[str, Method]) -> list[str]:
+    """Return a line if the same coarse heatmap would get other scores from two of the methods."""
+    enlarged = [name for name, method in methods.items() if MethodTraits(method).enlarges_cells]
+    coarse = [name for name, method in methods.items() if MethodTraits(method).may_be_coarse]
+    if not (enlarged and coarse):
+        return []
+    return [
+        f"heatmaps: Over patches, the cells of {', '.join(enlarged)} are enlarged bilinearly "
+        f"first, whereas any coarse cells of {', '.join(coarse)} count as blocks. To compare CAMs "
+        "alike, enlarge yours to the input's size."
+    ]
 
 
 def _check_labels(work: Work, setting: str) -> None:

@@ -28,7 +28,7 @@ from .layers import get_module_device, get_module_dtype, make_example_image
 from .loose_state import describe_device_error, move_loose_state
 from .merged_layers import MergedNetwork
 from .model import Model
-from .outputs import NON_FINITE_LOGITS_MESSAGE, expand_binary_logit
+from .outputs import describe_non_finite_logits, expand_binary_logit
 from .questions import QuestionNetwork
 from .recorded_options import log_once
 from .settings import PRECISION_DTYPES, Device, OutputKind, check_class_count
@@ -205,7 +205,7 @@ def run_trial_forward(module: nn.Module, x_BCHW: Tensor, min_classes: int = 2) -
     with translate_network_errors(x_BCHW.shape[1:]):
         logits_BK = compute_logits(module, x_BCHW, min_classes)
     if not logits_BK.isfinite().all():
-        raise UsageError(NON_FINITE_LOGITS_MESSAGE)
+        raise UsageError(describe_non_finite_logits(logits_BK))
     return logits_BK
 
 

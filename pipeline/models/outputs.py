@@ -45,6 +45,17 @@ NON_FINITE_LOGITS_MESSAGE = (
 )
 
 
+def describe_non_finite_logits(logits_BK: Tensor) -> str:
+    """Return the probable cause of logits that are not all finite, and its fix."""
+    if logits_BK.isfinite().any() and (logits_BK < torch.inf).all():
+        return (
+            "The model gives some classes a logit of minus infinity, for which log-odds are not "
+            "defined. To exclude classes, give them a finite logit such as -10000. If the network "
+            "takes the logarithm of probabilities, make it return its logits."
+        )
+    return NON_FINITE_LOGITS_MESSAGE
+
+
 def find_steps_to_logits(
     first_output: Tensor,
     run_image: Callable[..., Tensor],

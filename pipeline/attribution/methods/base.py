@@ -141,6 +141,7 @@ class MethodTraits(Traits):
     has_pooled_heatmap = Trait[bool | None](None)
     scores_tokens = Trait(False)
     may_be_coarse = Trait(False)
+    enlarges_cells = Trait(False)
     has_interactions = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())

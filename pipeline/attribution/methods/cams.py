@@ -70,6 +70,7 @@ class Cam(HeatMap, place="cam"):
 
     kind: Literal["gradcam_pp", "layercam", "xgradcam", "hirescam"]
 
+    enlarges_cells = True
     of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:
@@ -89,6 +90,7 @@ class EigenCam(HeatMap):
 
     component_id: ClassVar[str] = "pipeline.methods.cams.EigenCam"
 
+    enlarges_cells = True
     of_model = describe_feature_layer
 
     def heatmaps(self, model: Model, images_BCHW: Tensor, targets: list[int]) -> Tensor:

@@ -20,8 +20,8 @@ from ...inference.game import Game
 from ...inference.players import upsample_heatmap
 from ...models import Model
 from .base import MethodCoroutine, use_for_all_objectives
-from .heatmap_files import decode_heatmap_file
-from .heatmaps import HeatMap, HeatmapCoroutine
+from .heatmap_files import InputLayout, decode_heatmap_file
+from .heatmaps import HeatMap, HeatmapCoroutine, check_is_finite
 from .user_calls import UserCallProgram, call_user_function, describe_single_logit
 
 LOOKS_LIKE_ORDER = "order"
@@ -66,6 +66,7 @@ class FunctionMethod(UserFunction, HeatMap):
             seed = int(game.rng(self.seed).integers(2**32))
             row = partial(self._compute_heatmap, game.view.image_CHW, game.target, seed)
             ((heat_hw, n_forwards),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
+        self._check_result(heat_hw)
         attribution = self.rank_by_heatmap(heat_hw, game.regions_HW, n_forwards)
         return use_for_all_objectives(attribution, self.objectives)
 
@@ -74,17 +75,24 @@ class FunctionMethod(UserFunction, HeatMap):
         seed = zlib.crc32(image_CHW.float().numpy(force=True).tobytes(), self.seed)
         row = partial(self._compute_heatmap, image_CHW, target, seed)
         ((heat_hw, _),) = yield Request(UserCallProgram(self.name), ObjectRows([row]))
+        self._check_result(heat_hw)
         return upsample_heatmap(heat_hw, image_CHW.shape[1:])
+
+    def _check_result(self, heat_hw: Tensor) -> None:
+        advice = "Check whether it divides by zero, such as by the maximum of an empty heatmap."
+        check_is_finite(heat_hw, f"The result of the function {self.name}", advice)
 
     def _compute_heatmap(
         self, image_CHW: Tensor, target: int, seed: int, model: Model
     ) -> tuple[Tensor, int]:
+        layout = InputLayout.of_model(model)
+
         def call(function: Any, network: nn.Module, targets: Tensor) -> Tensor:
             images_1CHW = image_CHW[None].to(model.device, model.dtype, copy=True).contiguous()
             result = _convert_to_array(self.name, function(network, images_1CHW, targets))
             if _looks_like_order(result.squeeze()):
                 self.observations.add(LOOKS_LIKE_ORDER)
-            return _read_heatmap(self.name, result, len(image_CHW))
+            return _read_heatmap(self.name, result, len(image_CHW), layout)
 
         return call_user_function(self, model, target, seed, call)
 
@@ -149,10 +157,12 @@ def _convert_to_array(name: str, result: Any) -> np.ndarray:
     return result
 
 
-def _read_heatmap(name: str, result: np.ndarray, n_channels: int) -> Tensor:
+def _read_heatmap(name: str, result: np.ndarray, n_channels: int, layout: InputLayout) -> Tensor:
     """Convert a function's result for one image to a map (h, w)."""
     np.save(buffer := io.BytesIO(), result)
     try:
-        return decode_heatmap_file(f"The result of {name}", buffer.getvalue(), n_channels).heat_HW
+        return decode_heatmap_file(
+            f"The result of {name}", buffer.getvalue(), n_channels, layout
+        ).heat_HW
     except ValueError as error:
         raise UsageError(str(error).replace("Save ", "Return ")) from None

@@ -3,6 +3,7 @@
 import io
 import math
 import zipfile
+from collections.abc import Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -14,6 +15,7 @@ from torch import Tensor
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...data.decoding.image_limits import check_image_size
 from ...inference.players.label_maps import MAX_UNPACKED_BYTES
+from ...models import Model
 
 PICTURE_FORMATS = ("PNG", "JPEG", "TIFF", "BMP", "WEBP")
 GREY_MODES = ("1", "L", "I", "I;16", "I;16B", "F")
@@ -38,7 +40,36 @@ class Heatmap(NamedTuple):
     smooth_HW: Tensor | None = None
 
 
-def decode_heatmap_file(name: str, content: bytes, n_input_channels: int) -> Heatmap:
+class InputLayout(NamedTuple):
+    """What decides the shape of a flat list of values.
+
+    `input_hw` is None if the values need not cover the input. `token_grid_hw` holds the rows and
+    columns of a Vision Transformer's patches.
+    """
+
+    input_hw: Sequence[int] | None = None
+    token_grid_hw: Sequence[int] | None = None
+
+    @classmethod
+    def of_model(cls, model: Model) -> "InputLayout":
+        """Describe a model's input. The tokens of a square input need no examination."""
+        height, width = model.input_hw
+        transformer = None if height == width else model.transformer
+        return cls(model.input_hw, transformer.grid_hw if transformer else None)
+
+    def list_grids(self, n_values: int) -> list[tuple[int, int]]:
+        """Return the shapes that a flat list can have: the tokens, square cells, or a square."""
+        if self.token_grid_hw and math.prod(self.token_grid_hw) == n_values:
+            return [(self.token_grid_hw[0], self.token_grid_hw[1])]
+        height, width = self.input_hw or (0, 0)
+        grids = {(height // side, width // side) for side in range(1, min(height, width) + 1)}
+        grids.add((math.isqrt(n_values), math.isqrt(n_values)))
+        return sorted(grid for grid in grids if math.prod(grid) == n_values)
+
+
+def decode_heatmap_file(
+    name: str, content: bytes, n_input_channels: int, layout: InputLayout | None = None
+) -> Heatmap:
     """Read a file without running its code, and sum its channels. Errors start with `name`."""
     try:
         array, file_format = _decode_array(content)
@@ -49,8 +80,15 @@ def decode_heatmap_file(name: str, content: bytes, n_input_channels: int) -> Hea
             f"{end_sentence(format_one_line(error))}"
         ) from None
     is_read_as_before = file_format in ("npy", "pt", "grey") and array.ndim <= 4
-    if values.ndim == 1 and (side := math.isqrt(len(values))) ** 2 == len(values):
-        values = values.view(side, side)
+    if values.ndim == 1 and (grids := (layout or InputLayout()).list_grids(len(values))):
+        if len(grids) > 1:
+            shapes = " or ".join(f"{rows} x {columns}" for rows, columns in grids)
+            raise ValueError(
+                f"{name} has {len(values)} values, which may be {shapes} cells of an input that is "
+                "not square. Save them in their shape (rows, columns)."
+            )
+        values = values.view(grids[0])
+        is_read_as_before &= values.shape[0] == values.shape[1]
     elif file_format == "RGBA":
         values = _sum_channels(name, values.movedim(-1, 0), is_picture=True)
     elif values.ndim == 3:

@@ -172,12 +172,11 @@ def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: in
     """
     if heat_HW.shape != regions_HW.shape:
         return _rank_players_by_cells(heat_HW, regions_HW, evaluations)
-    if not heat_HW.isfinite().all():
-        raise ValueError(
-            "The heatmap holds NaN or infinite values. Check the model's weights, and use "
-            "engine.precision=fp32 if the run uses a lower precision. If neither helps, use "
-            "another method."
-        )
+    advice = (
+        "If the run uses a lower precision, set engine.precision=fp32. Otherwise check whether the "
+        "method divides by zero on this image, or use another method."
+    )
+    check_is_finite(heat_HW, "The heatmap", advice)
     regions_P = regions_HW.flatten()
     scores_N = regions_P.bincount(heat_HW.flatten().double()) / regions_P.bincount()
     is_empty = bool(heat_HW.max() == heat_HW.min())
@@ -191,6 +190,12 @@ def rank_players_by_heatmap(heat_HW: Tensor, regions_HW: Tensor, evaluations: in
         details=dict(EMPTY_HEATMAP) if is_empty else None,
         evaluations=evaluations,
     )
+
+
+def check_is_finite(heat_hw: Tensor, subject: str, advice: str) -> None:
+    """Raise ValueError with advice for the heatmap's author. The model's output was finite."""
+    if not heat_hw.isfinite().all():
+        raise ValueError(f"{subject} holds NaN or infinite values. {advice}")
 
 
 def smooth_heatmap(attribution: Attribution, cells_hw: Tensor) -> Attribution:

@@ -21,8 +21,8 @@ from ...inference.game import Game
 from ...inference.players import View, build_blank_view
 from .base import MethodCoroutine, ScoringMethod, use_for_all_objectives
 from .heatmap_alignment import Coverage, align_heatmap
-from .heatmap_files import decode_heatmap_file
-from .heatmaps import rank_players_by_heatmap, smooth_heatmap
+from .heatmap_files import InputLayout, decode_heatmap_file
+from .heatmaps import check_is_finite, rank_players_by_heatmap, smooth_heatmap
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,7 +72,11 @@ class StoredHeatmaps(ScoringMethod):
         return KeyedFiles("path", self.path, self.extension.lstrip("."))
 
     def attach_heatmap(
-        self, sample: Sample, matcher: FileMatcher, preprocessing: Mapping[str, Any]
+        self,
+        sample: Sample,
+        matcher: FileMatcher,
+        preprocessing: Mapping[str, Any],
+        layout: InputLayout | None = None,
     ) -> Sample:
         """Add the aligned heatmap, or the error for `explain`, to a sample and its content."""
         name = f"The heatmap of '{sample.key}'"
@@ -80,7 +84,8 @@ class StoredHeatmaps(ScoringMethod):
         content = b""
         try:
             content = matcher.read(sample.shard, sample.key)
-            decoded = decode_heatmap_file(name, content, len(view.image_CHW))
+            own_layout = None if self.covers == "image" else layout
+            decoded = decode_heatmap_file(name, content, len(view.image_CHW), own_layout)
             aligned = align_heatmap(name, decoded.heat_HW, view, self.covers)
             forms = [form for form in (aligned.heat_HW, aligned.smooth_HW) if form is not None]
             np.save(buffer := io.BytesIO(), torch.stack(forms).numpy())
@@ -98,6 +103,7 @@ class StoredHeatmaps(ScoringMethod):
         yield from ()
         assert game.view is not None and game.regions_HW is not None
         heat_hw, *smooth = self._load_heatmaps(game.view)
+        check_is_finite(heat_hw, "The stored heatmap", "Correct the program that has saved it.")
         attribution = rank_players_by_heatmap(heat_hw, game.regions_HW, 0)
         if smooth:
             attribution = smooth_heatmap(attribution, *smooth)

@@ -9,7 +9,7 @@ from typing import ClassVar
 from ...core.storage import RowKind
 from ...inference.game.session import EngineCoroutine
 from ...inference.players import View
-from ...models.outputs import NON_FINITE_LOGITS_MESSAGE
+from ...models.outputs import describe_non_finite_logits
 from ...models.prediction_table import TableModel
 from ...studies.base.work import Row
 from ..findings.base.work import StepWork
@@ -60,6 +60,6 @@ class PredictionWork(StepWork):
         probe = ClassProbe(self.model, 0)
         logits_1K = yield from probe.run_model(image.image_CHW[None])
         if not logits_1K.isfinite().all():
-            raise ValueError(NON_FINITE_LOGITS_MESSAGE)
+            raise ValueError(describe_non_finite_logits(logits_1K))
         scores = describe_scores(self, image, logits_1K[0])
         return [{"prediction": int(logits_1K.argmax()), **scores, **probe.cost}]

@@ -35,7 +35,7 @@ from ....inference.game.session import EngineCoroutine
 from ....inference.masking import count_image_tokens
 from ....inference.players import View
 from ....models import Model
-from ....models.outputs import NON_FINITE_LOGITS_MESSAGE
+from ....models.outputs import describe_non_finite_logits
 from .class_matching import ClassMatch
 from .donor_pool import DonorPool
 from .forward import ForwardProgram
@@ -360,7 +360,7 @@ class Work:
         outputs, *_ = yield Request(ForwardProgram(), ObjectRows(list(images_CHW)))
         logits_BK = torch.stack(list(outputs))
         if not logits_BK.isfinite().all():
-            raise ValueError(NON_FINITE_LOGITS_MESSAGE)
+            raise ValueError(describe_non_finite_logits(logits_BK))
         return logits_BK
 
     def build_row(self, shard: str, key: str, method_name: str, facet: Any) -> Row:
