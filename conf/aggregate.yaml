@@ -7,6 +7,7 @@ defaults:
 out: ???  # The run directory of `audit`, `run`, `evaluate` or `undesirable`.
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all
 subset: all  # The images to include: all | correct (prediction equals label) | wrong | <attribute>:<value>
+label_check: stop  # What happens if subset needs labels that do not fit the model: stop | warn | skip (do not check)
 quantity: value  # The column to compare methods by: value (the metric's result) | auc_probability | auc_top1 | auc_normalised
 against: null  # The reference method for the comparison image by image. null uses the best method.
 margin: 0.0  # The largest difference at which two methods count as equally good, in units of the quantity.

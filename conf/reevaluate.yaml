@@ -35,7 +35,7 @@ seed: 0  # Has no effect, because the intervals use no random numbers.
 top: 0.1  # The fraction of the top players that the overlap of two orders compares.
 gallery: 12  # The number of most changed images that the report shows.
 history: ${out}/history  # The directory that keeps a record of each distinct re-evaluation.
-label_check: stop  # What happens if the checkpoint's classes seem to be in another order than the baseline's: stop | warn | skip (do not check)
+label_check: stop  # What happens if the baseline's labels do not fit its model, or if the checkpoint's classes seem to be in another order: stop | warn | skip (do not check)
 retry: none  # With "failed", rows that failed earlier are computed again.
 max_failed: 0.05  # The exit status is 1 if a larger fraction of the rows fails.
 lock:

@@ -13,7 +13,7 @@ fingerprint: A hash of the weights, settings and versions that produced the row.
 order_fingerprint: The same kind of hash for the order alone, by which other metrics can reuse the order.
 content: A hash of the image and its label, followed by name=hash for each further input, such as the boxes. It shows which rows must be computed again when the data changes.
 label: The true class.
-prediction: The class that the model predicts for the whole image.
+prediction: The model's highest output for the whole image.
 target: The class that is explained.
 n_players: The number of players of the image.
 order: The players, most important first.
@@ -27,7 +27,7 @@ regions: The player of each pixel, as a greyscale PNG. It is stored only if a mo
 fraction: The x values of the curve, which are the fractions of the pixels that are inserted or deleted, from 0 to 1.
 probability: The target's probability at each point of the curve.
 log_odds: The target's log-odds at each point of the curve.
-top1: Whether the target is the prediction, at each point of the curve.
+top1: Whether the target is predicted, at each point of the curve. A sigmoid must exceed 0.5.
 auc_probability: The area under `probability` over `fraction`, by the trapezoid rule and without rescaling.
 auc_top1: The area under `top1`, computed in the same way.
 flip: The number of players after which the target becomes the prediction (insertion) or stops being the prediction (deletion).
@@ -41,7 +41,7 @@ judge: The name of the metric.
 measure: The quantity that `value` holds.
 value: The result of the metric. If the metric has no curve, the columns of the curve and its areas are null. With `curve_points`, it is the unbiased estimate for the whole curve, and `measure` begins with `estimated_`.
 stride: With `curve_points`, the curve holds its ends and one in so many inner points. Its two areas are then biased, and `flip` is null. For a whole curve, this column is null.
-correct: With `read=accuracy`, whether the prediction equals the label at each point of the curve.
+correct: With `read=accuracy`, whether a label is predicted at each point of the curve.
 counts: For a metric that is pooled over the data set, the numerator and the denominator of each of its ratios in turn. `value` is then the result of this image alone.
 smoothed: Whether a metric over pixels has read the bilinear enlargement of cells that `scores` reads as blocks. It is null for methods without such cells, and before version 0.3.0.
 order_model: The model on which the order was found, if it differs from `model`.

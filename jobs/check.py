@@ -44,15 +44,13 @@ def main(settings: dict[str, Any]) -> None:
     from pixel_quorum.preflight import check_model_and_data
     from pixel_quorum.preflight.label_check import check_labels
     from pixel_quorum.preflight.sampling import draw_from_all_classes
-    from pixel_quorum.studies.base.work import build_methods, fit_class_level, load_configured_model
+    from pixel_quorum.studies.base.work import build_methods, load_configured_model, match_dataset
 
     config = read_options(CheckConfig, settings)
     further_maskings = load_maskings(config.curve_maskings, settings)
     device = choose_device()
     model = load_configured_model(settings, device)
-    data = build_dataset(settings)
-    if not config.answer:
-        data = fit_class_level(data, model)
+    data, model, _ = match_dataset(settings, build_dataset(settings), model)
     print(summarize_dataset(data), flush=True)
     answer = build_from_settings(settings, "answer") if config.answer else None
     check_answer_fits_model(answer, model)
@@ -82,7 +80,7 @@ def main(settings: dict[str, Any]) -> None:
     report.facts |= result.report.facts
     report.warnings += result.report.warnings
     print(report.format_text(), flush=True)
-    if result.stops:
+    if result.stops and data.keys is None:
         raise result.build_error()
 
 

@@ -20,6 +20,7 @@ from pixel_quorum.core.components.limits import above, at_least, setting
 from pixel_quorum.core.components.options import read_options
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
+from pixel_quorum.runtime.config.schema import LABEL_CHECK_MODE
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
@@ -36,6 +37,7 @@ class FiguresConfig:
     out: str = MISSING
     quantities: list[str] = field(default_factory=list)
     subset: str = "all"
+    label_check: str = setting("stop", LABEL_CHECK_MODE)
     formats: list[str] = field(default_factory=list)
     single: float = setting(3.25, above(0))
     double: float = setting(6.75, above(0))
@@ -49,7 +51,9 @@ def main(settings: dict[str, Any]) -> None:
     """Draw the requested quantities that the run has curves of, and print the path of each file."""
     from pixel_quorum.analysis.report import paper
     from pixel_quorum.analysis.report.method_styles import MethodStyles
-    from pixel_quorum.core.storage import Storage
+    from pixel_quorum.analysis.statistics.label_fit import check_stored_labels
+    from pixel_quorum.core.storage import Storage, open_rows
+    from pixel_quorum.curves.rows import CURVES
 
     config = read_options(FiguresConfig, settings)
     check_choices("quantities", config.quantities, paper.Y_LABELS)
@@ -64,6 +68,9 @@ def main(settings: dict[str, Any]) -> None:
             f"subset={config.subset}: The run has no curves of this subset. Use one of "
             f"{', '.join(subsets)}."
         )
+    if config.subset != "all":
+        rows = open_rows(config.out, CURVES, "current")
+        check_stored_labels(rows, f"subset={config.subset}", config.label_check)
     curves = [
         curve
         for curve in all_curves

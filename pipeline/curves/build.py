@@ -11,11 +11,10 @@ from functools import partial
 
 from ..attribution.methods import Method
 from ..attribution.methods.function import place_method
-from ..attribution.methods.user_calls import describe_single_logit
 from ..attribution.metrics import Judge
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
-from ..attribution.metrics.function import FunctionMetric
+from ..attribution.metrics.model_outputs import describe_model_outputs
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
@@ -163,7 +162,7 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
         def identify_rows(judge: Judge, name: str) -> str:
             reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
             own = shared | {"judge": describe_component(judge)} | reading
-            own |= describe_single_logit(model) if isinstance(judge, FunctionMetric) else {}
+            own |= describe_model_outputs(judge, model)
             return compute_row_fingerprints(own, {name: order_fingerprints[name]})[name]
 
         own_methods = {name: method for name, method in methods.items() if name not in left_out}

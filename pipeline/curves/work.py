@@ -361,6 +361,7 @@ class CurvesWork(Explainer, Work):
             requested_class = self.get_requested_class(sample)
         except ValueError as error:
             label_error = error  # It is raised below, after the prediction has been stored.
+        session.label_classes = sample.known_classes if self.model.is_multi_label else ()
         prediction, n_classes = yield from session.evaluate_full_image(masking, requested_class)
         row["prediction"] = prediction
         row["label"] = sample.resolve_label(prediction)

@@ -54,6 +54,8 @@ class Sample:
         same_name_labels: Other classes with the same name as `label`. ImageNet, for example, has
             two classes called "crane".
         other_labels: The further class indices of a sample that has several labels.
+        absent_label: The class that the image is known to lack, if its label is the no of one
+            attribute.
         box_fit: The setting `dataset.box_fit`.
         class_names: The model's class names, among which the classes of boxes are looked up.
         dataset: The `Shards` that the sample was read from. Its other images decide whether a file
@@ -70,6 +72,7 @@ class Sample:
     window: Sequence[float] | None = None
     same_name_labels: tuple[int, ...] = ()
     other_labels: tuple[int, ...] = ()
+    absent_label: int | None = None
     box_fit: str | None = None
     class_names: Sequence[str] = field(default=(), repr=False)
     dataset: Any = field(default=None, repr=False, compare=False)
@@ -77,6 +80,12 @@ class Sample:
     def __getstate__(self) -> dict[str, Any]:
         """Leave the dataset, with its indexes and open files, out of pickles and copies."""
         return vars(self) | {"dataset": None}
+
+    @property
+    def known_classes(self) -> tuple[int, ...]:
+        """The classes of which the labels say that the image has them, or lacks them."""
+        classes = (self.label, *self.same_name_labels, *self.other_labels, self.absent_label)
+        return tuple(index for index in classes if index is not None)
 
     def resolve_label(self, prediction: int) -> int | None:
         """Return the label to report, accepting any of the sample's labels as correct.

@@ -1,6 +1,7 @@
 """Find the class names of a dataset, and turn its labels into class indices."""
 
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from copy import copy
 from dataclasses import replace
 from functools import cached_property
@@ -12,6 +13,7 @@ from ..errors import UsageError
 from .classes.class_matching import (
     ClassMapping,
     expand_class_spellings,
+    is_same_long_order,
     load_imagenet_spellings,
     match_class_names,
     remap_sample_label,
@@ -24,6 +26,7 @@ from .classes.class_names import (
 )
 from .classes.labels import parse_label_value
 from .folders.folder_layout import ClassLevel
+from .listings import shared_listing
 from .parsing.text_reading import read_optional_text
 from .samples import Sample
 from .shard_index import ShardIndex
@@ -35,6 +38,10 @@ from .shard_source import (
     ShardSource,
     read_json_fields,
 )
+from .tar_class_names import find_class_names, is_packed
+
+PACKED_LABELS = ("cls", "json.label", "json.class_name")
+"""The values of `label` that select the classes which `pack` has named."""
 
 
 class ShardClasses(ShardSource):
@@ -47,15 +54,16 @@ class ShardClasses(ShardSource):
         """Read the class names.
 
         Returns:
-            The names by class index, from `class_names` or else from the file that packing left
-            beside the tars, or else from the class directories inside the archives. None if there
+            The names by class index, from `class_names` or else from the data itself. None if there
             are no names.
 
         Raises:
             UsageError: If the file with the names is malformed, or is named but missing.
         """
-        if self.class_names is None:
-            return self._read_packed_class_names() or self._data_class_names or None
+        if self.class_names is None or self._names_own_file:
+            if not self._data_class_names:
+                self._read_directory_class_names()  # This reports a malformed file.
+            return self._data_class_names or None
         if self.class_names == "imagenet":
             return [spellings[0] for spellings in load_imagenet_spellings()]
         return read_class_names("dataset.class_names", self.class_names, CLASS_NAMES_ADVICE)
@@ -63,7 +71,28 @@ class ShardClasses(ShardSource):
     def list_unmatched_names(self) -> list[str]:
         """Return the data's own class names, if `class_names` has none of them and renames them."""
         is_renamed = self.class_names is not None and self._class_mapping is None
-        return self._data_class_names if is_renamed else []
+        return self._data_class_names if is_renamed and not self._lists_tar_classes else []
+
+    @property
+    def has_own_names(self) -> bool:
+        """Whether the data names its classes. Otherwise, a label is an index into `names`."""
+        return bool(self._data_class_names)
+
+    @cached_property
+    def attribute(self) -> str:
+        """The name of the one attribute of which the labels say no or yes, or an empty string."""
+        names = self._data_class_names
+        if isinstance(self.label, list) and len(self.label) == 1:
+            return self.label[0]
+        return names[1] if len(names) == 2 and names[0] == f"not {names[1]}" else ""
+
+    def list_classes_of(self, label: int) -> tuple[int, ...]:
+        """Return the indices into `names` for which one of the data's own labels stands."""
+        return (label,) if self._class_mapping is None else self._class_mapping.get(label, ())
+
+    def count_own_classes(self) -> int:
+        """Count the classes that the data itself names."""
+        return len(self._data_class_names)
 
     def with_model_class_names(self, names: Sequence[str]) -> Self:
         """Copy the dataset, so that textual labels are looked up among a model's classes."""
@@ -86,8 +115,7 @@ class ShardClasses(ShardSource):
         The labels of a dataset without class names are taken to cover `n_unnamed` classes.
         """
         own = (i for i in range(len(self._data_class_names) or n_unnamed) if i not in unknown)
-        mapping = self._class_mapping
-        return [index for i in own for index in ((i,) if mapping is None else mapping[i])]
+        return [index for label in own for index in self.list_classes_of(label)]
 
     @cached_property
     def counts_labels_from_one(self) -> bool:
@@ -99,7 +127,7 @@ class ShardClasses(ShardSource):
             return False
         if not are_names_numbered_from_one(str(self.class_names)):
             return False
-        if self._data_class_names or self._read_packed_class_names():
+        if self._data_class_names:
             return False
         index = next(self._load_indexes(self._list_shards()[:1]))
         if self._label_member == "cls":
@@ -122,6 +150,13 @@ class ShardClasses(ShardSource):
             )
         return remap_sample_label(sample, {label: (label - 1,) for label in labels})
 
+    def _mark_absent_label(self, sample: Sample) -> Sample:
+        """If the labels 0 and 1 mean no and yes, note that a sample with 0 lacks the class 1."""
+        is_named_pair = bool(self.attribute) and self.count_own_classes() == 2
+        is_listed_pair = self.class_outputs is not None and self.class_outputs[:-1] == [-1]
+        is_absent = sample.label == 0 and (is_named_pair or is_listed_pair)
+        return replace(sample, absent_label=1) if is_absent else sample
+
     def _read_labels(self, index: ShardIndex, positions: np.ndarray) -> np.ndarray:
         """Return the class indices of some samples, with -1 for a missing or malformed label."""
         if self._label_member == "cls":
@@ -133,6 +168,8 @@ class ShardClasses(ShardSource):
     @property
     def _label_names(self) -> Sequence[str]:
         """The class names among which a label is looked up if it is a name."""
+        if self._tar_class_names and self._class_mapping is not None:
+            return self._tar_class_names  # The mapping follows.
         return self._model_class_names or self._readable_class_names
 
     @cached_property
@@ -143,11 +180,42 @@ class ShardClasses(ShardSource):
         except UsageError:
             return []
 
-    def _read_packed_class_names(self) -> list[str] | None:
-        """Read the class names that packing left beside the tars, or return None without them.
+    @property
+    def _names_own_file(self) -> bool:
+        """Whether a preset has appended the file of names to `shards`, which may be a pattern."""
+        return self.class_names == f"{self.shards}/{CLASS_NAMES_FILE}" and self.has_own_names
 
-        The result is also None unless `shards` is a single directory.
-        """
+    @cached_property
+    def _lists_tar_classes(self) -> bool:
+        """Whether `class_names` has the tars' own classes in their order, in any spelling."""
+        own = self._tar_class_names
+        if not own or len(listed := self._readable_class_names) != len(own):
+            return False
+        if listed == own:
+            return True
+        matches = match_class_names(own, expand_class_spellings(listed))
+        n_same = sum(label in match for label, match in enumerate(matches))
+        n_moved = sum(map(bool, matches)) - n_same
+        return n_same > 0 and (not n_moved or is_same_long_order(n_same, len(own)))
+
+    @shared_listing
+    def _tar_class_names(self) -> list[str]:
+        """The names that come with WebDataset tars, or an empty list."""
+        if not self.shards or self._archived_folder is not None:
+            return []
+        names = None
+        with suppress(UsageError):  # `names` reports a malformed file.
+            names = self._read_directory_class_names()
+        try:
+            shards = [] if names and self.label in PACKED_LABELS else self._list_shards()
+        except UsageError:  # It is reported when the shards are needed.
+            return names or []
+        if self.label not in PACKED_LABELS and is_packed(next(self._load_indexes(shards[:1]))):
+            return []
+        return names or find_class_names(shards, self._load_indexes)
+
+    def _read_directory_class_names(self) -> list[str] | None:
+        """Read the file of class names if `shards` is a single directory that has one."""
         path = self._get_single_directory()
         if path is None:
             return None
@@ -157,9 +225,9 @@ class ShardClasses(ShardSource):
 
     @property
     def _data_class_names(self) -> list[str]:
-        """The names of the class directories inside the archives, or else of the boxes."""
+        """The names of the tars' classes, of the directories in archives, or else of the boxes."""
         names = self._archived_folder.layout.class_names if self._archived_folder else []
-        return names or self._box_label_names
+        return self._tar_class_names or names or self._box_label_names
 
     @property
     def _box_label_names(self) -> list[str]:
@@ -172,12 +240,15 @@ class ShardClasses(ShardSource):
 
         It is None if no name matches, in which case `class_names` only renames the classes.
 
-        It is also None if `class_names` is not set, or the data has no class names.
+        It is also None if `class_names` is not set or repeats the tars' names, or if the data has
+        no class names.
         """
         if self.class_names is None or not self._data_class_names:
             return None
-        listed = expand_class_spellings(self.names() or [])
-        matches = match_class_names(self._data_class_names, listed)
+        if self._lists_tar_classes:
+            return None
+        listed = self._readable_class_names if self._tar_class_names else self.names() or []
+        matches = match_class_names(self._data_class_names, expand_class_spellings(listed))
         return dict(enumerate(matches)) if any(matches) else None
 
 

@@ -143,9 +143,10 @@ class Shards(ShardClasses, ShardSplits):
             box_fit=self.box_fit,
             dataset=self,
         )
-        sample = self._shift_labels(sample)
-        # The label in a tar's own member is an index into `class_names` already.
-        if type(ref.members.get("cls")) is tuple or self._class_mapping is None:
+        sample = self._mark_absent_label(self._shift_labels(sample))
+        # Unless the tars have names, the label in their member is an index into `class_names`.
+        is_index = type(ref.members.get("cls")) is tuple and not self._tar_class_names
+        if is_index or self._class_mapping is None:
             return sample
         return remap_sample_label(sample, self._class_mapping)
 
@@ -208,16 +209,16 @@ class Shards(ShardClasses, ShardSplits):
         Classes that `class_names` lacks are numbered after its last class. No label gives -1.
         """
         label_n = self.read_labels()
-        if (mapping := self._class_mapping) is not None:
-            n_listed = len(self.names() or ())
-            listed = [(mapping[own] or (n_listed + own,))[0] for own in range(len(mapping))]
-            return np.array([*listed, -1])[label_n.clip(max=len(listed))]
         if self._label_member == "cls" and (label_n < 0).any():
             for number, ref in enumerate(self.index()):
                 if label_n[number] < 0 and "cls" in ref.members:  # A tar's index holds no names.
                     with suppress(ValueError):  # Reading the sample reports a malformed label.
                         member = read_sample_members(ref, ["cls"])["cls"]
                         label_n[number] = parse_label(member, "cls", self._label_names)
+        if (mapping := self._class_mapping) is not None:
+            n_listed = len(self.names() or ())
+            listed = [(mapping[own] or (n_listed + own,))[0] for own in range(len(mapping))]
+            return np.array([*listed, -1])[label_n.clip(max=len(listed))]
         return (label_n - 1).clip(-1) if self.counts_labels_from_one else label_n
 
     def _select_by_split_and_keys(self) -> Iterator[ShardSelection]:

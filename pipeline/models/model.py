@@ -127,6 +127,11 @@ class Model:
             )
         return logits_BK.softmax(1) if self.output == "softmax" else logits_BK.sigmoid()
 
+    @property
+    def is_multi_label(self) -> bool:
+        """Whether each class has a sigmoid of its own. A single logit counts as two classes."""
+        return self.output == "sigmoid"
+
     def normalise(self, colour: float) -> Tensor:
         """Convert a grey level to the model's normalised pixel values.
 

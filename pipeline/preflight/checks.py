@@ -209,7 +209,7 @@ def _tabulate_variants(report: CheckReport, batch: CheckBatch, logits_BK: Tensor
     configured_B, cells = score(logits_BK)
     rows = [["as configured", *cells, "-"]]
     for variant in list_variants(batch.model.preprocessing):
-        if (variant.is_crop and not has_classes) or (variant.changes and not has_labels):
+        if (variant.is_crop and not has_classes) or not (variant.swaps_colours or has_labels):
             continue
         x_BCHW = torch.stack(list(map(variant.apply, batch.samples, batch.x_BCHW)))
         log_p_B, cells = score(batch.compute_logits(x_BCHW))

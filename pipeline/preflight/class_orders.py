@@ -5,13 +5,20 @@ from collections.abc import Iterator
 import numpy as np
 from scipy.optimize import linear_sum_assignment
 
-from ..analysis.statistics.class_order import iter_usual_orders
-from ..data.classes.class_matching import ClassMapping
+from ..analysis.statistics.class_order import is_renumbered, iter_usual_orders
+from ..data.classes.class_matching import (
+    N_IMAGENET_CLASSES,
+    ClassMapping,
+    load_imagenet_spellings,
+    match_class_names,
+)
 from ..studies.base.work.class_matching import read_dataset_names
 from .classified_sample import ClassifiedSample
 
 STAYING_BONUS = 0.05
 """A class keeps its output unless moving raises the mean probability by more than this."""
+MIN_SORTED_SHARE = 0.05
+"""The output that keeps a subset sorted needs this share of the best output's probability."""
 MAX_EXAMPLES = 2
 
 
@@ -25,9 +32,19 @@ class ClassOrders:
     def __init__(self, sample: ClassifiedSample):
         self._sample = sample
         self._n_outputs = sample.model.n_classes
-        first = int(sample.label_N.min() > 0 and sample.label_N.max() == self._n_outputs)
-        numbers = {label: str(label) for label in range(first, first + self._n_outputs)}
-        self.names = dict(enumerate(read_dataset_names(sample.data))) or numbers
+        self.names = dict(enumerate(read_dataset_names(sample.data)))
+        data, labels = sample.data, sample.size_by_label
+        names_outputs = len(self.names) == self._n_outputs and not data.counts_labels_from_one
+        self._are_numbers = not self.names or (names_outputs and not data.has_own_names)
+        is_listed = data.class_outputs is not None
+        self._is_renumbered = (
+            self._are_numbers and not is_listed and is_renumbered(labels, self._n_outputs)
+        )
+        if self._is_renumbered or (self._are_numbers and is_listed and labels):
+            self.names = {label: str(label) for label in labels}
+        elif not self.names:
+            first = int(sample.label_N.min() > 0 and sample.label_N.max() == self._n_outputs)
+            self.names = {label: str(label) for label in range(first, first + self._n_outputs)}
 
     @property
     def are_possible(self) -> bool:
@@ -37,16 +54,27 @@ class ClassOrders:
 
     @property
     def lacks_classes(self) -> bool:
-        """Whether the classes are matched by position, although the model has more outputs."""
-        model = self._sample.model
-        has_names = model.has_imagenet_classes or not all(map(str.isdecimal, model.class_names))
-        is_by_position = self._sample.classes.model_indices is None and not has_names
-        return is_by_position and len(self.names) < self._n_outputs
+        """Whether fewer classes than the model has take its first outputs, without any name."""
+        if self._are_numbers:
+            return self._is_renumbered
+        is_unnamed = self._sample.classes.basis in ("order", "number")
+        return is_unnamed and is_renumbered(self.list_outputs(), self._n_outputs)
+
+    def list_outputs(self) -> list[int]:
+        """Return the outputs that the classes have under the present settings."""
+        return [output for label in self.names for output in self._sample.get_outputs(label)]
 
     def has_only_gaps(self, order: ClassMapping) -> bool:
         """Return whether an order only skips the outputs of classes that the dataset lacks."""
-        outputs = [order.get(label, (label,)) for label in self.names]
+        outputs = [order.get(label, self._sample.get_outputs(label)) for label in self.names]
         return self.lacks_classes and outputs == sorted(set(outputs))
+
+    def find_imagenet_order(self) -> ClassMapping | None:
+        """Return ImageNet's outputs, if the classes have its names and the model may predict it."""
+        if not self.lacks_classes or self._are_numbers or self._n_outputs != N_IMAGENET_CLASSES:
+            return None
+        matches = match_class_names(list(self.names.values()), load_imagenet_spellings())
+        return dict(zip(self.names, matches, strict=True)) if all(matches) else None
 
     def list_usual(self) -> Iterator[ClassMapping]:
         """Yield the orders in which trainers sort names: as text, without case, and by number."""
@@ -59,12 +87,12 @@ class ClassOrders:
         labels = np.unique(label_N).tolist()
         outputs = {output for label in labels for output in sample.get_outputs(label)}
         # A model that knows its classes may prefer a related class which the dataset lacks. That is
-        # a mistake of the model, so only a model without names is offered the unused outputs.
-        if not sample.model.has_imagenet_classes and all(
+        # a mistake of the model, so the unused outputs are offered only where no name has decided.
+        has_names = sample.model.has_imagenet_classes or not all(
             name.isdecimal() for name in sample.model.class_names
-        ):
-            used = {output for label in self.names for output in sample.get_outputs(label)}
-            outputs |= set(range(self._n_outputs)) - used
+        )
+        if self.lacks_classes or not has_names:
+            outputs |= set(range(self._n_outputs)) - set(self.list_outputs())
         offered = sorted(output for output in outputs if output < self._n_outputs)
         scores = [
             probability_NK[label_N == label].mean(0)[offered]
@@ -72,6 +100,9 @@ class ClassOrders:
             for label in labels
         ]
         rows, columns = linear_sum_assignment(np.array(scores), maximize=True)
+        if self.lacks_classes and len(rows) == len(labels):
+            means_CK = np.array([probability_NK[label_N == x].mean(0)[offered] for x in labels])
+            columns = _prefer_sorted(columns, means_CK)
         return {labels[row]: (offered[column],) for row, column in zip(rows, columns, strict=True)}
 
     def mark_correct_held_out(self, probability_NK: np.ndarray) -> np.ndarray:
@@ -93,12 +124,39 @@ class ClassOrders:
     def format_examples(self, order: ClassMapping) -> str:
         """Name the new outputs of the first classes that an order moves."""
         moved = self.list_moved(order)
-        examples = [f"{self.names[label]!r} is output {order[label][0]}" for label in moved]
+        examples = [f"{self._format_class(label)} is output {order[label][0]}" for label in moved]
         return ", ".join(examples[:MAX_EXAMPLES] + ["..."] * (len(moved) > MAX_EXAMPLES))
 
     def format_fix(self, order: ClassMapping) -> str:
         """Return a sentence with the setting that applies an order, quoted for a shell."""
-        outputs = [-1] * (max(self.names) + 1)
-        for label in self.names:
-            outputs[label] = next(iter(order.get(label, self._sample.get_outputs(label))), -1)
+        outputs = []
+        for label in range(max(max(self.names) + 1, len(self._sample.data.class_outputs or ()))):
+            # The present output of a renumbered class that was not sampled is probably wrong.
+            is_listed = self._sample.data.class_outputs is not None
+            is_kept = is_listed or (label in self.names and not self._is_renumbered)
+            present = self._sample.get_outputs(label) if is_kept else ()
+            outputs.append(next(iter(order.get(label, present)), -1))
         return f'Add "dataset.class_outputs=[{",".join(map(str, outputs))}]" to the settings.'
+
+    def _format_class(self, label: int) -> str:
+        name = self.names[label]
+        return f"the label {name}" if self._are_numbers and name.isdecimal() else repr(name)
+
+
+def _prefer_sorted(output_C: np.ndarray, probability_CK: np.ndarray) -> np.ndarray:
+    """Return the best outputs in ascending order, if they change few classes to likely outputs.
+
+    Most subsets keep the order of the classes. That corrects a class which the model usually takes
+    for a similar class, as it takes ImageNet's cassette players for tape players.
+    """
+    totals = [probability_CK[0]]
+    for probability_K in probability_CK[1:]:
+        totals.append(probability_K + np.r_[-np.inf, np.maximum.accumulate(totals[-1])[:-1]])
+    sorted_C, end = np.empty_like(output_C), probability_CK.shape[1]
+    for row in reversed(range(len(totals))):
+        sorted_C[row] = end = int(totals[row][:end].argmax())
+    row_C = np.arange(len(output_C))
+    is_likely_C = (
+        probability_CK[row_C, sorted_C] >= MIN_SORTED_SHARE * probability_CK[row_C, output_C]
+    )
+    return sorted_C if is_likely_C.all() and np.mean(sorted_C == output_C) > 0.5 else output_C

@@ -17,22 +17,26 @@ from ..data.shards import Shards
 from ..models import Model
 from ..studies.base.work import match_classes, preprocess_sample
 from .preprocessing import Variant
-from .sampling import draw_from_all_classes
+from .sampling import survey_classes
 
 MAX_DRAWN_IMAGES = 2000
 MAX_FAILED_IMAGES = 64
 UNLABELLED_IMAGES = 8
+LACKS_ATTRIBUTE = -1
+"""The label of an image whose dataset says no of its one attribute."""
 
 
 class ClassifiedSample:
     """The N labelled images that have been classified so far.
 
-    Only the images of the latest step are kept in memory.
+    Only the images of the latest step are kept in memory. The model and the dataset are those of
+    `match_dataset`.
 
     Attributes:
         classes: The configured match between the dataset's classes and the model's outputs.
         labels: The labels of each image, in the dataset's numbering.
         failures: The errors of the images that were skipped.
+        size_by_label: The number of images of each of the data's own labels, in the indexed shards.
     """
 
     def __init__(
@@ -41,8 +45,6 @@ class ClassifiedSample:
         self.model = model
         self._threshold = threshold
         self.classes = match_classes(data, model)
-        if model.class_names and self.classes.model_indices is None:
-            data = data.with_model_class_names(self.classes.names)
         self.data = data
         self.labels: list[tuple[int, ...]] = []
         self.failures: Counter[str] = Counter()
@@ -51,7 +53,8 @@ class ClassifiedSample:
         self._logits: dict[tuple[int, Variant | None], np.ndarray] = {}
         self._unlabelled: list[Sample] = []
         n_classes = len(self.classes.model_indices or self.classes.names) or model.n_classes
-        self._drawn = islice(draw_from_all_classes(data, n_classes), MAX_DRAWN_IMAGES)
+        self.size_by_label, drawn = survey_classes(data, n_classes)
+        self._drawn = islice(drawn, MAX_DRAWN_IMAGES)
         self._deadline = time.monotonic() + time_limit_s
 
     def __len__(self) -> int:
@@ -92,8 +95,7 @@ class ClassifiedSample:
 
     def get_outputs(self, label: int) -> tuple[int, ...]:
         """Return the outputs of the model that stand for a label under the present settings."""
-        mapping = self.classes.model_indices
-        return (label,) if mapping is None else mapping.get(label, ())
+        return self.classes.get_outputs(label)
 
     def predict(self, image: int, variant: Variant | None = None) -> int:
         """Return an image's top output, or for two classes the one that the threshold chooses."""
@@ -105,7 +107,21 @@ class ClassifiedSample:
     def is_correct(
         self, image: int, variant: Variant | None = None, order: ClassMapping | None = None
     ) -> bool:
-        """Return whether an image gets one of its labels. `order` moves some or all classes."""
+        """Return whether an image gets one of its labels. `order` moves some or all classes.
+
+        For a multi-label model, the top output counts too, because a model such as SigLIP gives
+        low probabilities to all classes. A class that `order` moves must be the top output, because
+        some outputs are high on every image.
+        """
+        if self.model.output == "sigmoid":
+            keeps_outputs = all(
+                (order or {}).get(label, self.get_outputs(label)) == self.get_outputs(label)
+                for label in self.labels[image]
+            )
+            if keeps_outputs and self._agrees_by_threshold(image, variant):
+                return True
+            if self.classes.attribute is not None:
+                return False
         prediction = self.predict(image, variant)
         return any(
             prediction in (order or {}).get(label, self.get_outputs(label))
@@ -117,6 +133,21 @@ class ClassifiedSample:
     ) -> np.ndarray:
         """Return `is_correct` for all images."""
         return np.array([self.is_correct(i, variant, order) for i in range(len(self))], bool)
+
+    def count_predicted_labels(self) -> int:
+        """Count the correct images as a run does, for which a sigmoid's threshold alone decides."""
+        if self.model.output != "sigmoid":
+            return int(self.mark_correct().sum())
+        return sum(self._agrees_by_threshold(image, None) for image in range(len(self)))
+
+    def rank_labels(self) -> np.ndarray:
+        """Return for each image how many other outputs are at least as high as its label's."""
+        ranks = []
+        for image, label in enumerate(self.label_N.tolist()):
+            logits_K = self._classify(image, None)
+            own = [logits_K[output] for output in self.get_outputs(label) if output < len(logits_K)]
+            ranks.append((logits_K >= max(own, default=-np.inf)).sum() - 1)
+        return np.array(ranks)
 
     def collect_logits(self, variant: Variant | None = None) -> Tensor:
         """Return the logits (N, K). There must be at least one image."""
@@ -137,16 +168,28 @@ class ClassifiedSample:
 
     def _add(self, sample: Sample, class_size: int, variants: list[Variant]) -> None:
         """Classify an image and append it, unless the model does not have its class."""
-        if sample.label is None or not self.get_outputs(sample.label):
+        if self.classes.attribute is not None and sample.absent_label is not None:
+            labels = (LACKS_ATTRIBUTE,)
+        elif sample.label is not None and self.get_outputs(sample.label):
+            labels = (sample.label, *sample.other_labels)
+        else:
             self._unlabelled = [*self._unlabelled, sample][:UNLABELLED_IMAGES]
             return
         image, x_CHW = len(self), preprocess_sample(self.model, sample)
         self._logits[image, None] = self._run_model(x_CHW)
         self._images[image] = sample, x_CHW
-        self.labels.append((sample.label, *sample.other_labels))
+        self.labels.append(labels)
         self._class_sizes.append(class_size)
         for variant in variants:
             self._classify(image, variant)
+
+    def _agrees_by_threshold(self, image: int, variant: Variant | None) -> bool:
+        """Return whether a label's sigmoid is above the threshold, or an absent attribute's not."""
+        is_predicted_K = self._classify(image, variant) > logit(self._threshold or 0.5)
+        if self.labels[image][0] == LACKS_ATTRIBUTE:
+            return not is_predicted_K[self.classes.attribute]
+        outputs = [output for label in self.labels[image] for output in self.get_outputs(label)]
+        return any(is_predicted_K[output] for output in outputs if output < len(is_predicted_K))
 
     def _classify(self, image: int, variant: Variant | None) -> np.ndarray:
         """Return the logits of an image. New logits can be computed only for the latest step."""

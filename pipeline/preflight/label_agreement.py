@@ -6,6 +6,7 @@ be repeated after every step. A fitted order is judged only on images that it wa
 """
 
 from dataclasses import dataclass
+from itertools import compress
 
 import numpy as np
 import torch
@@ -23,6 +24,8 @@ MAX_IMAGES = 512
 MIN_IMAGES = 8
 MIN_IMAGES_PER_CLASS = 3
 """An order is reported, or ruled out for a poor model, only after this many turns."""
+MAX_ORDER_FACTOR = 4
+"""A conclusive order of a less accurate model is fitted to this many times as many turns."""
 MAX_IMAGES_FOR_CHANCE = 64
 GOOD_ACCURACY = 0.9
 """From this accuracy on, no better set-up is expected."""
@@ -38,8 +41,20 @@ MAX_LOST_CLASS_ACCURACY = 0.2
 """It must also gain `SOUGHT_GAIN`, and bring back a class that has at most this accuracy."""
 E_VALUE_TO_STOP = 500
 E_VALUE_TO_WARN = 20
+MIN_MOVED_IMAGES = 3
+"""An order with gaps needs no test if it corrects this many images."""
+MIN_SORTED_CLASSES = 5
+"""The best outputs of this many classes hardly ever ascend by chance."""
+RUNNER_UP_SHARE = 0.02
+"""A model that confuses two classes still has the label among this share of its top outputs."""
+MAX_UNRELATED_ACCURACY = 0.1
+UNRELATED_SIGNIFICANCE_LEVEL = 0.001
 MAX_RELATIVE_ENTROPY = 0.95
 """Above this mean entropy, as a fraction of log K, the softmax hardly prefers any class."""
+ESTIMATED_OUTPUTS_ADVICE = (
+    "These outputs are estimated from the predictions, so compare them with the dataset's list of "
+    "classes. If the model has class names, dataset.class_names=<file> can name each label instead."
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,8 +70,8 @@ class Alternative:
         e_value: The evidence that the alternative is better; see `compute_sign_e_value`.
         is_far_better: Whether the gain is large.
         is_promising: Whether more images may show a large gain.
-        explains_spare_outputs: Whether it is the dataset's order with gaps for the classes that
-            the dataset lacks. Nothing supports the configured order then, so no test is needed.
+        explains_spare_outputs: Whether it shows which of the model's classes the dataset lacks.
+            Nothing supports the configured order then, so less evidence is needed.
         may_be_weakness: Whether a weak or biased model could show the same gain.
     """
 
@@ -91,17 +106,26 @@ def find_better_setup(
     sample: ClassifiedSample, *, tries_preprocessing: bool = True
 ) -> Alternative | None:
     """Grow a sample from its first step, and return the best alternative if it is far better."""
-    if not _can_be_judged(sample):
+    if not len(sample):
         return None
     orders = ClassOrders(sample)
+    if (named := _compare_imagenet_order(sample, orders)) is not None:
+        return named
+    if not _can_be_judged(sample):
+        alternatives = _compare_orders(sample, orders) if orders.lacks_classes else []
+        is_perfect = (item.is_conclusive and item.is_correct_N.all() for item in alternatives)
+        return next(compress(alternatives, is_perfect), None) if len(orders.names) > 1 else None
     variants = _screen_variants(sample) if tries_preprocessing else []
     n_for_orders = MIN_IMAGES_PER_CLASS * len(orders.names)
     if n_for_orders > MAX_IMAGES or not orders.are_possible:
         n_for_orders = 0
     while True:
-        alternatives = _compare_orders(sample, orders) if orders.are_possible else []
+        alternatives = _compare_orders(sample, orders)
         variants.sort(
-            key=lambda item: (-_measure_label_probability(sample, item), len(item.changes))
+            key=lambda item: (
+                -_measure_label_probability(sample, item),
+                len(item.changes) - item.swaps_colours,
+            )
         )
         alternatives += [_compare_variant(sample, variant) for variant in variants]
         best = max(
@@ -118,9 +142,14 @@ def find_better_setup(
         needs_turns = len(sample) < n_for_orders
         if best and best.is_conclusive and best.is_correct_N.mean() >= GOOD_ACCURACY:
             is_open = needs_turns or len(sample) <= IMAGES_PER_STEP
+        elif best and best.is_conclusive and best.variant is None and n_for_orders:
+            is_open = (
+                len(sample) < MAX_ORDER_FACTOR * n_for_orders or best.e_value < E_VALUE_TO_STOP
+            )
         else:
             is_doubtful = sample.mark_correct().mean() < 0.5 or orders.lacks_classes
-            may_be_chance = len(sample) < MAX_IMAGES_FOR_CHANCE and is_at_chance(sample)
+            is_poor = sample.mark_correct().mean() < MAX_UNRELATED_ACCURACY or is_at_chance(sample)
+            may_be_chance = len(sample) < MAX_IMAGES_FOR_CHANCE and is_poor
             is_open = bool(promising) or (is_doubtful and needs_turns) or may_be_chance
         may_grow = len(sample) < MAX_IMAGES and not sample.is_out_of_time
         if not (is_open and may_grow and sample.grow(IMAGES_PER_STEP, variants)):
@@ -129,13 +158,29 @@ def find_better_setup(
 
 def is_at_chance(sample: ClassifiedSample) -> bool:
     """Return whether the predictions would do about as well if they were shuffled."""
-    if not _can_be_judged(sample):
+    if not _can_be_judged(sample) or sample.classes.attribute is not None:
         return False
     prediction_N = np.array([sample.predict(image) for image in range(len(sample))])
     chance = np.mean([np.isin(prediction_N, sample.get_outputs(label)) for label in sample.label_N])
     is_correct_N = sample.mark_correct()
     p_value = bdtrc(int(is_correct_N.sum()) - 1, len(sample), chance)
     return bool(p_value > SIGNIFICANCE_LEVEL and is_correct_N.mean() < chance + MIN_GAIN)
+
+
+def are_labels_unrelated(sample: ClassifiedSample) -> bool:
+    """Return whether a trained model is almost never right, and does not even rank the labels high.
+
+    A weak model has most labels in the top quarter of its outputs. Of unrelated labels, a quarter
+    lie there.
+    """
+    if len(sample) < MIN_IMAGES or sample.classes.attribute is not None:
+        return False
+    n_high = int((sample.rank_labels() < sample.model.n_classes / 4).sum())
+    return bool(
+        sample.mark_correct().mean() < MAX_UNRELATED_ACCURACY
+        and bdtr(n_high, len(sample), 0.5) < UNRELATED_SIGNIFICANCE_LEVEL
+        and measure_relative_entropy(sample.collect_logits()) <= MAX_RELATIVE_ENTROPY
+    )
 
 
 def measure_relative_entropy(logits_NK: Tensor) -> float:
@@ -214,12 +259,39 @@ def _compare_variant(sample: ClassifiedSample, variant: Variant) -> Alternative:
     )
 
 
+def _compare_imagenet_order(sample: ClassifiedSample, orders: ClassOrders) -> Alternative | None:
+    """Return ImageNet's order if the predictions confirm what the names suggest."""
+    if (order := orders.find_imagenet_order()) is None:
+        return None
+    was_correct_N, is_correct_N = sample.mark_correct(), sample.mark_correct(order=order)
+    gain_N = is_correct_N.astype(int) - was_correct_N
+    if gain_N.mean() < MIN_GAIN:
+        return None
+    has_own_names = sample.data.has_own_names and not sample.data.list_unmatched_names()
+    return Alternative(
+        cause=f"The model seems to predict ImageNet's classes ({orders.format_examples(order)}).",
+        fix='Add "dataset.class_names=imagenet" to the settings.'
+        if has_own_names
+        else orders.format_fix(order),
+        was_correct_N=was_correct_N,
+        is_correct_N=is_correct_N,
+        e_value=compute_sign_e_value(gain_N),
+        is_far_better=True,
+        is_promising=False,
+        explains_spare_outputs=True,
+        may_be_weakness=False,
+    )
+
+
 def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alternative]:
     """Compare the usual orders and the best-fitting order with the configured order."""
+    if not orders.are_possible or sample.classes.attribute is not None:
+        return []
     logits_NK, label_N = sample.collect_logits(), sample.label_N
     probability_NK = logits_NK.softmax(1).numpy()
     was_correct_N = sample.mark_correct()
     is_untrained = measure_relative_entropy(logits_NK) > MAX_RELATIVE_ENTROPY
+    is_runner_up_N = sample.rank_labels() < RUNNER_UP_SHARE * logits_NK.shape[1]
 
     def compare(order: ClassMapping, held_out_N: np.ndarray | None = None) -> Alternative:
         """Judge an order. A fitted order gets its evidence from the held-out results."""
@@ -231,23 +303,32 @@ def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alter
         # A model that mistakes one class for another gains on that class alone.
         n_improved = (class_gains >= MIN_GAIN).sum()
         is_one_sided = n_improved < 2 or n_improved <= len(class_gains) / 2
-        has_gaps = is_clear_exchange and orders.has_only_gaps(order)
-        has_gaps &= bool(is_correct_N.mean() >= MIN_VARIANT_ACCURACY)
-        cause = (
-            f"The dataset seems to lack some of the model's {logits_NK.shape[1]:,} classes"
-            if has_gaps
-            else "The model's classes seem to be in another order than the labels"
-        )
+        is_accurate = is_clear_exchange and is_correct_N.mean() >= MIN_VARIANT_ACCURACY
+        is_long = n_improved >= MIN_SORTED_CLASSES and is_correct_N.mean() >= 0.5
+        has_gaps = bool(is_accurate or is_long) and orders.has_only_gaps(order)
+        has_gaps &= bool((gain_N > 0).sum() >= MIN_MOVED_IMAGES)
+        e_value = compute_sign_e_value(tested_gain_N)
+        is_subset = orders.lacks_classes and max(map(max, order.values())) >= len(orders.names)
+        # The first classes of a model may be the right ones, and hard to tell from later ones.
+        is_confusion = is_subset and is_runner_up_N[gain_N > 0].sum() > 0.75 * (gain_N > 0).sum()
+        is_confusion &= was_correct_N.mean() >= MAX_UNRELATED_ACCURACY
+        cause, fix = "The model's classes seem to be in another order than the labels", ""
+        if is_subset:
+            cause = (
+                f"The dataset seems to have a subset of the model's {logits_NK.shape[1]:,} "
+                f"classes that is numbered from {min(orders.list_outputs())}"
+            )
+            fix = f" {ESTIMATED_OUTPUTS_ADVICE}"
         return Alternative(
             cause=f"{cause} ({orders.format_examples(order)}).",
-            fix=orders.format_fix(order),
+            fix=orders.format_fix(order) + fix,
             was_correct_N=was_correct_N,
             is_correct_N=is_correct_N,
-            e_value=compute_sign_e_value(tested_gain_N),
+            e_value=e_value,
             is_far_better=is_clear_exchange or bool(gain_N.mean() >= MIN_GAIN),
             is_promising=is_clear_exchange or _is_promising(gain_N),
-            explains_spare_outputs=has_gaps,
-            may_be_weakness=bool(is_one_sided and not has_gaps) or is_untrained,
+            explains_spare_outputs=has_gaps or (is_subset and e_value >= E_VALUE_TO_WARN),
+            may_be_weakness=bool((is_one_sided and not has_gaps) or is_confusion or is_untrained),
         )
 
     alternatives = [compare(order) for order in orders.list_usual() if orders.list_moved(order)]

@@ -2,12 +2,16 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
+import numpy as np
 import torch
 
-from ..core.components.metric_settings import read_metrics
+from ..analysis.statistics.label_fit import MATCHING_ADVICE, OVERRULING_ADVICE
+from ..attribution.metrics.protocol import MetricTraits
+from ..core.components import build_component
+from ..core.components.metric_settings import format_metric_key, read_metrics
 from ..core.storage import RunDir
 from ..core.system.error_messages import end_sentence
 from ..core.system.failures import format_failure_reasons
@@ -17,10 +21,19 @@ from ..errors import UsageError
 from ..models import Model
 from ..models.prediction_table import TableModel
 from ..studies.base import load_row_kinds
+from ..studies.base.work import match_dataset
+from ..studies.base.work.class_matching import describe_match, read_dataset_names
 from .checks import check_batching, check_label_range, check_softmax
 from .classified_sample import ClassifiedSample
 from .known_people import describe_unknown_people
-from .label_agreement import IMAGES_PER_STEP, Alternative, find_better_setup, is_at_chance
+from .label_agreement import (
+    IMAGES_PER_STEP,
+    MIN_IMAGES,
+    Alternative,
+    are_labels_unrelated,
+    find_better_setup,
+    is_at_chance,
+)
 from .report import CheckReport
 
 TIME_LIMIT_WARNING = (
@@ -28,7 +41,8 @@ TIME_LIMIT_WARNING = (
     "missed a mistake."
 )
 TIME_LIMIT_S = 20.0
-OVERRULING_ADVICE = "If the set-up is right and the model is wrong, add label_check=warn."
+MAX_SURPLUS_SHARE = 0.05
+"""A few labels beyond the last output are mistakes of single images, which get failed rows."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -36,10 +50,10 @@ class LabelCheck:
     """The result of `check_labels`.
 
     Attributes:
-        report: The accuracy, and the warnings about it.
+        report: How the labels were matched, the accuracy, and the warnings about it.
         model_warnings: The warnings about the network and its outputs.
         alternative: A set-up that is far better than the configured one, if there is any.
-        stops: Whether the command should stop because of it.
+        stops: Whether the command should stop because of the warnings.
     """
 
     report: CheckReport = field(default_factory=CheckReport)
@@ -53,49 +67,142 @@ class LabelCheck:
 
 
 def check_before_run(settings: Mapping[str, Any], model: Model, data: Shards) -> list[str]:
-    """Check a model against its labels, and print and return the warnings.
+    """Say how the labels are matched and how well they fit, and print and return the warnings.
 
     Raises:
-        UsageError: If another set-up is far better, unless the run continues stored rows.
+        UsageError: If another preprocessing is far better, or if the run needs labels that do not
+            fit. A run that continues stored rows may have been allowed to go on before.
     """
     result = check_labels(settings, model, data)
-    if result.stops and not has_stored_rows(settings["out"], model, data):
-        raise result.build_error()
+    verdict = result
+    if result.stops and data.keys is not None:
+        # A list of keys may select the model's mistakes, on which any change is an improvement.
+        verdict = check_labels(settings, model, replace(data, keys=None))
+    # A run that only explained predictions has stored its rows without anybody's consent.
+    is_about_labels = verdict.alternative is None or verdict.alternative.variant is None
+    needs_consent = is_about_labels and not _is_audit(settings)
+    if verdict.stops and not has_stored_rows(settings["out"], model, data, needs_consent):
+        raise verdict.build_error()
+    print_match(result)
     warnings = [*result.model_warnings, *result.report.warnings]
     for warning in warnings:
         print(f"warning: {warning}", flush=True)
     return warnings
 
 
+def print_match(result: LabelCheck) -> None:
+    """Print one line on how the labels were matched and on the accuracy, if there are labels."""
+    facts = result.report.facts
+    if "labels" in facts:
+        accuracy = f" The accuracy is {facts['accuracy']}." if "accuracy" in facts else ""
+        print(f"labels: {facts['labels']}{accuracy}", flush=True)
+
+
+def needs_labels(settings: Mapping[str, Any]) -> bool:
+    """Return whether the results of a command depend on its labels.
+
+    A command without a `target`, such as an audit or a plugin's study, is taken to need them.
+    """
+    metrics = (
+        build_component(node, format_metric_key(name), allowed=settings.get("plugins", ()))
+        for name, node in read_metrics(settings).items()
+        if "_target_" in node
+    )
+    return settings.get("target", "label") == "label" or any(
+        MetricTraits(metric).reads_labels for metric in metrics
+    )
+
+
 def check_labels(settings: Mapping[str, Any], model: Model, data: Shards) -> LabelCheck:
     """Classify a sample from all classes, and look for a set-up that explains it far better."""
-    if settings["label_check"] == "skip" or settings.get("answer") or model.output == "scalar":
+    if settings.get("answer") or model.output == "scalar":
         return LabelCheck()
     if isinstance(model, TableModel):  # All its rows were compared with the labels on reading.
         return LabelCheck()
+    data, model, classes = match_dataset(settings, data, model)
+    match = {"labels": describe_match(data, model, classes)}
+    if settings["label_check"] == "skip":
+        return LabelCheck(report=CheckReport(facts=match if data.has_own_names else {}))
     sample = ClassifiedSample(model, data, TIME_LIMIT_S, settings.get("threshold"))
-    if warning := _describe_misspelt_class(sample):
-        stops = settings["label_check"] == "stop"
-        return LabelCheck(report=CheckReport(warnings=[warning]), stops=stops)
+    may_stop = settings["label_check"] == "stop"
+    if warning := _describe_misspelt_class(sample) or _describe_open_numbers(sample):
+        report = CheckReport(facts=match, warnings=[warning])
+        return LabelCheck(report=report, stops=may_stop and needs_labels(settings))
     sample.grow(IMAGES_PER_STEP, [])
-    alternative = None
-    if settings["model"].get("weights") != "random":
+    alternative, misfit = None, ""
+    is_untrained = settings["model"].get("weights") == "random"
+    if not is_untrained:
         # A published release states its own preprocessing.
         is_release = model.has_imagenet_classes and not settings["model"].get("preprocessing")
         alternative = find_better_setup(sample, tries_preprocessing=not is_release)
-    # A list of keys may select the model's mistakes, on which any change is an improvement.
-    may_stop = settings["label_check"] == "stop" and data.keys is None
     # A general model may be explained on any faces, as long as their labels are not the target.
-    needs_people = alternative is None and settings.get("target") == "label"
-    is_untrained = settings["model"].get("weights") == "random" and len(sample) > 0
-    if needs_people and not is_untrained and (warning := describe_unknown_people(sample, data)):
-        return LabelCheck(report=CheckReport(warnings=[warning]), stops=may_stop)
+    if alternative is None and settings.get("target") == "label":
+        misfit = "" if is_untrained and len(sample) else describe_unknown_people(sample, data)
+    is_conclusive = alternative is not None and alternative.is_conclusive
+    # The verdict of an audit says that a model is poor.
+    if not (misfit or is_conclusive or is_untrained or _is_audit(settings)):
+        misfit = _describe_misfit(sample)
+    if is_conclusive and alternative and alternative.variant is not None:
+        stops = may_stop  # Another preprocessing changes the predictions too.
+    else:
+        stops = may_stop and bool(is_conclusive or misfit) and needs_labels(settings)
+    report = _report_agreement(sample, alternative, misfit)
+    has_labels = bool(len(sample) or sample.size_by_label)
     has_curves = any(node.get("read") != "log_odds" for node in read_metrics(settings).values())
     return LabelCheck(
-        report=_report_agreement(sample, alternative),
+        report=replace(report, facts=(match if has_labels else {}) | report.facts),
         model_warnings=_list_model_warnings(sample, has_curves=has_curves),
         alternative=alternative,
-        stops=may_stop and alternative is not None and alternative.is_conclusive,
+        stops=stops,
+    )
+
+
+def _is_audit(settings: Mapping[str, Any]) -> bool:
+    return "findings" in settings
+
+
+def _describe_open_numbers(sample: ClassifiedSample) -> str:
+    """Ask what bare numbers stand for, if the settings leave that open."""
+    data, model, labels = sample.data, sample.model, sample.size_by_label.keys()
+    if data.has_own_names or not labels:
+        return ""
+    if data.class_outputs is not None:
+        if max(labels) - data.counts_labels_from_one < len(data.class_outputs):
+            return ""
+        return (
+            f"dataset.class_outputs has {len(data.class_outputs)} entries, but the labels go up to "
+            f"{max(labels)}. Give the output of each label in turn, or -1 if it has none."
+        )
+    names_outputs = len(read_dataset_names(data)) in (0, model.n_classes)
+    if model.output == "sigmoid" and model.n_classes > 2 and labels == {0, 1} and names_outputs:
+        return (
+            "The labels 0 and 1 may be the no and yes of one attribute, or the first two of the "
+            f"model's {model.n_classes:,} outputs. Set 'dataset.class_outputs=[-1,<its output>]' "
+            "for one attribute, or 'dataset.class_outputs=[0,1]'."
+        )
+    return ""
+
+
+def _describe_misfit(sample: ClassifiedSample) -> str:
+    """Say that the labels cannot be the model's outputs, although no better order was found."""
+    if sample.classes.basis == "name" and sample.data.has_own_names:
+        return ""  # The labels are beyond doubt, so the model is poor.
+    n_outputs = sample.model.n_classes
+    largest_N = np.array([max(sample.get_outputs(x), default=0) for x in sample.label_N.tolist()])
+    is_judged = len(sample) >= MIN_IMAGES
+    if (
+        is_judged
+        and np.average(largest_N >= n_outputs, weights=sample.weight_N) > MAX_SURPLUS_SHARE
+    ):
+        problem = f"They go up to {largest_N.max()}, but its last output is {n_outputs - 1}."
+    elif are_labels_unrelated(sample):
+        problem = f"Only {sample.mark_correct().sum()} of {len(sample)} sampled images are correct."
+    else:
+        return ""
+    return (
+        f"The labels do not seem to be the model's outputs. {problem} They may be a subset of its "
+        "classes that is numbered from 0, count from 1, or follow another list of classes. "
+        f"{MATCHING_ADVICE} If the labels are right, check model.weights."
     )
 
 
@@ -112,19 +219,25 @@ def _describe_misspelt_class(sample: ClassifiedSample) -> str:
     )
 
 
-def _report_agreement(sample: ClassifiedSample, alternative: Alternative | None) -> CheckReport:
+def _report_agreement(
+    sample: ClassifiedSample, alternative: Alternative | None, misfit: str
+) -> CheckReport:
     """Return the accuracy on the sample, with at most one warning."""
     report = CheckReport()
     if not len(sample):
-        if sample.failures:
+        if misfit:
+            report.warnings.append(misfit)
+        elif sample.failures:
             reasons = end_sentence(format_failure_reasons(sample.failures))
             report.warnings.append(f"The model could not be checked against labels: {reasons}")
         return report
-    is_correct_N = sample.mark_correct()
-    counts = f"{is_correct_N.sum()} of {len(sample)} sampled images are correct"
-    report.facts["accuracy"] = f"{is_correct_N.mean():.3f}; {counts}"
+    n_correct = sample.count_predicted_labels()
+    counts = f"{n_correct} of {len(sample)} sampled images are correct"
+    report.facts["accuracy"] = f"{n_correct / len(sample):.3f}; {counts}"
     if alternative is not None:
         report.warnings.append(f"{alternative.describe()} {alternative.fix}")
+    elif misfit:
+        report.warnings.append(misfit)
     elif is_at_chance(sample):
         report.warnings.append(
             f"The model may be no better than chance: {counts}. Check model.weights, "
@@ -138,7 +251,7 @@ def _report_agreement(sample: ClassifiedSample, alternative: Alternative | None)
 def _list_model_warnings(sample: ClassifiedSample, *, has_curves: bool) -> list[str]:
     """Run those checks of `pixel-quorum check` for which the logits of the sample are enough."""
     report, model = CheckReport(), sample.model
-    outputs = [sample.get_outputs(label)[0] for label in sample.label_N.tolist()]
+    outputs = [x for label in sample.label_N.tolist() for x in sample.get_outputs(label)[:1]]
     check_label_range(report, torch.tensor(outputs), model.n_classes)
     check_batching(report, model)
     if model.output == "softmax":
@@ -148,14 +261,18 @@ def _list_model_warnings(sample: ClassifiedSample, *, has_curves: bool) -> list[
     return report.warnings
 
 
-def has_stored_rows(out: str, model: Model, data: Shards) -> bool:
-    """Return whether a run directory has rows of these weights, preprocessing and dataset."""
+def has_stored_rows(out: str, model: Model, data: Shards, needs_consent: bool = False) -> bool:
+    """Return whether a run directory has rows of these weights, preprocessing and dataset.
+
+    With `needs_consent`, the user must have overruled the check for these rows.
+    """
     preprocessing = json.loads(json.dumps(model.preprocessing))
     return any(
         stored.get("weights_hash") == model.weights_hash
         and stored.get("preprocessing") == preprocessing
         and stored["config"]["dataset"]["name"] == data.name
         and stored["config"]["dataset"].get("class_outputs") == data.class_outputs
+        and not (needs_consent and stored["config"].get("label_check", "stop") == "stop")
         for kind in load_row_kinds()
         for stored in RunDir(out, kind).read_all_metadata()
     )

@@ -13,6 +13,7 @@ from torch import Tensor
 from ..data import Sample
 from ..inference.players.model_input import read_draft
 from ..models import ImagePreprocessor
+from ..models.preprocessing import BGR, CHANNELS_KEY, RGB
 
 NORMALISATIONS = {
     "no normalisation": ((0.0,), (1.0,)),
@@ -38,8 +39,7 @@ class Variant:
     Attributes:
         name: The name in tables and messages.
         configured: The model's own preprocessing.
-        changes: The keys of `model.preprocessing` that differ. Without any, the variant is BGR,
-            for which there is no setting.
+        changes: The keys of `model.preprocessing` that differ.
     """
 
     name: str
@@ -50,6 +50,11 @@ class Variant:
     def is_crop(self) -> bool:
         """Whether the variant changes the geometry, as opposed to the colours."""
         return self.name in CROPS
+
+    @property
+    def swaps_colours(self) -> bool:
+        """Whether the variant reverses the order of the channels."""
+        return CHANNELS_KEY in self.changes
 
     @property
     def hides_more(self) -> bool:
@@ -67,12 +72,10 @@ class Variant:
             for key in ("mean", "std")
         )
         pixels_CHW = x_CHW * old_std + old_mean
-        return ((pixels_CHW if self.changes else pixels_CHW.flip(0)) - mean) / std
+        return ((pixels_CHW.flip(0) if self.swaps_colours else pixels_CHW) - mean) / std
 
     def format_fix(self) -> str:
         """Return a sentence that says how to use this variant, with settings quoted for a shell."""
-        if not self.changes:
-            return "Reverse the input channels of the model's first convolution."
         settings = (
             f'"++model.preprocessing.{key}={value}"'.replace(" ", "")
             for key, value in self.changes.items()
@@ -101,4 +104,8 @@ def list_variants(configured: Mapping[str, Any]) -> list[Variant]:
     for name, crop in CROPS.items():
         if changes := {key: value for key, value in crop.items() if configured[key] != value}:
             variants.append(Variant(name, configured, changes))
-    return [*variants, Variant("BGR", configured)] if n_channels == 3 else variants
+    if n_channels == len(RGB):
+        swapped = [BGR[channel] for channel in configured.get(CHANNELS_KEY, RGB)]
+        name = "RGB" if swapped == list(RGB) else "BGR"
+        variants.append(Variant(name, configured, {CHANNELS_KEY: swapped}))
+    return variants

@@ -3,7 +3,7 @@
 import time
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import zip_longest
+from itertools import chain, zip_longest
 from typing import NamedTuple
 
 import numpy as np
@@ -33,6 +33,11 @@ def draw_from_all_classes(data: Shards, n_classes: int) -> Iterator[DrawnImage]:
 
     The order is the same on every call. `n_classes` is the number of classes to look for.
     """
+    yield from survey_classes(data, n_classes)[1]
+
+
+def survey_classes(data: Shards, n_classes: int) -> tuple[dict[int, int], Iterator[DrawnImage]]:
+    """Return the number of indexed images of each label, and `draw_from_all_classes`."""
     rng = np.random.default_rng(0)
     places: dict[int, list[tuple[ShardIndex, int]]] = defaultdict(list)
     sizes: Counter[int] = Counter()
@@ -60,6 +65,6 @@ def draw_from_all_classes(data: Shards, n_classes: int) -> Iterator[DrawnImage]:
             yield DrawnImage(index.get_ref(position), sizes[label])
 
     classes = rng.permutation(sorted(sizes.keys() - {-1})).tolist()
-    for turn in zip_longest(*map(draw_class, classes)):
-        yield from filter(None, turn)
-    yield from draw_class(-1)
+    turns = zip_longest(*map(draw_class, classes))
+    images = chain(filter(None, chain.from_iterable(turns)), draw_class(-1))
+    return {label: sizes[label] for label in sorted(classes)}, images

@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow.compute as pc
 
+from ..analysis.statistics.label_fit import OVERRULING_ADVICE
 from ..core.system.torch_files import find_adapter_directory
 from ..data import build_dataset
 from ..data.classes.class_matching import (
@@ -21,8 +22,8 @@ from ..models import Model
 from ..models.recorded_options import RecordedOptions, format_options
 from ..models.weight_files.remote_files import fetch_checkpoint, localise_model_files
 from ..models.weight_files.weights import split_source
-from ..preflight.label_check import OVERRULING_ADVICE, check_labels
-from ..studies.base.work import fit_class_level, load_configured_model
+from ..preflight.label_check import check_labels, print_match
+from ..studies.base.work import load_configured_model
 from ..studies.base.work.class_matching import (
     INHERITED_NAMES_KEY,
     inherit_class_names,
@@ -113,7 +114,8 @@ def _check_against_labels(
     A better preprocessing does not stop the comparison, because it can also offset the bias of a
     degraded checkpoint, which must be judged as a regression.
     """
-    result = check_labels(settings, model, fit_class_level(build_dataset(settings), model))
+    result = check_labels(settings, model, build_dataset(settings))
+    print_match(result)
     warnings, better = result.report.warnings, result.alternative
     if better is not None and better.variant is None:
         warnings = [f"{better.describe()} {OTHER_CLASSES_ADVICE}"]

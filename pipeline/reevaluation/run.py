@@ -7,6 +7,7 @@ from dataclasses import asdict, is_dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from ..analysis.statistics.label_fit import check_stored_labels
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
@@ -87,6 +88,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     evaluation, *others = evaluations = list_night_evaluations(settings, baseline)
     _admit_baseline_functions(evaluations, baseline)
     check_metric_tolerances(config.tolerance.metrics, baseline.metrics)
+    _check_baseline_labels(baseline, baseline.open_rows(CURVES), config.label_check)
     before = Predictions.read(baseline.open_rows(CURVES), baseline.fingerprints.values())
     notes = []
     tests_shortcuts = config.tolerance.shortcuts is not None
@@ -221,6 +223,7 @@ def promote_baseline(settings: dict[str, Any]) -> None:
         baseline = build_baseline(run, where, config.baseline)
         # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
         evaluations = list_baseline_evaluations(baseline, run, config.plugins)
+        _check_baseline_labels(baseline, run, config.label_check)
         if not config.where:
             _check_night_of_same_baseline(config, baseline, run)
         with translate_write_errors(config.baselines):
@@ -232,6 +235,12 @@ def promote_baseline(settings: dict[str, Any]) -> None:
         f"{path}: The baseline {baseline.name} is now {baseline.model} ({baseline.weights}) in "
         f"{run_location}, with {baseline.images} images."
     )
+
+
+def _check_baseline_labels(baseline: Baseline, run: RunDir, label_check: str) -> None:
+    """Refuse a baseline with wrong labels, whose accuracy any checkpoint would keep."""
+    fingerprints = list(baseline.fingerprints.values())
+    check_stored_labels(run, f"baseline={baseline.name}", label_check, fingerprints)
 
 
 def _check_night_of_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir) -> None:

@@ -438,7 +438,8 @@ def test_a_server_without_ranges_is_streamed_once(tmp_path, monkeypatch, has_cur
 
     class Handler(SimpleHTTPRequestHandler):
         def log_request(self, *_):
-            downloads.append(self.command == "GET")
+            seeks_names = self.path in ("/classnames.txt", "/nshards.txt")
+            downloads.append(self.command == "GET" and not seeks_names)
 
     plain = write_tar(tmp_path / "x.tar", SAMPLES)
     handler = functools.partial(Handler, directory=str(tmp_path))

@@ -214,9 +214,10 @@ def test_a_variant_gives_the_same_input_as_its_settings():
     variants = list_variants(config)
     assert len(variants) == 9
     for variant in variants:
-        image = Image.fromarray(pixels[..., ::-1] if variant.name == "BGR" else pixels)
-        expected_CHW = ImagePreprocessor(config | variant.changes)(image)
+        expected_CHW = ImagePreprocessor(config | variant.changes)(Image.fromarray(pixels))
         assert_close(variant.apply(sample, x_CHW), expected_CHW, atol=1e-4, rtol=0)
+    reversed_CHW = ImagePreprocessor(config)(Image.fromarray(pixels[..., ::-1]))
+    assert_close(variants[-1].apply(sample, x_CHW), reversed_CHW, atol=1e-4, rtol=0)
 
 
 def test_unlabelled_images_are_compared_only_with_bgr(tiny_model, photographs, tmp_path):

@@ -37,7 +37,7 @@ COMMAND = (
     *("model.weights=mine.pth", "plugins=[tests]"),
     "model.preprocessing={input_size:[3,16,16],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
 )
-EVALUATE = ("evaluate", *COMMAND, "players.grid=2", "methods=[random_0]")
+EVALUATE = ("evaluate", *COMMAND, "players.grid=2", "methods=[random_0]", "target=label")
 AUDIT_COMMAND = ("audit", *COMMAND, "players.grid=2", "findings.enabled=false")
 
 
@@ -119,14 +119,14 @@ def test_the_printed_setting_fixes_the_command(command, kind, colours, cause):
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("job", ["check", "run", "recommend", "undesirable"])
-def test_every_command_stops_on_a_wrong_class_order(job):
+def test_every_command_that_explains_labels_stops_on_a_wrong_class_order(job):
     save_photos()
     save_weights(COLOURS[[2, 0, 3, 1]])
     job_settings = ("players.grid=2", "methods=[random_0,saliency]")
     if job == "undesirable":
         job_settings = ("greedy_grid=2", "methods=[undesirable_base]")
     with pytest.raises(UsageError, match=re.escape("dataset.class_outputs=[1,3,0,2]")):
-        run_job_inline(job, *COMMAND, *job_settings)
+        run_job_inline(job, *COMMAND, *job_settings, "target=label")
 
 
 @pytest.mark.thorough
@@ -262,6 +262,7 @@ def test_few_of_many_shards_that_are_sorted_by_class_are_indexed(first, outputs,
 def test_weights_that_expect_bgr_are_stopped():
     result = check(build_model(COLOURS[:12, ::-1]), save_photos(list("abcdefghijkl"), count=4))
     assert result.stops and "(BGR)" in result.report.warnings[0]
+    assert read_fix(result.alternative.fix) == ["++model.preprocessing.rgb_channels=[2,1,0]"]
 
 
 def test_a_crop_that_hides_the_class_is_stopped():

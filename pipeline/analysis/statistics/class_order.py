@@ -1,7 +1,7 @@
 """Test whether predictions fit their labels far better with the classes in another order."""
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 import numpy as np
 from scipy.optimize import linear_sum_assignment
@@ -17,6 +17,15 @@ def iter_usual_orders(names: Mapping[int, str]) -> Iterator[list[int]]:
     """Yield the labels in the orders in which trainers sort: as text, without case, by number."""
     for key in (str, str.casefold, _pad_numbers):
         yield [label for _, label in sorted((key(name), label) for label, name in names.items())]
+
+
+def is_renumbered(labels: Collection[int], n_outputs: int) -> bool:
+    """Return whether labels look like a subset of a model's classes that is counted from 0 or 1.
+
+    A sample may miss some of the labels, so half of the numbers are enough.
+    """
+    first = min(labels, default=n_outputs)
+    return first <= 1 and max(labels) < min(2 * len(labels), n_outputs - 1 + first)
 
 
 def _pad_numbers(name: str) -> str:

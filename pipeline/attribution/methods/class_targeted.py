@@ -1,5 +1,6 @@
 """Explain any class, even a class that the model does not predict (MoXI, CVPR 2024, Fig. 5)."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -8,6 +9,8 @@ import torch
 
 from ...core.components.limits import Component
 from ...inference.game import Coalitions, Game, Objective, Outputs
+from ...inference.game.outputs import THRESHOLD_RULE
+from ...models import Model
 from ..scores.target import TIE_TOLERANCES
 from ..searches import argmax_with_ties, build_candidate_sets
 from .base import Attribution, MethodCoroutine
@@ -23,7 +26,7 @@ class ClassTargeted(Component):
 
     - Phase A runs until t is the prediction. It hides the player that lowers z_c0 - z_t most, among
       the players that support c0 and hurt t (d_c0 > 0 and d_t < 0). If no player meets both
-      conditions, it chooses among all players.
+      conditions, it chooses among all players. For a multi-label model, it raises z_t most.
     - Phase B runs while t is the prediction. It hides the player that lowers the target's log-odds
       most. The players of phase B are the players that support t.
 
@@ -42,6 +45,10 @@ class ClassTargeted(Component):
     searches = True
     scored = False
     objectives: ClassVar[tuple[Objective, ...]] = ("deletion",)
+
+    def of_model(self, model: Model) -> Mapping[str, str]:
+        """Add to the fingerprint how a multi-label model's prediction ends a phase."""
+        return THRESHOLD_RULE if model.is_multi_label else {}
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: n(n+1)/2 for n players.
@@ -95,8 +102,11 @@ def _select_phase_a_removal(current: Outputs, removals: Outputs) -> tuple[int, b
     """Choose the removal that most reduces the original prediction's lead over the target.
 
     Also return whether any removal both lowers the logit of the original prediction and raises the
-    logit of the target.
+    logit of the target. The target of a multi-label model has no rival, and only has to rise.
     """
+    if current.is_multi_label:
+        best = argmax_with_ties(removals.value_C, TIE_TOLERANCES["log_odds"])
+        return best, bool(removals.value_C[best] > current.value_C[0])
     target_drop_C = current.logits_CT[0, 0] - removals.logits_CT[:, 0]
     rival_drop_C = current.logits_CT[0, 1] - removals.logits_CT[:, 1]
     is_candidate_C = (rival_drop_C > 0) & (target_drop_C < 0)

@@ -1,6 +1,6 @@
 """Combine a score and a search into an attribution method, such as MoXI or SMDL."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
@@ -12,7 +12,9 @@ from ...core.components.limits import Component, at_least, setting, up_to
 from ...errors import UsageError
 from ...inference.game import Game, Objective, Outputs, Query, count_coalitions
 from ...inference.game.cache import cache_coalitions
+from ...inference.game.outputs import THRESHOLD_RULE
 from ...inference.players import compute_assigned_values, compute_two_sided_values
+from ...models import Model
 from ..scores import Score, SetValues
 from ..scores.target import Target
 from ..searches import Search, SearchResult, Stop
@@ -53,6 +55,10 @@ class Subset(Component):
                 f"budget={self.budget}: With stop=budget, the search needs a number of players. "
                 "Set budget=<players> to at least 1."
             )
+
+    def of_model(self, model: Model) -> Mapping[str, str]:
+        """Add to the fingerprint how a multi-label model's prediction stops the search."""
+        return THRESHOLD_RULE if self.stop == "flip" and model.is_multi_label else {}
 
     @property
     def objectives(self) -> tuple[Objective, ...]:

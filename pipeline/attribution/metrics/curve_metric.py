@@ -13,7 +13,7 @@ from ...inference.game import OBJECTIVES, Game, Objective, Outputs
 from ...inference.masking import Masking
 from .curve_sampling import CurveSample
 from .curves import AucRule
-from .labels import read_labels
+from .labels import mark_correct
 from .protocol import MetricTraits
 
 CurveQuantity = Literal["probability", "log_odds", "logit", "top1", "accuracy"]
@@ -97,7 +97,7 @@ class CurveMetric(Component, place="judge"):
         if outputs.is_scalar or self.read == "logit":
             y_G = outputs.logits_CT[:, 0].numpy()
         elif self.read == "accuracy":
-            y_G = columns["correct"] = np.isin(outputs.prediction_C.numpy(), read_labels(game))
+            y_G = columns["correct"] = mark_correct(outputs, game)
             if self.fixed_start:
                 y_G[0] = objective == "deletion"
         else:

@@ -1,7 +1,22 @@
 """Give a metric the true classes of an image."""
 
+import numpy as np
+
 from ...errors import UsageError
-from ...inference.game import Game
+from ...inference.game import Game, Outputs
+
+
+def mark_correct(outputs: Outputs, game: Game) -> np.ndarray:
+    """Return for each coalition whether a label is predicted, or an absent attribute is not."""
+    sample = game.view.sample if game.view else None
+    if (
+        outputs.is_multi_label
+        and sample
+        and sample.label is None
+        and sample.absent_label is not None
+    ):
+        return ~outputs.mark_predicted(sample.absent_label)
+    return np.any([outputs.mark_predicted(label) for label in read_labels(game)], axis=0)
 
 
 def read_labels(game: Game) -> list[int]:

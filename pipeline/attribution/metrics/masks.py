@@ -58,6 +58,11 @@ class MaskReader:
         """Whether the value depends on the masks."""
         return True
 
+    @property
+    def reads_labels(self) -> bool:
+        """Whether the label chooses the object among the values of a mask."""
+        return self.reads_masks and str(self.object_values).startswith("label")
+
     @cached_property
     def mask_folder(self) -> MaskFolder | None:
         """The directory from which this metric reads masks, if any."""

@@ -71,8 +71,8 @@ class TargetValue:
         shows_picked = self._score.visible == "picked"
         visible_CN = picked_CN if shows_picked else torch.from_numpy(~picked_CN.numpy())
         outputs: Outputs = yield Coalitions(visible_CN)
-        prediction_C, target = outputs.read_CR[:, -2], outputs.classes[0]
-        reached_C = prediction_C == target if self._score.sign > 0 else prediction_C != target
+        is_predicted_C = outputs.mark_predicted(outputs.classes[0])
+        reached_C = is_predicted_C if self._score.sign > 0 else ~is_predicted_C
         if self._has_no_goal:
             reached_C = np.zeros_like(reached_C)
         if shows_picked:

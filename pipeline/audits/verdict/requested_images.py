@@ -38,7 +38,7 @@ def read_output_labels(data: Shards, model: Model) -> np.ndarray:
         data = data.with_model_class_names(classes.names)
 
     def convert(label: int) -> int:
-        outputs = (label,) if classes.model_indices is None else classes.model_indices.get(label)
+        outputs = classes.get_outputs(label)
         if outputs and outputs[0] < model.n_classes:
             return outputs[0]
         is_omitted = label == NO_CLASS or data.class_outputs is not None

@@ -10,6 +10,8 @@ from unicodedata import normalize
 from ..samples import Sample
 
 N_IMAGENET_CLASSES = 1000
+MIN_NAMES_FOR_SAME_ORDER = 100
+"""With this many names, half of them cannot have the same index in two lists by chance."""
 
 ClassSpellings = Sequence[Sequence[str]]
 """For each class index, all names of the class. The usual name comes first."""
@@ -109,6 +111,11 @@ def match_class_synonyms(names: Sequence[str], known: Sequence[str]) -> list[tup
     ]
 
 
+def is_same_long_order(n_same_index: int, n_names: int) -> bool:
+    """Return whether so many names have one index in two lists that the others must have it too."""
+    return n_names >= MIN_NAMES_FOR_SAME_ORDER and 2 * n_same_index >= n_names
+
+
 def _build_lookups(known: ClassSpellings) -> list[dict[str, list[int]]]:
     """Index the classes by usual name, simplified usual name, any name and any simplified name."""
     lookups: list[dict[str, list[int]]] = [{}, {}, {}, {}]
@@ -145,8 +152,10 @@ def remap_sample_label(sample: Sample, mapping: ClassMapping) -> Sample:
     Returns:
         The sample with its new label, which is the first of its labels with a match, or None. If a
         label changes, the content hash changes too, so that rows with the old label are not reused.
-        An unlabelled sample, or a sample whose labels stay the same, is returned itself.
     """
+    if sample.absent_label is not None:
+        absent_label = next(iter(mapping.get(sample.absent_label, ())), None)
+        sample = replace(sample, absent_label=absent_label)
     if sample.label is None:
         return sample
     own_labels = (sample.label, *sample.other_labels)

@@ -120,7 +120,7 @@ def _gather_outputs(entries: list[_CacheEntry], query: Coalitions) -> Outputs:
         features = [entry.outputs.features_CD[entry.row] for entry in entries]  # type: ignore[index]
         features_CD = torch.stack(features)
     read_CR = np.array([entry.outputs.read_CR[entry.row] for entry in entries])
-    return Outputs(first.classes, read_CR, first.n_classes, features_CD, query.entropy)
+    return replace(first, read_CR=read_CR, features_CD=features_CD, has_entropy=query.entropy)
 
 
 def _build_cache_keys(coalitions_CN: Tensor) -> list[bytes]:

@@ -1,7 +1,7 @@
 """The model's outputs for a list of coalitions."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Literal
 
 import numpy as np
@@ -12,6 +12,8 @@ from ...errors import UsageError
 
 Read = Literal["log_odds", "probability", "logit"]
 """The output of the target class that serves as the value of a coalition."""
+THRESHOLD_RULE = {"predicted": "above the threshold"}
+"""It sets fingerprints apart from those of releases that took a multi-label model's top output."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +34,7 @@ class Outputs:
         n_classes: The number of classes of the model. It is 1 if the output is a scalar.
         features_CD: The features before the classifier, or None if they were not requested.
         has_entropy: Whether the entropy was requested. If not, the last column has no meaning.
+        is_multi_label: Whether each class has a sigmoid of its own.
     """
 
     classes: tuple[int, ...]
@@ -39,6 +42,7 @@ class Outputs:
     n_classes: int = 0
     features_CD: Tensor | None = None
     has_entropy: bool = False
+    is_multi_label: bool = False
 
     @classmethod
     def from_tensors(
@@ -87,7 +91,7 @@ class Outputs:
         if first.features_CD is not None:
             features_CD = torch.cat([part.features_CD for part in parts])  # type: ignore[arg-type]
         read_CR = np.concatenate([part.read_CR for part in parts])
-        return cls(first.classes, read_CR, first.n_classes, features_CD, first.has_entropy)
+        return replace(first, read_CR=read_CR, features_CD=features_CD)
 
     @property
     def logits_CT(self) -> Tensor:
@@ -153,7 +157,21 @@ class Outputs:
     @property
     def top1_C(self) -> Tensor:
         """For each coalition, whether the model predicts the target class."""
-        return torch.from_numpy(self.read_CR[:, -2] == self.classes[0])
+        return torch.from_numpy(self.mark_predicted(self.classes[0]))
+
+    def mark_predicted(self, class_index: int) -> np.ndarray:
+        """Return for each coalition whether the model predicts a class.
+
+        Args:
+            class_index: The class. For a multi-label model, it must be one of `classes`.
+
+        Returns:
+            Whether the class has the largest logit. A multi-label model instead predicts every
+            class whose probability is above 0.5.
+        """
+        if self.is_multi_label:
+            return self.read_CR[:, len(self.classes) + self.classes.index(class_index)] > 0
+        return self.read_CR[:, -2] == class_index
 
     def reading(self, read: Read) -> Tensor:
         """Return the target's log-odds, probability or logit for each coalition.
@@ -179,4 +197,11 @@ class Outputs:
     def __getitem__(self, rows: Any) -> "Outputs":
         features_CD = None if self.features_CD is None else self.features_CD[rows]
         read_CR = self.read_CR[rows]
-        return Outputs(self.classes, read_CR, self.n_classes, features_CD, self.has_entropy)
+        return Outputs(
+            self.classes,
+            read_CR,
+            self.n_classes,
+            features_CD,
+            self.has_entropy,
+            self.is_multi_label,
+        )

@@ -1,5 +1,6 @@
 """The engine program that evaluates the coalitions of many images in shared batches."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from textwrap import shorten
 from typing import Any, ClassVar, NamedTuple
@@ -64,11 +65,13 @@ class BatchReadout(NamedTuple):
         read_BR: The 2T + 2 values of each row. See `compute_readout`.
         features_BD: The features before the classifier, or None if no row requested them.
         n_classes: The number of classes of the model.
+        is_multi_label: Whether each class has a sigmoid of its own.
     """
 
     read_BR: Tensor
     features_BD: Tensor | None
     n_classes: int
+    is_multi_label: bool = False
 
 
 @dataclass(frozen=True)
@@ -110,7 +113,7 @@ class CoalitionProgram:
             )
             features_BD = to_host(features_BD.float()) if needs_features else None
         count_forwards(len(classes_BT))
-        return BatchReadout(read_BR, features_BD, n_classes)
+        return BatchReadout(read_BR, features_BD, n_classes, model.is_multi_label)
 
     def answer(
         self, batch: BatchReadout, pieces: list[CoalitionRows]
@@ -130,7 +133,7 @@ class CoalitionProgram:
             stop += len(piece)
             read_CR = read_BR[start:stop]
             if len(classes) < n_batch_classes:
-                read_CR = keep_first_classes(read_CR, len(classes))
+                read_CR = keep_classes(read_CR, range(len(classes)))
             if batch_has_nan:
                 is_nan_C = np.isnan(read_CR[:, :-2]).any(1)
                 if is_nan_C.any():
@@ -140,7 +143,16 @@ class CoalitionProgram:
             features_CD = None
             if needs_features and batch.features_BD is not None:
                 features_CD = batch.features_BD[start:stop]
-            answers.append(Outputs(classes, read_CR, batch.n_classes, features_CD, needs_entropy))
+            answers.append(
+                Outputs(
+                    classes,
+                    read_CR,
+                    batch.n_classes,
+                    features_CD,
+                    needs_entropy,
+                    batch.is_multi_label,
+                )
+            )
         return answers
 
     def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
@@ -197,10 +209,10 @@ def compute_readout(
     return torch.cat([logits_BT, *log_odds, prediction_B1, last_column_B1], 1)
 
 
-def keep_first_classes(read_CR: np.ndarray, n_kept: int) -> np.ndarray:
-    """Remove the logits and log-odds of all but the first classes from a readout."""
+def keep_classes(read_CR: np.ndarray, positions: Sequence[int]) -> np.ndarray:
+    """Reduce the logits and log-odds of a readout to those of the classes at some positions."""
     n_read = (read_CR.shape[1] - 2) // 2
-    return read_CR[:, [*range(n_kept), *range(n_read, n_read + n_kept), -2, -1]]
+    return read_CR[:, [*positions, *(n_read + position for position in positions), -2, -1]]
 
 
 def _stack_requested_classes(pieces: list[CoalitionRows]) -> np.ndarray:

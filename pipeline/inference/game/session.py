@@ -11,6 +11,7 @@ coroutines as well, so call them with `yield from` inside an engine task::
 
 from collections import defaultdict
 from collections.abc import Callable, Generator
+from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 import numpy as np
@@ -35,7 +36,7 @@ from .program import (
     CoalitionProgram,
     CoalitionRows,
     ReadoutSpec,
-    keep_first_classes,
+    keep_classes,
 )
 from .queries import Coalitions, GameContext, Query, VariantGameQuery
 
@@ -72,6 +73,7 @@ class ImageSession:
         share_N: The fraction of the pixels that each player covers.
         classes: The classes whose outputs are read, with the target class first.
             `evaluate_full_image` sets them.
+        label_classes: Further classes that `evaluate_full_image` puts at the end of `classes`.
         program_factory: Builds the program that evaluates coalitions under a masking. A dry run
             replaces it with a program that returns random outputs.
         prior_heatmap: The heatmap (H, W) from which the players were just derived, with its cost.
@@ -96,6 +98,7 @@ class ImageSession:
         self.share_N = compute_area_fractions(regions_HW)
         self.program_factory: Callable[[Masking], CoalitionProgram] = CoalitionProgram
         self.classes: tuple[int, ...] = ()
+        self.label_classes: tuple[int, ...] = ()
         self.prior_heatmap: tuple[Tensor, CoroutineCost] | None = None
         self.curve_caches = defaultdict[Masking, CoalitionCache](CoalitionCache)
         self._masking_inputs = dict(masking_inputs or {})
@@ -138,13 +141,16 @@ class ImageSession:
         """
         yield from self.prepare(masking)
         explicit_classes = () if target is None else (target,)
-        context = self._build_context(masking, (*explicit_classes, PREDICTED_CLASS))
+        context = self._build_context(
+            masking, (*explicit_classes, PREDICTED_CLASS, *self.label_classes)
+        )
         full_1N = torch.ones(1, len(self.share_N), dtype=torch.bool)
         outputs: Outputs = (yield context.request(Coalitions(full_1N, entropy=True))).answer
         prediction = int(outputs.prediction_C[0])
-        self.classes = tuple(dict.fromkeys((*explicit_classes, prediction)))
-        read_1R = keep_first_classes(outputs.read_CR, len(self.classes))
-        self._full_outputs = Outputs(self.classes, read_1R, outputs.n_classes, has_entropy=True)
+        read_classes = (*explicit_classes, prediction, *self.label_classes)
+        self.classes = tuple(dict.fromkeys(read_classes))
+        read_1R = keep_classes(outputs.read_CR, list(map(read_classes.index, self.classes)))
+        self._full_outputs = replace(outputs, classes=self.classes, read_CR=read_1R)
         self._empty_outputs = {}  # They may belong to another image or model.
         return prediction, outputs.n_classes
 
@@ -220,7 +226,7 @@ class ImageSession:
         It inherits the classes and the outputs for the full image.
         """
         session = ImageSession(self.model, view or self.view, regions_HW, self.key)
-        session.classes = self.classes
+        session.classes, session.label_classes = self.classes, self.label_classes
         session.program_factory = self.program_factory
         session._full_outputs = self._full_outputs
         return session

@@ -98,6 +98,7 @@ class AggregateConfig:
 
     out: str = setting(MISSING, WRITABLE_DIRECTORY)
     subset: str = "all"
+    label_check: str = setting("stop", LABEL_CHECK_MODE)
     quantity: str = setting("value", one_of(*QUANTITIES))
     against: str | None = None
     margin: float = setting(0.0, at_least(0))

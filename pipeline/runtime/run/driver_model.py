@@ -87,12 +87,12 @@ class DriverModel:
         Steps have no `label_check`, and skip it.
 
         Raises:
-            UsageError: If another class order or preprocessing fits the labels far better.
+            UsageError: If needed labels do not fit, or another preprocessing is far better.
         """
-        from ...preflight.label_check import check_before_run
+        from ...preflight.label_check import check_before_run, needs_labels
 
         dataset = read_options(RunOptions, settings).dataset
-        setup = repr([self._key, {**dataset, "slice": None, "limit": None}])
+        setup = repr([self._key, {**dataset, "slice": None, "limit": None}, needs_labels(settings)])
         if "label_check" not in settings or setup in self._checked_setups:
             return []
         warnings = check_before_run(settings, work.model, work.data)

@@ -149,6 +149,14 @@ def summarize_run(
         )
 
     runs = [open_study(load_row_kind(name)) for name in STUDY_NAMES if name in scopes]
+    if options.subset in ("correct", "wrong") or options.subset.startswith("label:"):
+        from ...analysis.statistics.label_fit import check_stored_labels
+
+        # An audit has checked its labels, and reports a poor model in its verdict.
+        for run in (run for run in runs if run.kind.study in ("evaluate", "undesirable")):
+            check_stored_labels(
+                run, f"subset={options.subset}", settings.get("label_check", "stop")
+            )
     summaries = [
         load_study(run.kind.study).aggregate(run, options) for run in runs if run.count_rows()
     ]

@@ -122,11 +122,13 @@ class RemovalValues(NamedTuple):
         value_BC: The estimated log-odds of the target after each removal, followed by padding.
         prediction_B: The model's prediction for the common set.
         n_classes: The number of classes of the model.
+        is_multi_label: Whether each class has a sigmoid of its own.
     """
 
     value_BC: Tensor
     prediction_B: Tensor
     n_classes: int
+    is_multi_label: bool
 
 
 @dataclass(frozen=True)
@@ -164,7 +166,9 @@ class RemovalProgram:
             read_CR = np.full((n_removals, 2 * len(classes) + 2), np.nan, dtype=np.float32)
             read_CR[:, len(classes)] = value_C[:n_removals]  # The column of the target's log-odds.
             read_CR[:, -2] = prediction
-            answers.append(Outputs(classes, read_CR, outputs.n_classes))
+            answers.append(
+                Outputs(classes, read_CR, outputs.n_classes, is_multi_label=outputs.is_multi_label)
+            )
         return answers
 
     def join(self, answers: list[Outputs], order: np.ndarray) -> Outputs:
@@ -208,7 +212,9 @@ def estimate_removals(model: Model, rows: list[RemovalRow]) -> RemovalValues:
         change_BC: Any = sum(_estimate_block_effect(record, removed_BCS) for record in own_records)
         changes.append(pad(change_BC, (0, max_removals - change_BC.shape[1])))
     value_BC = value_B.detach()[:, None] + packing.restore_row_order(torch.cat(changes))
-    return RemovalValues(to_host(value_BC), to_host(prediction_B.detach()), logits_BK.shape[1])
+    return RemovalValues(
+        to_host(value_BC), to_host(prediction_B.detach()), logits_BK.shape[1], model.is_multi_label
+    )
 
 
 def _mark_removed_tokens(rows: list[RemovalRow], group: RowGroup, n_prefix: int) -> np.ndarray:

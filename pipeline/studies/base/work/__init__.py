@@ -27,6 +27,7 @@ from .fingerprints import (
 from .loading import (
     build_methods,
     load_configured_model,
+    match_dataset,
     open_dataset_for_model,
     preprocess_sample,
     read_image,
@@ -46,6 +47,7 @@ __all__ = [
     "get_architecture_name",
     "load_configured_model",
     "match_classes",
+    "match_dataset",
     "open_dataset_for_model",
     "preprocess_sample",
     "read_image",

@@ -7,7 +7,7 @@ label is only meaningful to a model after it has been converted to the model's c
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from difflib import get_close_matches
-from typing import Any
+from typing import Any, Literal
 
 import numpy as np
 
@@ -15,6 +15,7 @@ from ....data.classes.class_matching import (
     ClassMapping,
     ClassSpellings,
     expand_class_spellings,
+    is_same_long_order,
     load_imagenet_spellings,
     match_class_names,
     match_class_synonyms,
@@ -24,13 +25,14 @@ from ....data.shards import Shards
 from ....errors import UsageError
 from ....models import Model
 
-MIN_NAMES_FOR_SAME_ORDER = 100
-"""With this many names, half of them cannot have the model's index by chance."""
 MAX_SAMPLED_SHARDS = 2
 MAX_LISTED_NAMES = 3
 MAX_SUGGESTED_NAMES = 5
 INHERITED_NAMES_KEY = "inherited_class_names"
 """The entry of a night's settings that holds the baseline's class names. No user sets it."""
+
+Basis = Literal["name", "order", "number", "dataset.class_outputs"]
+"""What relates a class to an output. `order` is the place of a name among the dataset's names."""
 
 
 @dataclass(frozen=True)
@@ -42,11 +44,19 @@ class ClassMatch:
             means that the dataset and the model use the same indices.
         names: The model's class names by index. If the model has none, these are the dataset's.
         warning: A message about labels that could not be matched, or an empty string.
+        basis: What the correspondence rests on.
+        attribute: The output of a multi-label model of which the labels say no or yes, or None.
     """
 
     model_indices: ClassMapping | None = None
     names: Sequence[str] = field(default=(), repr=False)
     warning: str = ""
+    basis: Basis = "number"
+    attribute: int | None = None
+
+    def get_outputs(self, label: int) -> tuple[int, ...]:
+        """Return the model's classes for which a class index of the dataset stands."""
+        return (label,) if self.model_indices is None else self.model_indices.get(label, ())
 
     @property
     def has_no_common_class(self) -> bool:
@@ -62,10 +72,74 @@ def match_classes(data: Shards, model: Model, *, explains_classes: bool = True) 
     `dataset.class_outputs` overrules the names. If the run explains another output than a class,
     such as a box, the labels are left as they are.
     """
+    match = _match_names_or_numbers(data, model, explains_classes=explains_classes)
+    has_attribute = explains_classes and model.output == "sigmoid"
+    return _match_attribute(data, model, match) if has_attribute else match
+
+
+def describe_match(data: Shards, model: Model, match: ClassMatch) -> str:
+    """Say in one sentence how the labels were matched with the outputs."""
+    if match.attribute is not None:
+        name = f" ({match.names[match.attribute]})" if match.names else ""
+        return (
+            f"The labels say no or yes of the model's output {match.attribute}{name}, which "
+            "target=label explains on all images."
+        )
+    if match.has_no_common_class:
+        return "No class is matched with an output of the model."
+    names = read_dataset_names(data)
+    if not names and match.model_indices is None:
+        return f"A label is taken as the number of one of the model's {model.n_classes:,} outputs."
+    if data.class_outputs is not None and len(data.class_outputs) != len(names):
+        names = [f"the label {label}" for label in range(len(data.class_outputs))]
+    pairs = [
+        f"{name.partition(',')[0]} is output {outputs[0]}"
+        for label, name in enumerate(names)
+        if name.strip() and (outputs := match.get_outputs(label))
+    ]
+    n_others = len(pairs) - MAX_LISTED_NAMES
+    examples = ", ".join(pairs[:MAX_LISTED_NAMES]) + f" and {n_others:,} more" * (n_others > 0)
+    return (
+        f"The classes are matched with the model's {model.n_classes:,} outputs by {match.basis}: "
+        f"{examples}. {describe_renamed_classes(data)}"
+    ).rstrip()
+
+
+def _match_attribute(data: Shards, model: Model, match: ClassMatch) -> ClassMatch:
+    """Keep the no and yes of one attribute from standing for the first two of many outputs."""
+    if data.class_outputs is not None:
+        *others, last = data.class_outputs or [-1]
+        is_attribute = last >= 0 and (others == [-1] or bool(data.attribute and not others))
+        return replace(match, attribute=last) if is_attribute else match
+    if not data.attribute:
+        return match
+    *no, yes = (
+        [output for index in data.list_classes_of(label) for output in match.get_outputs(index)]
+        for label in range(max(1, data.count_own_classes()))
+    )
+    if data.class_names and len(read_dataset_names(data)) == model.n_classes:
+        is_named = not data.list_unmatched_names()  # The list names the outputs.
+    else:
+        is_named = match.basis == "name"
+    if is_named and len(yes) == 1 and not any(no):
+        return replace(match, warning="", attribute=yes[0])
+    if model.n_classes == 2 or (is_named and yes):
+        return match
+    warning = (
+        f"The labels say no or yes of one attribute, {data.attribute}, but none of the model's "
+        f"{model.n_classes:,} outputs has this name. Set dataset.class_names to a file with the "
+        f"name of each output, or set 'dataset.class_outputs=[{'-1,' * len(no)}<its output>]'."
+    )
+    return ClassMatch({}, model.class_names, warning)
+
+
+def _match_names_or_numbers(data: Shards, model: Model, *, explains_classes: bool) -> ClassMatch:
+    """Match each class with the output that is listed for it, or has its name or its number."""
+    has_own_names = data.has_own_names  # Tars that contradict each other raise an error here.
     dataset_names = read_dataset_names(data)
     model_names = list(model.class_names)
     if data.class_outputs is not None and explains_classes and model.output != "scalar":
-        return _match_as_listed(data.class_outputs, dataset_names, model)
+        return _match_as_listed(data.class_outputs, dataset_names, model, has_own_names)
     named_classes = {index: name for index, name in enumerate(dataset_names) if name.strip()}
     if not named_classes or not explains_classes or model.output == "scalar":
         return ClassMatch(names=model_names or dataset_names)
@@ -198,7 +272,7 @@ def read_dataset_names(data: Shards) -> Sequence[str]:
 
 
 def _match_as_listed(
-    outputs: Sequence[int], dataset_names: Sequence[str], model: Model
+    outputs: Sequence[int], dataset_names: Sequence[str], model: Model, has_own_names: bool
 ) -> ClassMatch:
     """Give each class the output that `dataset.class_outputs` lists, and name it accordingly."""
     if not all(type(output) is int and -1 <= output < model.n_classes for output in outputs):
@@ -206,18 +280,21 @@ def _match_as_listed(
             f"dataset.class_outputs: The model's outputs are numbered from 0 to "
             f"{model.n_classes - 1}. Give one of them for each class, or -1 if the model lacks it."
         )
-    n_classes = len(dataset_names) or max(model.n_classes, len(outputs))
-    if len(outputs) != n_classes:
+    indices = {label: (output,) if output >= 0 else () for label, output in enumerate(outputs)}
+    if not has_own_names and len(outputs) < len(dataset_names) == model.n_classes:
+        # The labels are bare numbers, and `dataset.class_names` names the outputs.
+        return ClassMatch(indices, dataset_names, basis="dataset.class_outputs")
+    if dataset_names and len(outputs) != len(dataset_names):
         raise UsageError(
-            f"dataset.class_outputs has {len(outputs)} entries, but there are {n_classes} classes. "
-            "Give the model's output for each label in turn, or -1 for a label without an output."
+            f"dataset.class_outputs has {len(outputs)} entries, but there are {len(dataset_names)} "
+            "classes. Give the model's output for each label in turn, or -1 for a label without an "
+            "output."
         )
     names = list(model.class_names) or [str(output) for output in range(model.n_classes)]
     for name, output in zip(dataset_names, outputs, strict=False):
         if output >= 0:
             names[output] = name
-    indices = {label: (output,) if output >= 0 else () for label, output in enumerate(outputs)}
-    return ClassMatch(indices, names)
+    return ClassMatch(indices, names, basis="dataset.class_outputs")
 
 
 def _match_by_number(
@@ -232,7 +309,7 @@ def _match_by_number(
     beyond the model's classes gets no match.
     """
     if len(dataset_names) == n_model_classes:
-        return ClassMatch(names=model_names or dataset_names)
+        return ClassMatch(names=model_names or dataset_names, basis="order")
     model_indices = {
         index: (int(name),) if int(name) < n_model_classes else ()
         for index, name in named_classes.items()
@@ -243,7 +320,7 @@ def _match_by_number(
 def _match_by_position(dataset_names: Sequence[str], n_model_classes: int) -> ClassMatch:
     """Keep the labels for a model without class names, and warn if the class counts differ."""
     if len(dataset_names) == n_model_classes:
-        return ClassMatch(names=dataset_names)
+        return ClassMatch(names=dataset_names, basis="order")
     warning = (
         f"The dataset has {len(dataset_names):,} classes ({_format_names(dataset_names)}), but the "
         f"model has {n_model_classes:,} classes without names, so labels are used as the model's "
@@ -252,7 +329,7 @@ def _match_by_position(dataset_names: Sequence[str], n_model_classes: int) -> Cl
     )
     if n_model_classes == len(load_imagenet_spellings()):
         warning += " If the model was trained on ImageNet, set dataset.class_names=imagenet."
-    return ClassMatch(names=dataset_names, warning=warning)
+    return ClassMatch(names=dataset_names, warning=warning, basis="order")
 
 
 def _match_by_name(
@@ -271,14 +348,13 @@ def _match_by_name(
     n_same_index = sum(index in indices for index, indices in model_indices.items())
     n_other_index = sum(map(bool, matches)) - n_same_index
 
-    n_named = len(named_classes)
-    has_model_order = n_named >= MIN_NAMES_FOR_SAME_ORDER and 2 * n_same_index >= n_named
+    has_model_order = is_same_long_order(n_same_index, len(named_classes))
     # A dataset may give ImageNet's 1,000 classes names of its own.
     is_training_dataset = (
         not model_names and len(dataset_names) == len(spellings) and n_other_index <= n_same_index
     )
     if is_training_dataset and not n_same_index:
-        return ClassMatch(names=dataset_names)
+        return ClassMatch(names=dataset_names, basis="order")
 
     all_matches_agree = n_same_index > 0 and n_other_index == 0
     for index in range(len(dataset_names)):
@@ -291,7 +367,8 @@ def _match_by_name(
         if keeps_index:
             model_indices[index] = (index,)
     display_names = model_names or [class_spellings[0] for class_spellings in spellings]
-    return _build_match(model_indices, dataset_names, display_names, len(spellings))
+    match = _build_match(model_indices, dataset_names, display_names, len(spellings))
+    return replace(match, basis="name")
 
 
 def _build_match(

@@ -113,7 +113,29 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
             "methods is empty. Choose at least one method, such as "
             "methods=[moxi_insertion,gradcam]."
         )
-    data = build_dataset(settings)
+    data, model, classes = match_dataset(settings, build_dataset(settings), model)
+    target = resolve_target(settings["target"], classes.names)
+    if target == "label" and classes.attribute is not None:
+        target = classes.attribute
+    identity = build_shared_identity(
+        model,
+        model_settings=settings["model"],
+        dataset_settings=settings["dataset"],
+        target=target,
+        precision=settings["engine"]["precision"],
+    )
+    return MatchedDataset(data, classes, identity)
+
+
+def match_dataset(
+    settings: Mapping[str, Any], data: Shards, model: Model
+) -> tuple[Shards, Model, ClassMatch]:
+    """Decide for which output each label stands. Runs, nights and the checks all decide here.
+
+    Returns:
+        The dataset as it is read for this model, the model with the class names that count, and
+        the correspondence. Passing the first two in again gives the same result.
+    """
     if not settings.get("answer"):
         model = inherit_class_names(model, settings.get(INHERITED_NAMES_KEY))
         data = fit_label_column(fit_class_level(data, model), model)
@@ -122,14 +144,7 @@ def open_dataset_for_model(settings: Mapping[str, Any], model: Model) -> Matched
     if model.class_names and classes.model_indices is None:
         # The samples may give their labels as the model's class names instead of as indices.
         data = data.with_model_class_names(classes.names)
-    identity = build_shared_identity(
-        model,
-        model_settings=settings["model"],
-        dataset_settings=settings["dataset"],
-        target=resolve_target(settings["target"], classes.names),
-        precision=settings["engine"]["precision"],
-    )
-    return MatchedDataset(data, classes, identity)
+    return data, model, classes
 
 
 def _prefer_given_class_names(data: Shards, model: Model, weights: str | None) -> Model:

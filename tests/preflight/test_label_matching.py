@@ -1,0 +1,228 @@
+"""A label stands for the same output in every form of a data set, or the run stops with advice."""
+
+import re
+import shutil
+from contextlib import chdir
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from PIL import Image
+from torch import nn
+from torchvision import transforms
+from torchvision.datasets import ImageFolder
+
+import pixel_quorum
+from pipeline.analysis.statistics.label_fit import describe_misfit
+from pipeline.core.storage import RunDir
+from pipeline.curves.rows import CURVES
+from pipeline.data.shards import Shards
+from pipeline.errors import UsageError
+from pipeline.models import Model
+from pipeline.models.preprocessing import build_resize_config
+from pipeline.preflight import label_check
+from tests.preflight.trained_models import read_fix
+from tests.support.commands import run_job_inline
+from tests.support.dataset_forms import FORMS, WORDNET_IDS, write_forms
+from tests.support.files import encode, write_tar
+
+pytestmark = pytest.mark.usefixtures("one_thread", "without_report")
+OUTPUTS = (0, 217, 482, 701)
+COLOURS = np.array([(220, 40, 40), (40, 220, 40), (40, 40, 220), (220, 220, 40)])
+N_PER_CLASS = 4
+TRANSFORM = transforms.Compose(
+    [transforms.Resize((16, 16)), transforms.ToTensor(), transforms.Normalize([0.5] * 3, [0.5] * 3)]
+)
+SETTINGS = (
+    *("model=module", f"model.name={__name__}.build_network", "plugins=[tests]"),
+    "model.preprocessing={input_size:[3,16,16],mean:[0.5,0.5,0.5],std:[0.5,0.5,0.5],crop_pct:1.0}",
+    *("players.grid=2", "methods=[random_0]"),
+)
+RENUMBERED = ("evaluate", "renumbered", *SETTINGS, "model.weights=named.pth")
+
+
+def build_network(outputs=OUTPUTS, n_outputs=1000) -> nn.Module:
+    """Each of `outputs` wins for images of its colour."""
+    centres = torch.tensor(COLOURS[: len(outputs)] / 127.5 - 1).float()
+    head = nn.Linear(3, n_outputs)
+    head.weight.data.zero_()[list(outputs)] = 4 * centres
+    head.bias.data.fill_(-20)[list(outputs)] = -2 * centres.square().sum(1)
+    return nn.Sequential(nn.AdaptiveAvgPool2d(1), nn.Flatten(), head)
+
+
+def draw(colour: int) -> Image.Image:
+    return Image.new("RGB", (16, 16), tuple(COLOURS[colour].tolist()))
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory):
+    """Write all forms and both checkpoints. The model is wrong on one image."""
+    with chdir(folder := tmp_path_factory.mktemp("forms")):
+        for label, output in enumerate(OUTPUTS):
+            Path("photos", WORDNET_IDS[output]).mkdir(parents=True)
+            for number in range(N_PER_CLASS):
+                image = draw(0 if (label, number) == (2, 1) else label)
+                image.save(f"photos/{WORDNET_IDS[output]}/image{label}{number}.png")
+        write_forms()
+        state = build_network().state_dict()
+        torch.save(state, "unnamed.pth")
+        torch.save({"state_dict": state, "classes": list(WORDNET_IDS)}, "named.pth")
+    return folder
+
+
+@pytest.fixture
+def out(project, tmp_path, monkeypatch):
+    monkeypatch.chdir(project)
+    monkeypatch.setattr(label_check, "TIME_LIMIT_S", np.inf)
+    return str(tmp_path / "run")
+
+
+def assert_plain_classes(rows) -> None:
+    """Compare the label, the target and the prediction of each image with a plain loop."""
+    expected = []
+    for file in Path("photos").glob("*/*"):
+        label = WORDNET_IDS.index(file.parent.name)
+        expected.append(
+            (label, label, int(build_network()(TRANSFORM(Image.open(file))[None]).argmax()))
+        )
+    found = [
+        (x["label"], x["target"], x["prediction"]) for x in rows if x["objective"] == "deletion"
+    ]
+    assert sorted(found) == sorted(expected)
+
+
+def read_rows(out):
+    return RunDir(out, CURVES).read().to_pylist()
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("weights", ["named.pth", "unnamed.pth"])
+@pytest.mark.parametrize("form", FORMS)
+def test_every_form_gives_the_labels_of_a_plain_loop(form, weights, out, capsys):
+    command = ("evaluate", *FORMS[form], *SETTINGS, f"model.weights={weights}", "target=label")
+    fix = []
+    if "from 0" in form or (weights == "unnamed.pth" and form != "timm"):
+        with pytest.raises(UsageError, match=r"numbered from 0|ImageNet's classes") as stop:
+            run_job_inline(*command, f"out={out}")
+        fix = read_fix(str(stop.value))
+    assert run_job_inline(*command, f"out={out}", *fix) == 0
+    assert_plain_classes(read_rows(out))
+    (line,) = re.findall("^labels: .*", capsys.readouterr().out, re.MULTILINE)
+    assert "15 of 16" in line
+
+
+@pytest.mark.thorough
+def test_a_python_object_gives_the_labels_of_a_plain_loop(out):
+    def compare(*settings):
+        return pixel_quorum.compare_methods(
+            build_network(),
+            ImageFolder("photos", TRANSFORM),
+            methods=["random_0"],
+            out=out,
+            workers=0,
+            settings=["players.grid=2", "tracking=disabled", "target=label", *settings],
+        )
+
+    with pytest.raises(UsageError, match="ImageNet's classes") as stop:
+        compare()
+    assert_plain_classes(compare(*read_fix(str(stop.value))).rows.to_pylist())
+
+
+@pytest.mark.thorough
+def test_only_what_needs_the_labels_stops(out, tmp_path, capsys):
+    assert run_job_inline(*RENUMBERED, f"out={out}") == 0
+    assert re.search("warning: .*subset .* numbered from 0", capsys.readouterr().out)
+    promotion = ("reevaluate", "promote=true", "baseline=main", f"baselines={tmp_path}")
+    for command in (
+        (*RENUMBERED, "target=label"),
+        (*RENUMBERED, "metrics=[regions]", "metrics.regions.read=accuracy"),
+        ("aggregate", "subset=correct", "gallery=0"),
+        (*promotion, "plugins=[tests]"),
+    ):
+        with pytest.raises(UsageError, match=r"numbered from 0.*dataset\.class_outputs"):
+            run_job_inline(*command, f"out={out}")
+    with pytest.raises(UsageError, match="numbered from 0"):
+        run_job_inline("reevaluate", f"baseline={out}", f"out={out}-night", "plugins=[tests]")
+    assert run_job_inline(*promotion, "plugins=[tests]", f"out={out}", "label_check=warn") == 0
+    assert run_job_inline(*RENUMBERED, f"out={out}", "target=label", "label_check=warn") == 0
+
+
+@pytest.mark.thorough
+def test_a_sweep_stops_only_the_cell_that_explains_labels(out):
+    assert run_job_inline(*RENUMBERED, f"out={out}", "-m", "target=prediction,label") != 0
+    assert all(row["target"] == row["prediction"] for row in read_rows(out))
+
+
+def test_packs_with_other_classes_are_not_mixed(out, tmp_path):
+    shutil.copytree("photos", tmp_path / "fewer", ignore=shutil.ignore_patterns(WORDNET_IDS[0]))
+    pack = (f"images={tmp_path}/fewer", "dataset.name=fewer", "source=image_folder")
+    run_job_inline("pack", *pack, f"out={tmp_path}/packed")
+    with pytest.raises(UsageError, match="same class names"):
+        Shards(name="both", shards=["whole", f"{tmp_path}/packed"]).names()
+
+
+def test_a_foreign_tar_does_not_get_the_names_of_the_pack_beside_it(out, tmp_path):
+    shutil.copytree("whole", tmp_path / "whole")
+    shutil.copy("timm/subset-validation-00.tar", tmp_path / "whole")
+    assert Shards(name="x", shards=f"{tmp_path}/whole/subset-*.tar").names() is None
+
+
+def check_numbers(folder, network, labels, colours, **settings):
+    """Check a model against a tar whose images have these labels and colours."""
+    members = {}
+    for number, (label, colour) in enumerate(zip(labels, colours, strict=True)):
+        members |= {f"{number}.png": encode(draw(colour), "PNG"), f"{number}.cls": b"%d" % label}
+    data = Shards(name="x", shards=str(write_tar(folder / "x.tar", members)), **settings)
+    model = Model(module=network, preprocessing=build_resize_config((3, 16, 16), 0.5, 0.5))
+    return label_check.check_labels({"label_check": "stop", "model": {}}, model, data)
+
+
+@pytest.mark.parametrize(
+    ("outputs", "first", "count"),
+    [((0, 217), 0, 4), ((701, 3, 482, 217), 0, 3), ((217, 482), 1, 2), (OUTPUTS, 1, 8)],
+)
+def test_a_renumbered_subset_gets_its_outputs(outputs, first, count, tmp_path):
+    colours = np.arange(len(outputs)).repeat(count)
+    result = check_numbers(tmp_path, build_network(outputs), colours + first, colours)
+    listed = ",".join(map(str, [-1] * first + list(outputs)))
+    assert result.stops and read_fix(str(result.build_error())) == [
+        f"dataset.class_outputs=[{listed}]"
+    ]
+
+
+def test_a_class_that_is_taken_for_a_similar_class_keeps_its_place_in_a_sorted_subset(tmp_path):
+    network, labels = build_network(), np.arange(4).repeat(6)
+    head = network[2]
+    head.weight.data[848], head.bias.data[848] = head.weight[217], head.bias[217] + 1
+    result = check_numbers(tmp_path, network, labels, labels)
+    assert read_fix(str(result.build_error())) == ["dataset.class_outputs=[0,217,482,701]"]
+
+
+def test_labels_without_any_relation_stop_but_those_of_a_weak_model_do_not(tmp_path):
+    network, labels = build_network(), np.arange(40) + 900
+    assert check_numbers(tmp_path, network, labels, labels % 4).stops
+    network[2].bias.data[labels] = -15  # The labels now follow the mistakes.
+    assert not check_numbers(tmp_path, network, labels, labels % 4).stops
+
+
+def test_the_first_classes_of_a_model_that_confuses_the_last_do_not_stop(tmp_path):
+    network, labels = build_network((0, 1, 5)), np.arange(3).repeat(8)
+    network[2].bias.data[2] = -15
+    assert not check_numbers(tmp_path, network, labels, labels).stops
+
+
+def test_a_list_of_outputs_must_cover_all_labels(tmp_path):
+    labels = np.arange(4)
+    result = check_numbers(tmp_path, build_network(), labels, labels, class_outputs=[0, 217])
+    assert result.stops and "labels go up to 3" in result.report.warnings[0]
+
+
+@pytest.mark.parametrize("accuracy", [0.2, 0.5, 0.9])
+@pytest.mark.parametrize(("n_classes", "n_outputs"), [(2, 1000), (10, 10), (10, 1000)])
+def test_stored_predictions_of_a_sound_model_fit(accuracy, n_classes, n_outputs):
+    rng, label_n = np.random.default_rng(0), np.arange(200) % n_classes
+    prediction_n = np.where(rng.random(200) < accuracy, label_n, rng.integers(n_outputs, size=200))
+    assert not describe_misfit(label_n, prediction_n, n_outputs)
+    if accuracy > 0.5:
+        assert describe_misfit(label_n, (prediction_n * 7 + 3) % n_outputs, n_outputs)
