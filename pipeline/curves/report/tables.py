@@ -66,10 +66,12 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
         # Scripts may read the released text for `judge=`, which always has both objectives.
         by_measure = group_by_measure(aggregate)
         tables = {**tables, **{name: build_measure_table(x) for name, x in by_measure.items()}}
+    # A single table among several would pass for the whole result.
+    has_conflicts = any(table.list_conflicts() for table in views.metric_tables.values())
     paragraphs = [
         table.format_text()
         for table in views.metric_tables.values()
-        if table.grid.has_several_metrics or table.grid.controls or table.list_conflicts()
+        if table.grid.has_several_metrics or table.grid.controls or has_conflicts
     ]
     paragraphs += format_sweep(views.sweeps.values())
     paragraphs += [table.to_text() for table in tables.values()]

@@ -22,7 +22,7 @@ from tests.support.commands import run_job_inline
 from tests.support.oracle.results import compute_results
 from tests.support.processes import ROOT
 
-DEFAULT_SEEDS = (185, 246, 251, 777, 1185, 1456)
+DEFAULT_SEEDS = (79, 185, 246, 251, 777, 1185, 1456)
 """Together, these cases have every feature that a case can have."""
 OUT = Path("out")
 CAPTIONED_OUTPUTS = (".md", ".tex", "report")
