@@ -124,8 +124,9 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     if not aggregate.sufficiency:
         return ""
     result = aggregate.sufficiency[0]
+    text = result.text + (f", {result.group_label}" if result.group_label else "")
     if not result.n:
-        return f"{result.text}. Another masking may help, such as masking=black or masking=blur."
+        return f"{text}. Another masking may help, such as masking=black or masking=blur."
     styles = aggregate.styles
 
     def format_title(title: str) -> str:
@@ -138,7 +139,7 @@ def format_headline(aggregate: CurvesAggregate) -> str:
     means = ", ".join(
         f"{format_title(method.name)} {method.players_needed:.1f}" for method in result.methods
     )
-    headline = f"{result.text} ({basis}); mean number of {result.players_noun} needed: {means}"
+    headline = f"{text} ({basis}); mean number of {result.players_noun} needed: {means}"
     return f"{headline}. {result.blank_note}" if result.n_blank else headline
 
 

@@ -20,6 +20,7 @@ STAYING_BONUS = 0.05
 MIN_SORTED_SHARE = 0.05
 """The output that keeps a subset sorted needs this share of the best output's probability."""
 MAX_EXAMPLES = 2
+MAX_DOUBTS = 10
 
 
 class ClassOrders:
@@ -137,6 +138,23 @@ class ClassOrders:
             present = self._sample.get_outputs(label) if is_kept else ()
             outputs.append(next(iter(order.get(label, present)), -1))
         return f'Add "dataset.class_outputs=[{",".join(map(str, outputs))}]" to the settings.'
+
+    def describe_doubts(self, order: ClassMapping, is_correct_N: np.ndarray) -> str:
+        """Name the outputs of an order that most sampled images of their class do not predict."""
+        sample = self._sample
+        names = sample.model.class_names
+        if sample.model.has_imagenet_classes:
+            names = [spellings[0] for spellings in load_imagenet_spellings()]
+        doubts = [
+            f"{output}{f' ({names[output]})' if names else ''} for {self._format_class(label)}"
+            for label, (output, *_) in order.items()
+            if (is_of_class_N := sample.label_N == label).any()
+            if is_correct_N[is_of_class_N].mean() <= 0.5
+        ]
+        if not doubts:
+            return ""
+        listed = ", ".join(doubts[:MAX_DOUBTS] + ["..."] * (len(doubts) > MAX_DOUBTS))
+        return f" These entries may be wrong, because few images confirm them: {listed}."
 
     def _format_class(self, label: int) -> str:
         name = self.names[label]

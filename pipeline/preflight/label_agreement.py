@@ -318,7 +318,7 @@ def _compare_orders(sample: ClassifiedSample, orders: ClassOrders) -> list[Alter
                 f"The dataset seems to have a subset of the model's {logits_NK.shape[1]:,} "
                 f"classes that is numbered from {min(orders.list_outputs())}"
             )
-            fix = f" {ESTIMATED_OUTPUTS_ADVICE}"
+            fix = f"{orders.describe_doubts(order, is_correct_N)} {ESTIMATED_OUTPUTS_ADVICE}"
         return Alternative(
             cause=f"{cause} ({orders.format_examples(order)}).",
             fix=orders.format_fix(order) + fix,

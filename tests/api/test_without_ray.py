@@ -77,7 +77,8 @@ def test_the_function_itself_runs_in_this_thread_and_prints(without_report, caps
     compare(ours)
     assert threads == [threading.get_ident()] * 4  # The first two calls are the trial.
     output = capsys.readouterr()
-    *printed, warning = output.out.splitlines()
+    matching, *printed, warning = output.out.splitlines()
+    assert matching.startswith("labels: ") and "cat is output 0" in matching
     assert sorted(printed) == ["class 0"] * 3 + ["class 1"]
     assert warning.startswith("warning: ours has changed values")
     assert output.err == ""

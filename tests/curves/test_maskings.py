@@ -113,7 +113,9 @@ def test_one_command_searches_once_and_scores_under_every_masking(tmp_path, monk
     assert sorted(filter(None, searched_keys)) == ["cat/000", "dog/001"]
     maskings = pq.read_table("run/results")["curve_masking"].to_pylist()
     assert sorted(maskings) == ["blur"] * 8 + ["donors"] * 8 + ["zero"] * 8
-    assert "The unseen maskings are blur and donors." in capsys.readouterr().out
+    output = capsys.readouterr().out
+    assert "The unseen maskings are blur and donors." in output
+    assert "explain it, judged under blur." in output
     assert "*" in Path("run/tables/maskings.tex").read_text()
     with pytest.raises(UsageError, match="no masking blurr"):
         run_job_inline("run", *settings, "curve_maskings=[blurr]", "out=run")

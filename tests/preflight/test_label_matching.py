@@ -130,6 +130,17 @@ def test_a_python_object_gives_the_labels_of_a_plain_loop(out):
 
 
 @pytest.mark.thorough
+def test_the_advice_names_the_estimated_outputs_that_few_images_confirm(out, tmp_path):
+    for label in range(len(OUTPUTS)):
+        (folder := tmp_path / "weak" / str(label)).mkdir(parents=True)
+        for number in range(N_PER_CLASS):
+            draw(0 if label == 2 and number % 2 else label).save(folder / f"{number}.png")
+    arguments = (*SETTINGS, "model.weights=named.pth", "target=label", f"out={out}")
+    with pytest.raises(UsageError, match=r"confirm them: 482 \(.+\) for the label 2\. These"):
+        run_job_inline("evaluate", str(tmp_path / "weak"), *arguments)
+
+
+@pytest.mark.thorough
 def test_only_what_needs_the_labels_stops(out, tmp_path, capsys):
     assert run_job_inline(*RENUMBERED, f"out={out}") == 0
     assert re.search("warning: .*subset .* numbered from 0", capsys.readouterr().out)
