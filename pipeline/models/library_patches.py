@@ -11,6 +11,8 @@ from .class_patches import LIBRARIES_THAT_PATCH_THEMSELVES, PATCH_MARK, find_pat
 from .model import Model
 
 NAMESPACES = (torch, nn.functional, Tensor)
+HARMLESS_NAMES = ("compile",)
+"""No pass of a network calls these functions. Importing Lightning wraps `torch.compile`."""
 MAX_SLOPE_ERROR = 0.05
 STEPS = (1e-2, 1e-3)
 """The changes of a logit, relative to the largest logit, by which its slope is measured."""
@@ -27,7 +29,7 @@ def list_library_patches(network: nn.Module) -> list[str]:
         for name, value in vars(namespace).items():
             if isinstance(value, FunctionType) and not name.startswith("_"):
                 author = str(value.__globals__.get("__name__")).partition(".")[0]
-                if author not in LIBRARIES_THAT_PATCH_THEMSELVES:
+                if author not in LIBRARIES_THAT_PATCH_THEMSELVES and name not in HARMLESS_NAMES:
                     names.add(f"{namespace.__name__}.{name}")
     if nn.modules.module._global_backward_hooks or nn.modules.module._global_backward_pre_hooks:
         names.add("all layers")

@@ -17,6 +17,7 @@ from pipeline.api.references import compute_reference
 from pipeline.core.storage import open_rows
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
+from pipeline.models.library_patches import list_library_patches
 from pixel_quorum import compare_methods, load_comparison
 from tests.support import paper, pets
 from tests.support import plain_curves as plain
@@ -282,6 +283,8 @@ def test_finished_run_computes_rows_again_that_a_patch_has_falsified_since(monke
         rows = pq.read_table(f"{out}/results", filters=[("method", "=", "saliency")]).to_pylist()
         return np.array([row["scores"] for row in sorted(rows, key=lambda row: row["key"])])
 
+    # Other tests may have imported libraries that replace functions of PyTorch for good.
+    monkeypatch.setattr("pipeline.models.library_patches.NAMESPACES", ())
     compute("saliency", "run")
     assert json.loads(Path("run/finished.json").read_text())
     pets.draw_pet("cat", np.random.default_rng(1))[0].save("growing/cat/new.png")
@@ -292,6 +295,13 @@ def test_finished_run_computes_rows_again_that_a_patch_has_falsified_since(monke
     right = compute("saliency", "fresh")
     assert not np.allclose(patched, right, rtol=0.01, atol=0)
     np.testing.assert_allclose(compute("saliency", "run"), right, rtol=1e-3)
+
+
+def test_a_wrapper_of_compile_is_no_patch_of_the_network(monkeypatch):
+    monkeypatch.setattr(torch, "compile", lambda network: network)
+    monkeypatch.setattr(torch, "tanh", lambda x: x)
+    patches = list_library_patches(nn.Tanh())
+    assert "torch.tanh" in patches and "torch.compile" not in patches
 
 
 @pytest.mark.thorough
