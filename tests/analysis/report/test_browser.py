@@ -321,7 +321,8 @@ def test_clicking_a_header_sorts_the_table_in_both_directions(tab):
             for cell in table.locator("td.marked, td:nth-child(3)").all_inner_texts()
         ]
         numbers = [float(cell) for cell in column]
-        assert numbers == sorted(numbers, reverse=direction == "descending") and len(numbers) == 8
+        assert numbers == sorted(numbers, reverse=direction == "descending")
+        assert len(numbers) == 6  # The two seeds of the random order share their rows.
 
 
 def test_the_first_screen_has_the_table_and_both_curves_side_by_side(tab):
