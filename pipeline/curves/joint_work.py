@@ -107,7 +107,7 @@ class JointWork(Work):
 
     @cached_property
     def expected_rows(self) -> list[tuple[str, Objective]]:
-        """The rows of all parts."""
+        """The fingerprint and the objective of every row that a finished image has."""
         return [
             (part.fingerprints[method], objective)
             for part in self.scoring

@@ -87,7 +87,7 @@ class ShardClasses(ShardSource):
         return names[1] if len(names) == 2 and names[0] == f"not {names[1]}" else ""
 
     def list_classes_of(self, label: int) -> tuple[int, ...]:
-        """Return the indices into `names` for which one of the data's own labels stands."""
+        """Convert a label as the files store it to its indices in the class list `names`."""
         return (label,) if self._class_mapping is None else self._class_mapping.get(label, ())
 
     def count_own_classes(self) -> int:

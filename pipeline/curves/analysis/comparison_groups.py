@@ -151,12 +151,12 @@ class ComparisonGroup:
 
     @cached_property
     def scored(self) -> list[int]:
-        """The indices of the members that have a mean."""
+        """The indices of the methods that have a finite mean, and can therefore be ranked."""
         return np.flatnonzero(np.isfinite(self.mean_M)).tolist()
 
     @cached_property
     def leaders(self) -> list[int]:
-        """The indices of the members with the best mean."""
+        """The indices of the methods with the best mean."""
         best = self.sign * max(self.sign * self.mean_M[self.scored], default=math.nan)
         return [index for index in self.scored if not self.compare_means(self.mean_M[index], best)]
 

@@ -124,7 +124,7 @@ class Plan:
 
     @cached_property
     def row_types(self) -> list[tuple[str, Variant]]:
-        """The fingerprint and the variant of each of the `rows`."""
+        """The fingerprint and the variant, such as the objective, of each row of an image."""
         return [(result.fingerprint, variant) for result, variant in self.rows]
 
     @cached_property

@@ -62,7 +62,7 @@ def shelve_other_versions(plan: Plan, stored: StoredState, _: Evidence) -> Itera
 
 
 def restore_known_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
-    """Bring back the rows of a version that has run before."""
+    """Restore shelved rows if the user's code is again as it was when they were computed."""
     for result in plan.results:
         shelved = stored.restorable.get(result.fingerprint)
         # The two are equal after an interruption.
@@ -184,7 +184,7 @@ def record_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> 
 
 
 def withdraw_lent_orders(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
-    """Remove the orders that an edited metric has now scored."""
+    """Remove the copies of shelved rows from which an edited metric has taken its orders."""
     for version in (result.version for result in plan.results if result.version):
         yield from _withdraw_lent_orders(stored, version)
 

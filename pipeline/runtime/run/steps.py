@@ -19,7 +19,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Shelve(Step):
-    """Move the rows of a version out of the results. Unverified rows are never restored."""
+    """Set aside the rows of one version of the user's code. Unverified rows never return."""
 
     version: RowVersion
     is_verified: bool = True
@@ -27,7 +27,7 @@ class Shelve(Step):
 
 @dataclass(frozen=True)
 class Restore(Step):
-    """Bring the shelved rows of a version back."""
+    """Move the shelved rows of one version of the user's code back into the results."""
 
     version: RowVersion
 
@@ -42,7 +42,7 @@ class RecordVersion(Step):
 
 @dataclass(frozen=True)
 class WithdrawOrders(Step):
-    """Remove the orders that a shelved version has lent."""
+    """Remove the temporary copies of shelved rows whose orders an edited metric has reused."""
 
     lender: RowVersion
 
@@ -108,7 +108,7 @@ class AskTrials(Step):
 
 @dataclass(frozen=True)
 class AskSamples(Step):
-    """Ask which rows of some fingerprints and shards differ from their samples."""
+    """Ask which rows of some fingerprints and shards have a changed image or annotation."""
 
     part: int
     groups: Collection[tuple[str, str]]

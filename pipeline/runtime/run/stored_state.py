@@ -46,7 +46,7 @@ class RowSource:
 
 @dataclass(frozen=True, kw_only=True)
 class StoredState:
-    """A run directory at one moment.
+    """A summary of the rows and records that a run directory holds, without the rows' values.
 
     Attributes:
         groups: The number of rows in each group.

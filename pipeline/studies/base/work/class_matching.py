@@ -55,7 +55,7 @@ class ClassMatch:
     attribute: int | None = None
 
     def get_outputs(self, label: int) -> tuple[int, ...]:
-        """Return the model's classes for which a class index of the dataset stands."""
+        """Convert a dataset's label to the model's outputs, which are none if it has no match."""
         return (label,) if self.model_indices is None else self.model_indices.get(label, ())
 
     @property
