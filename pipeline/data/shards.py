@@ -184,9 +184,13 @@ class Shards(ShardClasses, ShardSplits):
 
     def count_selected(self) -> int:
         """Return the number of chosen samples in all slices together."""
-        unsliced = copy(self)  # A copy keeps the indexes that are already loaded.
-        unsliced.__dict__["slice"] = None
-        return sum(len(positions) for _, positions in unsliced.select_samples())
+        return sum(len(positions) for _, positions in self.select_samples_without("slice"))
+
+    def select_samples_without(self, *settings: str) -> Iterator[ShardSelection]:
+        """Choose the samples as if some settings, such as `limit`, were not set."""
+        widened = copy(self)  # A copy keeps the indexes that are already loaded.
+        widened.__dict__.update(dict.fromkeys(settings))
+        return widened.select_samples()
 
     def get_stamps(self, names: Collection[str]) -> dict[str, str]:
         """Get the texts by which a resumed run notices that shards have changed.

@@ -5,16 +5,21 @@
 """
 
 import json
+import math
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
 from ..components.user_code.functions import CODE_FOLDER
 from ..system.retry import call_with_retries
 from .files import Storage
 
 RECORD = f"{CODE_FOLDER}/trials.json"
+TOLERANCE = 1e-3
+"""The relative distance up to which two results count as equal."""
+OTHER_THREADS_TOLERANCE = 0.1
+"""Another number of threads rounds differently, which can switch some ReLUs of a gradient."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,6 +43,27 @@ class Trial:
     threads: int
     is_repeatable: bool = True
     ignores_model: bool = False
+
+
+def compare_trials(
+    first: Trial, second: Trial
+) -> Literal["same", "different", "doubtful", "unknown"]:
+    """Judge whether two trials with one key show the same code, without running it.
+
+    A difference is `doubtful` if the machines may have caused it. Nothing is known from trials of
+    different images, or of code that gives another result in each call.
+    """
+    if first.revision == second.revision:
+        return "same"
+    if first.image != second.image or not (first.is_repeatable and second.is_repeatable):
+        return "unknown"
+    if len(first.values) != len(second.values):
+        return "different"
+    error = math.dist(first.values, second.values) / max(math.hypot(*first.values), 1e-30)
+    if error <= TOLERANCE:
+        return "same"
+    may_be_rounding = first.threads != second.threads and error <= OTHER_THREADS_TOLERANCE
+    return "doubtful" if may_be_rounding or first.environment != second.environment else "different"
 
 
 def read_trials(directory: Storage) -> dict[str, Trial]:

@@ -170,7 +170,7 @@ class Trials:
 
     def _try_new_images(self, subject: Subject, work: Work) -> Trial | None:
         errors: list[UsageError] = []
-        for ref in work.iter_spread_refs(MAX_TRIED_IMAGES):
+        for ref in _iter_candidates(work):
             try:
                 image = work.read_trial_image(ref, subject)
             except (ValueError, UsageError):  # The image's rows will report the cause.
@@ -267,6 +267,19 @@ def check_worker_results(
             raise UsageError(message)
         warnings.append(message)
     return warnings
+
+
+def _iter_candidates(work: Work) -> Iterator[SampleRef]:
+    """Yield images for a new trial, beginning with those that all slices and limits share.
+
+    The command's own images follow, because a function may have data for no others.
+    """
+    seen = set()
+    for ignored in (("slice", "limit", "per_class"), ("slice",), ()):
+        for ref in work.iter_spread_refs(MAX_TRIED_IMAGES, ignored):
+            if (ref.shard, ref.key) not in seen:
+                seen.add((ref.shard, ref.key))
+                yield ref
 
 
 def _rows_agree(stored: Row, computed: Row) -> bool:

@@ -3,6 +3,7 @@
 import json
 import shutil
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -14,7 +15,8 @@ from torch import nn
 from torchvision.models import VisionTransformer
 
 from pipeline.api.references import compute_reference
-from pipeline.core.storage import open_rows
+from pipeline.core.storage import Storage, open_rows
+from pipeline.core.storage.trials import compare_trials, read_trials
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.models.library_patches import list_library_patches
@@ -168,6 +170,24 @@ def test_unchanged_functions_keep_their_rows_under_other_numbers_of_threads(caps
     for threads in (2, 3, 1):
         torch.set_num_threads(threads)
         assert run(*OWN_NETWORK, methods) == first
+
+
+@pytest.mark.thorough
+def test_trial_depends_on_the_code_but_not_on_the_slice_or_the_limit():
+    def make_trial(out, *selection):
+        run("methods=[trial_code.py:learned]", *selection, out=out)
+        return next(iter(read_trials(Storage(out)).values()))
+
+    trial = make_trial("first", "dataset.slice=0/2")
+    assert make_trial("second", "dataset.slice=1/2") == trial
+    assert make_trial("drawn", "dataset.limit=1", "dataset.seed=0") == trial
+    Path("method.txt").write_text("1.00001")
+    assert compare_trials(trial, make_trial("rounded")) == "same"
+    Path("method.txt").write_text("1.01")
+    edited = make_trial("edited")
+    assert compare_trials(trial, edited) == "different"
+    assert compare_trials(trial, replace(edited, environment={})) == "doubtful"
+    assert compare_trials(trial, replace(edited, image="other")) == "unknown"
 
 
 @pytest.mark.thorough

@@ -244,11 +244,14 @@ class Work:
         """The names of the methods that the user's patch of a backward pass would falsify."""
         return []
 
-    def iter_spread_refs(self, count: int) -> Iterator[SampleRef]:
-        """Yield up to `count` samples, spread evenly over the first shards."""
+    def iter_spread_refs(self, count: int, ignored: Sequence[str] = ()) -> Iterator[SampleRef]:
+        """Yield up to `count` samples, spread evenly over the first shards.
+
+        `ignored` names settings of the data set that do not restrict the choice.
+        """
         refs = (
             ref
-            for index, positions in self.data.select_samples()
+            for index, positions in self.data.select_samples_without(*ignored)
             for ref in index.iter_refs(positions[:: max(1, math.ceil(len(positions) / count))])
         )
         return islice(refs, count)

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor
 
 from ....core.storage import Storage
-from ....core.storage.trials import Trial, read_trial_image, read_trials
+from ....core.storage.trials import TOLERANCE, Trial, read_trial_image, read_trials
 from ....core.system.devices import describe_device
 from ....core.system.torch_state import preserve_torch_settings
 from ....models import Model
@@ -85,7 +85,7 @@ class Subject(ABC):
     """
 
     role: ClassVar[Literal["network", "method", "metric"]]
-    tolerance: ClassVar[float] = 1e-3
+    tolerance: ClassVar[float] = TOLERANCE
     setting: str
     key: str
     model: Model
