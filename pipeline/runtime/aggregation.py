@@ -10,6 +10,7 @@ from ..analysis.report import Section, page
 from ..analysis.report.tables import Table
 from ..core.components.options import read_options
 from ..core.storage import RowScope, RunView, Storage
+from ..core.storage.scope import list_join_gaps
 from ..core.system.terminal import announce_if_slow
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
@@ -125,7 +126,8 @@ def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
     outdated_lines = [view.describe_outdated_rows() for view in views]
-    lines = [*failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
+    gaps = dict.fromkeys(gap for view in views for gap in list_join_gaps(view))
+    lines = [*gaps, *failure_lines, *outdated_lines, *_compare_data_versions(summaries)]
     return [line for line in lines if line]
 
 

@@ -16,6 +16,7 @@ from ...errors import UsageError
 from ..compat.old_rows import MIGRATED_KEY
 from . import parts
 from .files import Storage
+from .joined import JoinedDatasets
 from .provenance import Provenance
 from .row_kind import RowKind
 
@@ -123,7 +124,8 @@ class RunDir(Storage):
         A part is one finished Parquet file of rows. Its provenance is the record of the settings
         that produced its rows.
         """
-        return cast(list[Provenance], self.map_part_paths(self.read_part_metadata))
+        stored, joined = self.map_part_paths(self.read_part_metadata), JoinedDatasets.load(self)
+        return cast(list[Provenance], list(map(joined.update_provenance, stored)))
 
     def index_provenance(self) -> dict[str, Provenance]:
         """Return, for each fingerprint, the last provenance that lists it."""

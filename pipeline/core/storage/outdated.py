@@ -43,6 +43,21 @@ class OutdatedRows:
         """
         self._keys = {group: stale for group, stale in {**self._keys, **keys}.items() if stale}
 
+    def set_keys(
+        self, dataset: str, shard: str, fingerprint: str, keys: set[str], *, is_outdated: bool
+    ) -> None:
+        """Hide some rows, or show them again together with their shard."""
+        known = self._keys.get((fingerprint, shard), set())
+        self.replace_keys({(fingerprint, shard): known | keys if is_outdated else known - keys})
+        if not is_outdated:
+            self._removed_shards.discard((dataset, shard))
+
+    def adopt_locations(self, other: "OutdatedRows") -> None:
+        """Learn which shards another directory has seen, so that a run notices their removal."""
+        for location, shards in other._shards_by_location.items():
+            known = self._shards_by_location.get(location, ())
+            self._shards_by_location[location] = sorted({*known, *shards})
+
     def keep_groups(self, stored: Container[tuple[str, str]]) -> None:
         """Forget the keys of each (fingerprint, shard) that no longer has any row."""
         self._keys = {group: keys for group, keys in self._keys.items() if group in stored}

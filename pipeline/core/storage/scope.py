@@ -58,8 +58,8 @@ class RowScope:
         """Open a run directory for reading these rows and no others."""
         return RunView(out, kind, self, is_restricted=True)
 
-    def save_as_last(self, run: RunDir) -> None:
-        """Store this scope as that of the directory's last command.
+    def save_as_last(self, run: RunDir, join: Mapping[str, Any] | None = None) -> None:
+        """Store this scope as that of the directory's last command, with the record of a join.
 
         The caller must hold the run directory's lock.
         """
@@ -70,6 +70,7 @@ class RowScope:
                 samples.append(entry.keys_by_shard)
             entries.append([entry.provenance, entry.model, samples.index(entry.keys_by_shard)])
         record = {"study": run.kind.stored_name, "entries": entries, "samples": samples}
+        record |= {"join": join} if join else {}
         content = json.dumps(record, default=lambda keys: keys.to_pylist()).encode()
         call_with_retries(lambda: run.write(run.path(LAST_SCOPE_FILE), content))
 
@@ -241,6 +242,20 @@ def load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
         for provenance, model, number in record["entries"]
     ]
     return RowScope(tuple(entries))
+
+
+def read_last_join(directory: Storage) -> Mapping[str, Any]:
+    """Return the record of the last command if that was a join, and otherwise an empty record."""
+    return directory.read_optional_json(LAST_SCOPE_FILE, dict).get("join", {})
+
+
+def list_join_gaps(run: RunDir) -> list[str]:
+    """Return a sentence for each part of the visible rows that the last join has found missing."""
+    gaps: Mapping[str, list[str]] = read_last_join(run).get("gaps", {})
+    if not (isinstance(run, RunView) and run.is_restricted):
+        return list(gaps)
+    shown = {x for entry in run.scope.entries for x in entry.provenance["fingerprints"].values()}
+    return [text for text, affected in gaps.items() if not affected or shown.intersection(affected)]
 
 
 def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) -> dict[str, Any]:

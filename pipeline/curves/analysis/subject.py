@@ -7,6 +7,7 @@ from typing import NamedTuple, Self
 import numpy as np
 
 from ...core.storage.provenance import StoredSettings
+from ...core.storage.scope import list_join_gaps
 from ...core.system.counts import format_count
 from .comparison_groups import ScoredRows
 
@@ -31,6 +32,8 @@ class Subject(NamedTuple):
         n_images = len(np.unique(scored_rows.stored_rows.image_N[is_counted_N]))
         datasets = join_words([_name_dataset(str(key["dataset"])) for key in keys])
         images = f"{format_count(n_images, SUBSET_NOUNS.get(subset, 'images'))} of {datasets}"
+        if list_join_gaps(scored_rows.stored_rows.run):
+            images += " (incomplete)"
         attribute, _, value = subset.rpartition(":")
         return cls(
             models=join_words([scored_rows.names[name].model for name in fingerprints]),

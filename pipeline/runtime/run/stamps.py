@@ -94,6 +94,18 @@ class ShardStamps:
         """Make the next run with a fingerprint compare its rows with a shard."""
         self._row_stamps[f"{fingerprint} {shard}"] = ""
 
+    def adopt(self, other: "ShardStamps", fingerprint: str, shard: str, *, is_first: bool) -> None:
+        """Take over the stamps of rows that are copied here from another directory.
+
+        Unless they are the first rows of their fingerprint and shard, both directories must have
+        the same row stamp. Otherwise, the next run compares all these rows with the shard.
+        """
+        if shard in other._stamps:
+            self._stamps.setdefault(shard, other._stamps[shard])
+        own, given = (stamps.get_row_stamp(fingerprint, shard) for stamps in (self, other))
+        if own != given:
+            self._row_stamps[f"{fingerprint} {shard}"] = given if given and is_first else ""
+
     def forget_row_stamps(self) -> None:
         """Forget and remove all row stamps, because the directory has no rows."""
         self._row_stamps = {}

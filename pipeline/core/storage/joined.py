@@ -1,0 +1,39 @@
+"""Describe the copied parts of a joined run directory as those of one data set.
+
+Each part keeps the settings of its own run, such as one slice, or a path on a colleague's machine.
+`<out>/scope/joined-datasets.json` pairs these with settings that find all joined images.
+"""
+
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ..system.retry import call_with_retries
+from .files import Storage
+
+DATASETS_FILE = "scope/joined-datasets.json"
+
+
+class JoinedDatasets:
+    """Pairs of stored settings of a data set, and the settings that replace them."""
+
+    def __init__(self, pairs: Sequence[Sequence[Mapping[str, Any]]]):
+        self._pairs = pairs
+        self._joined = {json.dumps(stored, sort_keys=True): joined for stored, joined in pairs}
+
+    @classmethod
+    def load(cls, directory: Storage) -> "JoinedDatasets":
+        """Read the record, which is empty in a directory that was not joined."""
+        return cls(directory.read_optional_json(DATASETS_FILE, list))
+
+    def save(self, directory: Storage) -> None:
+        """Write the record."""
+        content = json.dumps(self._pairs).encode()
+        call_with_retries(lambda: directory.write(directory.path(DATASETS_FILE), content))
+
+    def update_provenance(self, provenance: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return a provenance with the joined data set in place of its own."""
+        if not (self._joined and (config := provenance.get("config"))):
+            return provenance
+        joined = self._joined.get(json.dumps(config.get("dataset"), sort_keys=True))
+        return {**provenance, "config": {**config, "dataset": joined}} if joined else provenance
