@@ -16,6 +16,8 @@ import re
 import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -29,7 +31,7 @@ from pixel_quorum.core.system.credentials import redact_secrets
 from pixel_quorum.errors import UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.function_choices import list_file_references
-from pixel_quorum.runtime.config.sweeps import get_first_cell_overrides
+from pixel_quorum.runtime.config.sweeps import iterate_possible_cells
 
 from ._groups import remove_group
 
@@ -46,6 +48,8 @@ FLAG_OVERRIDES = {
 }
 MAX_ARGUMENT_BYTES = 100_000
 """Linux limits one argument of a program to 128 KiB."""
+MAX_INSPECTED_CELLS = 256
+"""The cells of a sweep whose settings are composed before it is submitted."""
 LAUNCHER_PREFIXES = ("python", "pixel-quorum", "pixel_quorum", "-m")
 """The beginnings of the words that may precede the job's name in a command."""
 
@@ -91,6 +95,10 @@ def main(settings: dict[str, Any]) -> None:
         _stop(backend, config)
     elif config.command:
         _submit(backend, config)
+    elif config.id and config.follow:
+        from pixel_quorum.runtime.submission.lifecycle import find_existing_submission
+
+        sys.exit(_wait(backend, find_existing_submission(backend, config.id)[0], config))
     else:
         raise UsageError(
             "There is no command to submit. Write it after --, as in `pixel-quorum submit ... -- "
@@ -104,18 +112,34 @@ def _submit(backend: "Backend", config: SubmitConfig) -> None:
     With `wait` or `follow`, this waits for the job and then exits with the job's exit status.
     """
     from pixel_quorum.runtime.submission import lifecycle
+    from pixel_quorum.runtime.submission.job_inputs import inspect_inputs
 
     job = compose_job(config.command, backend)
     id = config.id or _get_default_id(job, backend)
+    backend.validate(job, id, is_dry_run=config.action == "dry_run")
     if config.action == "dry_run":
-        print(backend.preview(job, id))
+        print(backend.preview(inspect_inputs(job, backend, is_offline=True), id))
         return
-    id = lifecycle.submit_job(backend, job, id, again=config.again, log=_log)
-    if config.wait or config.follow:
-        state = lifecycle.wait_for_job(
-            backend, id, follow=config.follow, poll_s=config.poll_s, log=_log
-        )
-        sys.exit(state.exit_status)
+    waits = config.wait or config.follow
+    submit = partial(lifecycle.submit_job, backend, id=id, again=config.again, log=_log)
+    try:
+        id = submit(inspect_inputs(job, backend))
+    except lifecycle.OutdatedSubmissionError as outdated:
+        if not waits:
+            raise
+        _log(f"{outdated.cause} It is submitted again when it has ended.")
+        _wait(backend, outdated.id, config)
+        id = submit(inspect_inputs(job, backend))
+    if waits:
+        sys.exit(_wait(backend, id, config))
+
+
+def _wait(backend: "Backend", id: str, config: SubmitConfig) -> int:
+    """Wait until a submission has ended, and return its exit status."""
+    from pixel_quorum.runtime.submission.lifecycle import wait_for_job
+
+    state = wait_for_job(backend, id, follow=config.follow, poll_s=config.poll_s, log=_log)
+    return state.exit_status
 
 
 def _print_status(backend: "Backend", config: SubmitConfig) -> None:
@@ -160,26 +184,34 @@ def _get_default_id(job: "Job", backend: "Backend") -> str:
 def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
     """Turn a command line into a job, and validate its settings for a backend.
 
-    Only the first run of a sweep is validated. The job's metadata holds the git revision and a
+    Only the first cell of a sweep must be valid. The job's metadata holds the git revision and a
     fingerprint of its settings.
     """
     from pixel_quorum.runtime.submission import Job
     from pixel_quorum.runtime.submission.git_state import describe_revision
+    from pixel_quorum.runtime.submission.job_code import hash_code
 
     name, overrides = _parse_command(command)
     job_command = importlib.import_module(f"{__package__}.{name}").main
-    first_cell = _get_first_cell_overrides(overrides)
-    settings = job_command.settings(first_cell, here=not backend.remote)
-    extra_overrides = backend.get_extra_overrides(settings)
-    if extra_overrides:
-        settings = job_command.settings([*first_cell, *extra_overrides], here=not backend.remote)
+    sweep = job_command.parse(overrides, here=not backend.remote)
     _reject_credentials(overrides)
-    if backend.remote:
+    if error := (first_cell := next(iterate_possible_cells(sweep))).error:
+        raise error
+    if extra_overrides := backend.get_extra_overrides(first_cell.settings):
+        overrides += extra_overrides
+        sweep = job_command.parse(overrides, here=not backend.remote)
+    combinations = list(islice(iterate_possible_cells(sweep), MAX_INSPECTED_CELLS))
+    cells = [cell.settings for cell in combinations if cell.error is None]
+    for settings in cells if backend.remote else ():
         _reject_relative_results(settings)
-    metadata = describe_revision(Path.cwd()) | {"settings": compute_fingerprint(settings)}
-    extra_overrides = [*extra_overrides, *_attach_functions(overrides, settings)]
     return Job(
-        name=name, overrides=[*overrides, *extra_overrides], settings=settings, metadata=metadata
+        name=name,
+        overrides=[*overrides, *_attach_functions(overrides, cells[0])],
+        settings=cells[0],
+        further_cells=cells[1:],
+        metadata=describe_revision(Path.cwd()) | {"settings": compute_fingerprint(cells[0])},
+        code=hash_code(cells),
+        has_unknown_inputs=len(combinations) == MAX_INSPECTED_CELLS,
     )
 
 
@@ -201,16 +233,6 @@ def _parse_command(command: Sequence[str]) -> tuple[str, list[str]]:
     return name, words
 
 
-def _get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
-    """Return the overrides of a sweep's first cell, or all overrides if there is no `-m`.
-
-    A cell is one run of a sweep, with one value for each swept setting.
-    """
-    without_flag = [word for word in overrides if word not in ("-m", "--multirun")]
-    is_sweep = len(without_flag) < len(overrides)
-    return get_first_cell_overrides(without_flag) if is_sweep else without_flag
-
-
 def _attach_functions(overrides: Sequence[str], settings: Mapping[str, Any]) -> list[str]:
     """Return the argument that carries the user's functions to hosts that lack their files."""
     references = list_file_references(overrides, settings)
@@ -218,9 +240,10 @@ def _attach_functions(overrides: Sequence[str], settings: Mapping[str, Any]) -> 
         return []
     if len(argument := pack_functions(references)) <= MAX_ARGUMENT_BYTES:
         return [argument]
-    _log(
+    print(
         f"warning: The code of {', '.join(references)} is too large to be sent with the command. "
-        "The job needs its files, in its working directory or its image."
+        "The job needs its files, in its working directory or its image.",
+        file=sys.stderr,
     )
     return []
 

@@ -2,7 +2,7 @@
 _target_: pipeline.runtime.submission.cronjob.CronJob
 schedule: 0 3 * * *  # The cron schedule: minute hour day month weekday
 zone: Etc/UTC  # The time zone of the schedule.
-image: pixel-quorum:latest  # The container image, built from the Dockerfile.
+image: null  # The container image, built from the Dockerfile. Every submission needs one.
 namespace: default  # The Kubernetes namespace.
 gpus: 1  # The GPUs of the pod.
 cpus: 4  # The CPUs of the pod.

@@ -1,6 +1,6 @@
 # Run the job as a KubeRay RayJob on its own cluster, which a token protects. This needs kubectl.
 _target_: pipeline.runtime.submission.kuberay.KubeRay
-image: pixel-quorum:latest  # The container image, built from the Dockerfile.
+image: null  # The container image, built from the Dockerfile. Every submission needs one.
 namespace: default  # The Kubernetes namespace.
 min_workers: 1  # The fewest worker pods that the autoscaler keeps.
 max_workers: 4  # The most worker pods that the autoscaler may start. With a queue, exactly this many start.

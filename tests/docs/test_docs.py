@@ -22,8 +22,8 @@ import yaml
 
 from docs import reference
 from jobs._groups import remove_group
-from jobs.submit import _get_first_cell_overrides
 from pipeline.curves.analysis import paper_tables
+from pipeline.runtime.config.sweeps import iterate_possible_cells
 from pipeline.runtime.run.progress import build_progress_record
 from pipeline.runtime.run.rate import RateEstimator
 from pipeline.runtime.run.status import Status
@@ -163,8 +163,6 @@ def compose_settings(command: list[str]) -> dict:
     job, *arguments = command
     main = importlib.import_module(f"jobs.{job}").main
     arguments = [re.sub(r"interval\(([^,]+),.*", r"\1", word) for word in arguments]
-    if "-m" in arguments:
-        arguments = _get_first_cell_overrides(arguments)
     is_abbreviated = "..." in arguments
     arguments = [word for word in arguments if word not in ("...", "--help")]
     if is_abbreviated and "dataset" in vars(main.schema)["__dataclass_fields__"]:
@@ -172,7 +170,10 @@ def compose_settings(command: list[str]) -> dict:
             *arguments,
             *(["dataset=demo"] if "dataset" not in " ".join(arguments) else []),
         ]
-    return main.settings(arguments, here=False)
+    cell = next(iterate_possible_cells(main.parse(arguments, here=False)))
+    if cell.error:
+        raise cell.error
+    return dict(cell.settings)
 
 
 @functools.cache

@@ -29,7 +29,7 @@ from ...core.system.pipe_permission import allow_pipes
 from ...core.system.terminal import guard_output
 from ...errors import MultilineUsageError, RunError, UsageError
 from ..run.settings import WORKER_ENVIRONMENT
-from ..sweep import Sweep
+from ..sweep import Combination, Sweep
 from ..sweep.grid import run_in_turn
 from . import history
 from .arguments import HYDRA_FLAGS, find_typed_pipes, split_arguments
@@ -88,6 +88,20 @@ class Command:
         settings = self._compose_settings(assignments, here=here)
         settings.pop("sweep", None)  # Only the code that runs a sweep reads this setting.
         return settings
+
+    def parse(self, arguments: Sequence[str], *, here: bool = True) -> Sweep:
+        """Read a whole command line without running it. Without `-m`, the result has one cell."""
+        arguments = unpack_functions(arguments)
+        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        overrides += _list_search_paths(flags)
+        config_name = flags.get("--config-name", "")
+        compose = partial(self._compose_settings, here=here, config_name=config_name)
+        if "--multirun" in flags:
+            return parse_sweep(overrides, partial(compose, is_sweep=True))
+        settings = compose(overrides)
+        settings.pop("sweep", None)
+        cell = Combination(options={}, settings=settings)
+        return Sweep(axes=(), strategy={}, compose=lambda _: cell)
 
     def __call__(self) -> None:
         """Run the command with the arguments in `sys.argv`, and exit if it fails.
@@ -148,8 +162,7 @@ class Command:
         flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
         sweep_flag = ["-m"] if "--multirun" in flags else []
         history.CURRENT_COMMAND[:] = ["pixel-quorum", self.name, *sweep_flag, *overrides]
-        for flag in {"--config-dir", "--config-path"} & set(flags):
-            overrides.append(f"hydra.searchpath=[{Path(flags[flag]).absolute()}]")
+        overrides += _list_search_paths(flags)
         if "--help" in flags or "--help-all" in flags:
             self._print_help(overrides, complete="--help-all" in flags)
         elif HYDRA_FLAGS & set(flags):
@@ -224,6 +237,12 @@ def entry_point(
     if issubclass(schema, EvaluateConfig):
         ConfigStore.instance().store(name, schema, group="schema", package="_global_")
     return lambda job: Command(name, schema, job, translate, sweep, positional_setting)
+
+
+def _list_search_paths(flags: Mapping[str, str]) -> list[str]:
+    """Return the overrides for the flags that name a folder of the user's presets."""
+    folders = [flags[flag] for flag in ("--config-dir", "--config-path") if flag in flags]
+    return [f"hydra.searchpath=[{Path(folder).absolute()}]" for folder in folders]
 
 
 def _prepare_process() -> None:

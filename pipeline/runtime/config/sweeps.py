@@ -1,7 +1,8 @@
 """Parse the overrides of a sweep (`-m key=a,b`) into axes, and compose its cells' settings."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from hydra.core.override_parser.overrides_parser import OverridesParser
@@ -10,6 +11,7 @@ from hydra.errors import HydraException
 
 from ...errors import UsageError
 from ..sweep import Axis, Combination, Sweep
+from ..sweep.grid import iterate_combinations
 from .hydra_settings import reject_hydra_plugins
 from .override_values import split_at_commas
 from .yaml_files import SEARCH_PATH_PREFIX, hydra_context
@@ -45,15 +47,10 @@ def parse_sweep(overrides: Sequence[str], compose: ComposeSettings) -> Sweep:
     return Sweep(axes=axes, strategy=strategy, compose=compose_cell)
 
 
-def get_first_cell_overrides(overrides: Sequence[str]) -> list[str]:
-    """Reduce the overrides of a sweep to those of its first combination of values.
-
-    Returns:
-        The fixed overrides, followed by each axis with its first value or lower bound.
-    """
-    sweep = parse_sweep(overrides, lambda cell_overrides: {"overrides": cell_overrides})
-    first_values = {axis.option: _list_values_or_bounds(axis)[0] for axis in sweep.axes}
-    return sweep.compose(first_values).settings["overrides"]
+def iterate_possible_cells(sweep: Sweep) -> Iterator[Combination]:
+    """Compose every combination of the swept values. An interval stands for its two bounds."""
+    axes = [replace(axis, values=_list_values_or_bounds(axis)) for axis in sweep.axes]
+    return map(sweep.compose, iterate_combinations(axes))
 
 
 def _compose_strategy_settings(

@@ -1,16 +1,19 @@
 """The interface of a submission backend, and the job and state that it exchanges."""
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, ClassVar, Protocol, cast
 
 from ...core.compat.imports import get_job_module_arguments
 from ...core.compat.old_members import serve_old_members
 from ...core.components import compute_fingerprint
+from ...core.components.user_code.functions import FUNCTIONS_FLAG
 from ..run.settings import ClusterSettings
 
 Log = Callable[[str], None]
 """A function that shows one message to the user."""
+INPUTS_KEY = "inputs"
+"""The entry of a job's metadata that holds the hash of its inputs."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,18 +25,37 @@ class Job:
         overrides: Its command-line arguments.
         settings: The complete, validated settings that those arguments produce.
         metadata: Labels that are stored with the submission, such as the git revision.
+        further_cells: The settings of a sweep's other valid cells.
+        code: The hash of the code that the job runs.
+        has_unknown_inputs: Whether an input may have changed without changing `inputs`.
+        has_lost_results: Whether `out` is missing, or was last written by other code.
     """
 
     name: str
     overrides: Sequence[str]
     settings: Mapping[str, Any]
     metadata: Mapping[str, str]
+    further_cells: Sequence[Mapping[str, Any]] = ()
+    code: str = ""
+    has_unknown_inputs: bool = False
+    has_lost_results: bool = False
 
     @property
     def id(self) -> str:
         """The ID of the job: a valid Kubernetes name that depends on the settings and the code."""
-        identity = [self.name, self.overrides, self.settings, self.metadata]
-        return f"{self.name}-{compute_fingerprint(identity)[:12]}"
+        # The packed files also hold comments, and functions that this job does not call.
+        words = [word for word in self.overrides if not word.startswith(FUNCTIONS_FLAG)]
+        return f"{self.name}-{compute_fingerprint([words, self.cells, self.code])[:12]}"
+
+    @property
+    def cells(self) -> list[Mapping[str, Any]]:
+        """The settings of each cell of a sweep, or of the single run."""
+        return [self.settings, *self.further_cells]
+
+    @property
+    def inputs(self) -> str | None:
+        """The hash of all that the job's results depend on, once it has been inspected."""
+        return self.metadata.get(INPUTS_KEY)
 
     @property
     def grace_s(self) -> float:
@@ -54,11 +76,13 @@ class State:
             recurring job whose latest run has not failed.
         code: The exit code of the job's process, if known. A negative code is a signal.
         message: Details from the backend.
+        inputs: The `Job.inputs` with which it was submitted, if they were recorded.
     """
 
     phase: str
     code: int | None = None
     message: str = ""
+    inputs: str | None = field(default=None, compare=False)
 
     @property
     def is_over(self) -> bool:
@@ -94,9 +118,22 @@ class Backend(Protocol):
     remote: ClassVar[bool]
     recurring: ClassVar[bool]
 
+    @property
+    def runtime(self) -> object:
+        """The backend's settings that can change a job's results, unlike its resources."""
+        return None
+
+    def locate(self, path: str) -> str | None:
+        """Return where this machine finds a job's path or URL, or None if it has no access."""
+        return path
+
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """Return the overrides that a job needs on this backend, like `cluster.address=auto`."""
-        ...
+        return []
+
+    def validate(self, job: Job, id: str, *, is_dry_run: bool) -> None:
+        """Raise `UsageError` for a mistake that shows without asking the cluster."""
+        return
 
     def preview(self, job: Job, id: str) -> str:
         """Return the script, manifest or request that `start` would send."""

@@ -1,24 +1,20 @@
 """The backend for a Kubernetes CronJob, which runs a job on a schedule and never twice at once."""
 
+import re
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from ...core.compat.old_members import serve_old_members
 from ...errors import RunError
 from .backend import Job, Log, State
-from .kubectl import (
-    compute_pod_grace_s,
-    fetch_object,
-    run_kubectl,
-    validate_manifest,
-)
-from .templates import render_template
+from .kubectl import fetch_object, run_kubectl, validate_manifest
+from .pods import PodBackend
 
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class CronJob:
+class CronJob(PodBackend):
     """Schedules a job with kubectl. The container image holds the code, and Ray is embedded.
 
     `conf/submit/cronjob.yaml` explains the fields.
@@ -26,35 +22,17 @@ class CronJob:
 
     schedule: str
     zone: str
-    image: str
-    namespace: str
-    gpus: int
-    cpus: int
-    memory: str
-    claim: str | None
-    secret: str | None
-    node_selector: Mapping[str, str]
     deadline_s: int
-    # The group to which Kubernetes gives the volume's files. null leaves them as they are.
-    fs_group: int | None = 10001
 
-    remote: ClassVar[bool] = True
     recurring: ClassVar[bool] = True
-
-    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return no overrides, because the job runs in a single pod with an embedded Ray."""
-        return []
+    max_id_length: ClassVar[int] = 52
 
     def preview(self, job: Job, id: str) -> str:
         """Return the CronJob manifest."""
-        return render_template(
-            "cronjob.yaml.j2",
-            **asdict(self),
-            id=id,
-            arguments=[f"jobs.{job.name}", *job.overrides],
-            metadata=job.metadata,
-            grace_s=compute_pod_grace_s(job),
-        )
+        # In a container's arguments, Kubernetes replaces $(NAME), and turns $$ into $.
+        words = [re.sub(r"\$(?=[$(])", "$$", word) for word in job.overrides]
+        arguments = [f"jobs.{job.name}", *words]
+        return self.render_manifest("cronjob.yaml.j2", job, id, arguments=arguments)
 
     def check(self, job: Job, log: Log) -> None:
         """Let the API server validate the manifest."""

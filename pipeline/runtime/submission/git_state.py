@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def describe_revision(directory: Path) -> dict[str, str]:
-    """Identify the code in a git checkout, including uncommitted changes.
+    """Identify the code in a git checkout, including uncommitted changes of tracked files.
 
     The keys are `revision` (the commit), `dirty` ("true" or "false") and, if dirty, `changes` (a
     hash). The result is empty outside a repository or without git.
@@ -14,7 +14,7 @@ def describe_revision(directory: Path) -> dict[str, str]:
     commit = run_git(directory, "rev-parse", "HEAD")
     if commit is None:
         return {}
-    status = run_git(directory, "status", "--porcelain") or b""
+    status = run_git(directory, "status", "--porcelain", "--untracked-files=no") or b""
     description = {"revision": commit.decode().strip(), "dirty": "true" if status else "false"}
     if status:
         changes = status + (run_git(directory, "diff", "HEAD") or b"")

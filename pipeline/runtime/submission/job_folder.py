@@ -1,6 +1,7 @@
 """The directory in which the local and the Slurm backend keep one submission.
 
 <folder>/<id>/job.sh    The script that runs the job.
+<folder>/<id>/inputs    The hash of the job's inputs.
 <folder>/<id>/log       The job's output.
 <folder>/<id>/exit      The exit status, preceded by "stopped" if SIGTERM cut the work short, or by
                         "stalled" if Slurm's time limit did so repeatedly without any progress.
@@ -9,7 +10,7 @@
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ...core.compat.old_members import serve_old_members
@@ -57,6 +58,10 @@ class SubmissionFolder:
             return (self.path / name).read_text("utf-8", "replace")
         except FileNotFoundError:
             return None
+
+    def add_inputs(self, state: State | None) -> State | None:
+        """Return a state of this submission together with the recorded hash of its inputs."""
+        return state and replace(state, inputs=self.read("inputs") or None)
 
     def read_final_state(self) -> State | None:
         """Return the state that the `exit` file records, or None if the job has not written it."""

@@ -1,4 +1,4 @@
-"""The kubectl calls and the pod settings that both Kubernetes backends share."""
+"""The kubectl calls that both Kubernetes backends share."""
 
 import json
 import re
@@ -6,11 +6,9 @@ from typing import Any
 
 from ...core.system.error_messages import end_sentence
 from ...errors import RunError, UsageError
-from .backend import Job
 from .programs import run_command
 
 REQUEST_TIMEOUT_S = 60
-POD_SHUTDOWN_MARGIN_S = 30
 TRANSIENT_ERROR_PATTERN = re.compile(
     r"timed? ?out|timeout|TooManyRequests|Too Many Requests|ServiceUnavailable|"
     r"currently unable to handle|connection reset|unexpected EOF|etcdserver",
@@ -85,8 +83,3 @@ def fetch_object(namespace: str, kind: str, name: str) -> dict[str, Any] | None:
     """Read an object such as a `rayjob` from the API server, or return None if there is none."""
     output = run_kubectl(namespace, "get", kind, name, "--output=json", "--ignore-not-found")
     return json.loads(output) if output.strip() else None
-
-
-def compute_pod_grace_s(job: Job) -> int:
-    """Compute how long Kubernetes should wait between SIGTERM and SIGKILL for a job's pods."""
-    return int(job.grace_s) + POD_SHUTDOWN_MARGIN_S

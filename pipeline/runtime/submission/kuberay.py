@@ -3,21 +3,17 @@
 import re
 import shlex
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
 from importlib.metadata import version
 from typing import Any, ClassVar
+from urllib.parse import quote
 
 from ...core.compat.old_members import serve_old_members
 from ...core.system.error_messages import format_one_line
 from ...errors import UsageError
-from .backend import Job, Log, State, build_cluster_overrides, get_cluster_settings
-from .kubectl import (
-    compute_pod_grace_s,
-    fetch_object,
-    run_kubectl,
-    validate_manifest,
-)
-from .templates import render_template
+from .backend import INPUTS_KEY, Job, Log, State, build_cluster_overrides, get_cluster_settings
+from .kubectl import fetch_object, run_kubectl, validate_manifest
+from .pods import PodBackend
 
 QUEUE_LABEL = "kueue.x-k8s.io/queue-name"
 JOB_STATUS_PHASES = {
@@ -43,34 +39,35 @@ DEPLOYMENT_STATUS_PHASES = {
 }
 """The phase for each of KubeRay's `jobDeploymentStatus` values. With None, `jobStatus` decides."""
 SUSPENDED_MESSAGE = "The job is suspended. Set `suspend` to false to resume it, or use --stop."
+DECODING_PROGRAM = (
+    "import os, sys, urllib.parse as url; os.execvp(sys.argv[1], [*map(url.unquote, sys.argv[1:])])"
+)
+"""Runs its percent-encoded arguments. It means the same in single and in double quotes."""
 
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class KubeRay:
+class KubeRay(PodBackend):
     """Creates a RayJob with kubectl. The container image holds the code.
 
     `conf/submit/kuberay.yaml` explains the fields.
     """
 
-    image: str
-    namespace: str
     min_workers: int
     max_workers: int
-    gpus: int
-    cpus: int
-    memory: str
     queue: str | None
-    claim: str | None
-    secret: str | None
-    node_selector: Mapping[str, str]
     keep_s: int
     deadline_s: int | None
-    # The group to which Kubernetes gives the volume's files. null leaves them as they are.
-    fs_group: int | None = 10001
 
-    remote: ClassVar[bool] = True
     recurring: ClassVar[bool] = False
+    max_id_length: ClassVar[int] = 47
+
+    def __post_init__(self) -> None:
+        if self.max_workers < self.min_workers and not self.queue:
+            raise UsageError(
+                f"submit.min_workers={self.min_workers}: This is more than "
+                f"submit.max_workers={self.max_workers}. Change either setting."
+            )
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """Return the overrides with which the job uses the Ray cluster that KubeRay starts.
@@ -98,14 +95,9 @@ class KubeRay:
 
     def preview(self, job: Job, id: str) -> str:
         """Return the RayJob manifest."""
-        return render_template(
-            "rayjob.yaml.j2",
-            **asdict(self),
-            id=id,
-            command=build_entrypoint(job.command()),
-            metadata=job.metadata,
-            grace_s=compute_pod_grace_s(job),
-            ray_version=version("ray"),
+        command = build_entrypoint(job.command())
+        return self.render_manifest(
+            "rayjob.yaml.j2", job, id, command=command, ray_version=version("ray")
         )
 
     def check(self, job: Job, log: Log) -> None:
@@ -122,7 +114,10 @@ class KubeRay:
         The result is None if there is no submission with this ID.
         """
         rayjob = fetch_object(self.namespace, "rayjob", id)
-        return None if rayjob is None else parse_rayjob_state(rayjob)
+        if rayjob is None:
+            return None
+        metadata = (rayjob.get("spec") or {}).get("metadata") or {}
+        return replace(parse_rayjob_state(rayjob), inputs=metadata.get(INPUTS_KEY))
 
     def read_log(self, id: str) -> str:
         """Return the log of the newest submitter pod, which follows the output of the driver.
@@ -190,36 +185,13 @@ def _parse_failure(status: Mapping[str, Any]) -> State:
 
 
 def build_entrypoint(command: Sequence[str]) -> str:
-    """Quote a command so that its words reach the driver unchanged.
+    """Write a command so that its words reach the driver unchanged, whatever Ray the image has.
 
-    Three programs process the entrypoint in turn:
-
-    1. The shell of the submitter pod splits it into words.
-    2. `ray job submit` joins these words as Windows does. It puts double quotes around a word with
-       a space, and a backslash before a double quote.
-    3. The shell of the driver splits the result again.
-
-    Raises:
-        UsageError: If a word contains a tab, which no quoting can preserve.
+    The shell of the submitter pod splits the entrypoint, `ray job submit` joins the words, and the
+    driver's shell splits them again. Ray 2.52 joins them as Windows does, and Ray 2.60 as a POSIX
+    shell does. No quoting suits both, so special characters are percent-encoded instead.
     """
-    if any("\t" in word for word in command):
-        raise UsageError(
-            "submit=kuberay: A command that contains a tab cannot be sent. Use a space instead."
-        )
-    driver_command = " ".join(map(_quote_for_driver_shell, command))
-    return shlex.join(driver_command.split(" "))
-
-
-def _quote_for_driver_shell(word: str) -> str:
-    """Quote a word for the driver's shell in a form that survives `ray job submit`.
-
-    The caller splits the result at every space, so two spaces must never be adjacent, which would
-    give an empty word. A double quote stays outside the single quotes, where the backslash that Ray
-    adds escapes it.
-    """
-    if shlex.quote(word) == word:
-        return word
-    quote_characters = {'"': '"', "'": r"\'"}
-    parts = [part for part in re.split("([\"'])", word) if part]
-    quoted = "".join(quote_characters.get(part) or f"'{part}'" for part in parts)
-    return re.sub(" (?= )", " ''", quoted) or "''"
+    if all(shlex.quote(word) == word for word in command):
+        return " ".join(command)
+    words = [quote(word, safe="/=:,+@").replace("~", "%7E") for word in command]
+    return shlex.join([command[0], "-c", DECODING_PROGRAM, *words])

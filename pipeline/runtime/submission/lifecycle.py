@@ -24,16 +24,30 @@ MAX_OUTAGE_S = 600.0
 """The longest wait for a cluster that does not respond."""
 
 
+class OutdatedSubmissionError(RunError):
+    """An unfinished submission has other inputs, and a second job would compete for its `out`."""
+
+    def __init__(self, id: str, state: State):
+        self.id = id
+        self.cause = f"{id}: This job is still {state.phase}, but its inputs have changed."
+        super().__init__(f"{self.cause} End it with --stop, or leave out --no-wait to go next.")
+
+
 def submit_job(backend: Backend, job: Job, id: str, *, again: bool, log: Log) -> str:
-    """Submit a job, unless the same job is already pending, running or has succeeded.
+    """Submit a job, unless the same work is already pending, running or has succeeded.
 
     A recurring job is always submitted, which replaces its schedule.
 
     `again` also repeats a job that has succeeded. `id` is that of the job's first submission, and
     the result is the ID of the new or the existing submission.
+
+    Raises:
+        OutdatedSubmissionError: If a submission with other inputs has not ended yet.
     """
     latest_id, state, free_id = find_latest_submission(backend, id)
-    if state is None or backend.recurring or _should_resubmit(state, again=again):
+    if state and not state.is_over and state.inputs not in (None, job.inputs):
+        raise OutdatedSubmissionError(latest_id, state)
+    if state is None or backend.recurring or _should_resubmit(job, state, again=again):
         _start_job(backend, job, free_id, log)
         return free_id
     status = "has already succeeded" if state.is_over else f"is already {state.phase}"
@@ -148,9 +162,11 @@ def format_state(id: str, state: State) -> str:
     return f"{id}: {state.phase}{code}{message}"
 
 
-def _should_resubmit(state: State, *, again: bool) -> bool:
+def _should_resubmit(job: Job, state: State, *, again: bool) -> bool:
     """Return whether a job whose latest submission is in this state gets a new submission."""
-    return state.phase in ("failed", "stopped") or (again and state.is_over)
+    if state.phase != "succeeded":
+        return state.is_over
+    return again or state.inputs != job.inputs or job.has_unknown_inputs or job.has_lost_results
 
 
 def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:

@@ -5,23 +5,22 @@ import shlex
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from ...core.compat.old_members import serve_old_members
 from ...core.system.platforms import refuse_windows
 from ..run.processes import read_process_start_time
-from .backend import Job, Log, State
+from .backend import Backend, Job, Log, State
 from .job_folder import SubmissionFolder
 from .templates import render_template
 
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class Local:
+class Local(Backend):
     """Runs a job in a background process that survives the closing of the terminal.
 
     `conf/submit/local.yaml` explains the field.
@@ -31,10 +30,6 @@ class Local:
 
     remote: ClassVar[bool] = False
     recurring: ClassVar[bool] = False
-
-    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return no overrides, because the job runs as it would in the terminal."""
-        return []
 
     def preview(self, job: Job, id: str) -> str:
         """Return the shell script that runs the job."""
@@ -56,7 +51,7 @@ class Local:
     def start(self, job: Job, id: str) -> None:
         """Start the script in a new process session, and record its process ID."""
         folder = SubmissionFolder(self.folder, id)
-        folder.create({"job.sh": self.preview(job, id)})
+        folder.create({"inputs": job.inputs or "", "job.sh": self.preview(job, id)})
         with (folder.path / "log").open("wb") as log_file:
             process = subprocess.Popen(
                 ["bash", str(folder.path / "job.sh")],
@@ -76,9 +71,9 @@ class Local:
         # The process is checked first. In the other order, it could end between the two checks.
         is_alive = _find_live_pid(folder) is not None
         if final_state := folder.read_final_state():
-            return final_state
+            return folder.add_inputs(final_state)
         if is_alive:
-            return State(phase="running")
+            return folder.add_inputs(State(phase="running"))
         if folder.read("job.sh") is None:
             return None
         message = "The process has ended without an exit status. It may have been killed."

@@ -20,6 +20,7 @@ from ...data.archive_names import is_pipe
 from ...data.patterns import expand_braces
 from ...errors import UsageError
 from .git_state import run_git
+from .job_paths import iter_texts
 
 EXCLUDED_DIRECTORIES = ("runs", "data", "outputs", "multirun", "wandb")
 """The top-level directories that are sent only if `submit.include` names them."""
@@ -83,19 +84,14 @@ def build_package(folder: str, include: Sequence[str], max_mb: float) -> Package
     return Package(root, files, _zip_files(root, files))
 
 
-def find_unpackaged_files(settings: Any, package: Package, key: str = "") -> Iterator[str]:
+def find_unpackaged_files(settings: Any, package: Package) -> Iterator[str]:
     """Yield a phrase for each setting that names a file which the package leaves out.
 
-    Only files in the working directory count. `key` is the dotted key of nested `settings`.
+    Only files in the working directory count.
     """
-    if isinstance(settings, Mapping):
-        for name, value in settings.items():
-            yield from find_unpackaged_files(value, package, f"{key}.{name}" if key else str(name))
-    elif isinstance(settings, list | tuple):
-        for value in settings:
-            yield from find_unpackaged_files(value, package, key)
-    elif isinstance(settings, str) and (path := _find_unpackaged_path(settings, package)):
-        yield f"{key}={settings} ({path} is not in the package)"
+    for key, text in iter_texts(settings):
+        if path := _find_unpackaged_path(text, package):
+            yield f"{key}={text} ({path} is not in the package)"
 
 
 def _find_unpackaged_path(value: str, package: Package) -> str | None:

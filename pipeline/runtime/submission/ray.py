@@ -6,6 +6,7 @@ another address.
 
 import json
 import math
+import os
 import platform
 import shlex
 from collections.abc import Mapping, Sequence
@@ -20,7 +21,15 @@ from ...core.system.error_messages import format_one_line
 from ...core.system.retry import call_with_retries
 from ...errors import UsageError
 from ..run.settings import ClusterSettings
-from .backend import Job, Log, State, build_cluster_overrides, get_cluster_settings
+from .backend import (
+    INPUTS_KEY,
+    Backend,
+    Job,
+    Log,
+    State,
+    build_cluster_overrides,
+    get_cluster_settings,
+)
 from .job_server import JobServer
 from .package import Package, build_package, find_unpackaged_files
 
@@ -33,7 +42,7 @@ NO_AGENT_RETRY_DELAYS_S = (2, 4, 8, 15, 30)
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class RayJobs:
+class RayJobs(Backend):
     """Submits a job to a running Ray cluster, together with the working directory.
 
     `conf/submit/ray.yaml` explains the fields. An invalid `address` raises `UsageError`.
@@ -54,6 +63,21 @@ class RayJobs:
 
     def __post_init__(self):
         JobServer(self.address)  # This validates the address.
+
+    @property
+    def runtime(self) -> object:
+        """The job's packages and variables, and any uploaded code other than that of its ID."""
+        is_elsewhere = os.path.abspath(self.working_dir or ".") != os.getcwd()
+        package = self._package if is_elsewhere else None
+        return [list(self.pip), redact_secrets(dict(self.env)), package and package.name]
+
+    def locate(self, path: str) -> str | None:
+        """Return an uploaded path, or one of a shared folder that this machine has too."""
+        if "://" in path:  # The endpoint and the credentials are those of the nodes.
+            return None
+        if os.path.isabs(path):
+            return path if os.path.isdir(os.path.dirname(path)) else None
+        return self.working_dir and os.path.join(self.working_dir, path)
 
     def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
         """Return the overrides with which the driver joins the cluster on which it runs.
@@ -90,7 +114,7 @@ class RayJobs:
         """
         if self._package:
             log(self._package.format_summary())
-            if unpackaged := list(find_unpackaged_files(job.settings, self._package)):
+            if unpackaged := list(dict.fromkeys(find_unpackaged_files(job.cells, self._package))):
                 raise UsageError(
                     f"{'; '.join(unpackaged)}: The cluster will not have this file. Use a URL or "
                     "an absolute path that all nodes share, or add the file to submit.include."
@@ -141,7 +165,8 @@ class RayJobs:
             # The server appends the end of the log, which is shown separately.
             message = (details.get("message") or "").split(", last available logs")[0]
         code = details.get("driver_exit_code")
-        return State(phase=phase, code=code, message=format_one_line(message))
+        inputs = (details.get("metadata") or {}).get(INPUTS_KEY)
+        return State(phase=phase, code=code, message=format_one_line(message), inputs=inputs)
 
     def read_log(self, id: str) -> str:
         """Return the output of the job's driver, or an empty string if there is none."""

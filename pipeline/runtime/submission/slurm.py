@@ -18,17 +18,17 @@ import shlex
 import shutil
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from ...core.compat.old_members import serve_old_members
 from ...core.system.error_messages import end_sentence, format_one_line
 from ...errors import RunError, UsageError
 from ..run.progress_marker import PROGRESS_MARKER_VARIABLE
 from ..run.settings import DEFAULT_THREADS
-from .backend import Job, Log, State, get_cluster_settings
+from .backend import Backend, Job, Log, State, get_cluster_settings
 from .job_folder import SubmissionFolder
 from .programs import run_command
 from .sbatch_options import choose_resources, find_option, parse_time_limit, split_options
@@ -72,7 +72,7 @@ IGNORED_VARIABLE_PATTERN = re.compile(r"SQUEUE_.*|SCANCEL_.*|SBATCH_WAIT")
 
 @serve_old_members
 @dataclass(frozen=True, kw_only=True)
-class Slurm:
+class Slurm(Backend):
     """Submits a job with sbatch. The nodes must share `folder` and the working directory.
 
     `conf/submit/slurm.yaml` explains the fields.
@@ -90,9 +90,10 @@ class Slurm:
     remote: ClassVar[bool] = False
     recurring: ClassVar[bool] = False
 
-    def get_extra_overrides(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return no overrides, because the job runs on one node with an embedded Ray."""
-        return []
+    @property
+    def runtime(self) -> object:
+        """The lines that prepare the job's environment."""
+        return list(self.setup)
 
     def preview(self, job: Job, id: str) -> str:
         """Return the script for sbatch."""
@@ -144,7 +145,7 @@ class Slurm:
         """
         folder = SubmissionFolder(self.folder, id)
         options = split_options(self._list_directives(job, id))
-        folder.create({"job.sh": self.preview(job, id)})
+        folder.create({"inputs": job.inputs or "", "job.sh": self.preview(job, id)})
         try:
             output = _slurm("sbatch", "--parsable", *options, str(folder.path / "job.sh"))
         except RunError:
@@ -166,6 +167,9 @@ class Slurm:
         The result is None if there is no submission with this ID.
         """
         folder = SubmissionFolder(self.folder, id)
+        return folder.add_inputs(self._read_state(folder))
+
+    def _read_state(self, folder: SubmissionFolder) -> State | None:
         if folder.read("job.sh") is None:
             return None
         is_recent = time.time() - (folder.path / "job.sh").stat().st_mtime < REGISTRATION_DELAY_S

@@ -1,6 +1,7 @@
 """Render the job scripts and Kubernetes manifests from the Jinja templates in this package."""
 
 import json
+import re
 import shlex
 from pathlib import Path
 from typing import Any
@@ -21,5 +22,11 @@ def render_template(template: str, **values: Any) -> str:
         lstrip_blocks=True,
         keep_trailing_newline=True,
     )
-    environment.filters |= {"json": json.dumps, "sh": lambda value: shlex.quote(str(value))}
+    environment.filters |= {"json": _format_json, "sh": lambda value: shlex.quote(str(value))}
     return environment.get_template(template).render(**values)
+
+
+def _format_json(value: Any) -> str:
+    """Format a value as JSON, but without the surrogate pairs that YAML does not join."""
+    text = json.dumps(value, ensure_ascii=False)
+    return re.sub(r"[\x7f-\uffff]", lambda match: f"\\u{ord(match[0]):04x}", text)

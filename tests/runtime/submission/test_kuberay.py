@@ -301,25 +301,22 @@ def test_a_schedule_whose_latest_run_failed_is_reported_as_failed(status, phase)
     assert (state.phase, state.exit_status) == (phase, int(phase == "failed"))
 
 
-WORDS = st.text(st.sampled_from("ab \"'\\$`{},*&;()~#\n=é"), max_size=9)
+WORDS = st.text(st.sampled_from("ab \"'\\$`{},*&;()~#\n\t%=é"), max_size=9)
 
 
-@settings(max_examples=15, deadline=None)
+@pytest.mark.parametrize("join", [list2cmdline, shlex.join])
+@settings(max_examples=8, deadline=None, derandomize=True)
 @example(['dataset.shards="/data/x-{00..63}.tar"', "method='a  b'", "", " ", "Tom & Ann's", '\\"'])
 @given(st.lists(WORDS, min_size=1, max_size=20))
-def test_entrypoint_quoting_preserves_every_word(words):
-    """The words pass the submitter's shell, Ray's `list2cmdline` and the driver's shell."""
-    printf = "printf '%s\\0'"
-    submitter = run_subprocess(
-        ["bash", "-c", f"{printf} {build_entrypoint(words)}"], capture_output=True, text=True
-    )
-    joined = list2cmdline(submitter.stdout.split("\0")[:-1])
-    driver = run_subprocess(["sh", "-c", f"{printf} {joined}"], capture_output=True, text=True)
-    assert driver.stdout.split("\0")[:-1] == words
+def test_entrypoint_quoting_preserves_every_word(join, words):
+    """Ray has joined the words in both ways. `test_rayjob_entrypoint` runs its real versions."""
+    echo = [sys.executable, "-Sc", "import json, sys; print(json.dumps(sys.argv[1:]))"]
+    entrypoint = build_entrypoint([*echo, *words])
+    assert "$" not in entrypoint  # Kubernetes would replace $(NAME).
+    split = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {entrypoint}"], text=True)
+    assert json.loads(subprocess.check_output(join(split.split("\0")[:-1]), shell=True)) == words
 
 
 def test_a_plain_command_stays_readable():
     plain = [sys.executable, "-m", "jobs.evaluate", "out=s3://bucket/run"]
     assert build_entrypoint(plain) == shlex.join(plain)
-    with pytest.raises(UsageError, match="contains a tab cannot be sent"):
-        build_entrypoint(["a\tb"])

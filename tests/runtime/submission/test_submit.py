@@ -35,9 +35,9 @@ from tests.support.submissions import JOB, WaitingJob, build_preset_backend
 GOLDEN = ROOT / "tests" / "fixtures" / "submit"
 OPTIONS = {
     "ray": ["submit.gpus=8", "submit.pip=[open_clip_torch]", "+submit.env.HF_TOKEN=abcdefgh"],
-    "kuberay": ["submit.claim=shared", "submit.secret=store"],
+    "kuberay": ["submit.claim=shared", "submit.secret=store", "submit.pull_secret=login"],
     "kuberay_queue": ["submit.queue=research", "submit.deadline_s=86400"],
-    "cronjob": ["submit.claim=shared"],
+    "cronjob": ["submit.claim=shared", "submit.service_account=lab"],
     "slurm": ["submit.partition=gpu", "submit.setup=[module load cuda]"],
     "local": [],
 }
@@ -217,7 +217,8 @@ def test_job_id_depends_on_settings_and_code():
         return Job(**{**vars(JOB), **changed}).id
 
     assert compute_id() == JOB.id and JOB.id.startswith("evaluate-")
-    assert compute_id(metadata={**JOB.metadata, "revision": "4567"}) != JOB.id
+    assert compute_id(metadata={**JOB.metadata, "revision": "4567"}) == JOB.id
+    assert compute_id(code="4567") != JOB.id
     assert compute_id(settings={**JOB.settings, "out": "s3://bucket/other"}) != JOB.id
 
 

@@ -1,0 +1,154 @@
+"""A submission is the same only if its work is."""
+
+import os
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+import fsspec
+import pytest
+import yaml
+from PIL import Image
+
+from jobs.submit import compose_job
+from pipeline.errors import RunError
+from pipeline.runtime.submission import Job
+from pipeline.runtime.submission.job_inputs import inspect_inputs
+from tests.support.commands import run_job_inline
+from tests.support.submissions import build_preset_backend
+
+FILES = {
+    "own_nets.py": "def build():\n    from own_layers import blocks\n",
+    "own_layers/blocks.py": "from . import widths\n",
+    "own_layers/widths.py": "WIDTH = 1\n",
+    "own_layers/unused.py": "",
+    "own_method.py": "def ours(model, images, targets):\n"
+    "    open('calls.txt', 'a').close()\n"
+    "    return images * len(open('scale.json').read())\n",
+    "list.csv": "path,label\nphotos/a.png,cat\n",
+    **dict.fromkeys(["a.pth", "b.pth", "scale.json", "calls.txt", "notes.md", "run/rows"], "1"),
+    **dict.fromkeys(["tars/x-0.tar", "tars/classnames.txt", "masks/deep/a.png"], "1"),
+}
+MODEL = ["model=module", "model.name=own_nets.build", "model.weights=a.pth"]
+RUN = ["run", "photos/", *MODEL, "methods=[own_method.py:ours]", "out=run"]
+TARS = ["run", "tars/*.tar", "out=run"]
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    for name, text in FILES.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    Path("photos").mkdir()
+    Image.new("RGB", (8, 8)).save("photos/a.png")
+
+
+def inspect(command, backend="local", *options) -> Job:
+    built = build_preset_backend(backend, *options)
+    return inspect_inputs(compose_job(command, built), built)
+
+
+def append(name: str, text: str = "\nOTHER = 2\n") -> None:
+    with open(name, "a") as file:
+        file.write(text)
+
+
+def test_files_and_commits_that_a_job_does_not_use_change_nothing():
+    commit = "git add . && git -c user.name=a -c user.email=a@example.org commit -qm a"
+    subprocess.run(f"git init -q && {commit}", shell=True, check=True)
+    before = inspect(RUN)
+    for name in ("notes.md", "own_layers/unused.py", "own_method.py", "b.pth", "calls.txt"):
+        append(name)
+    subprocess.run(commit, shell=True, check=True)
+    for name in ("new.py", "photos/notes.md", "run/more"):
+        append(name)
+    after = inspect(RUN)
+    assert (after.id, after.inputs) == (before.id, before.inputs)
+    assert not after.has_unknown_inputs and not after.has_lost_results
+
+
+def test_a_module_that_the_network_imports_changes_the_id():
+    before = inspect(RUN)
+    append("own_layers/widths.py")
+    assert inspect(RUN).id != before.id
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        (RUN, "scale.json"),
+        (["run", "list.csv", "out=run"], "photos/a.png"),
+        ([*TARS, "-m", "model.weights=a.pth,b.pth:ema"], "b.pth"),
+        (TARS, "tars/x-1.tar"),
+        (TARS, "tars/classnames.txt"),
+        ([*TARS, "masks.folder=masks"], "masks/deep/a.png"),
+        (["pack", "images=photos"], "photos/b.png"),
+    ],
+)
+def test_a_changed_input_is_other_work_under_the_same_id(command, name):
+    before = inspect(command)
+    append(name)
+    after = inspect(command)
+    assert after.id == before.id and after.inputs != before.inputs
+    assert not before.has_unknown_inputs
+
+
+def test_a_checkpoint_counts_by_its_content():
+    before, status = inspect(RUN).inputs, os.stat("a.pth")
+    Path("a.pth").write_text("1")
+    assert inspect(RUN).inputs == before
+    Path("a.pth").write_text("2")
+    os.utime("a.pth", ns=(status.st_atime_ns, status.st_mtime_ns))
+    assert inspect(RUN).inputs != before
+
+
+def test_a_store_is_inspected_only_if_the_job_shares_our_credentials(tmp_path):
+    url = f"memory://{tmp_path.name}/x.tar"
+    command = ["run", url, "out=/data/run"]
+    fsspec.filesystem("memory").pipe(url, b"1")
+    before = inspect(command)
+    fsspec.filesystem("memory").pipe(url, b"22")
+    assert inspect(command).inputs != before.inputs and not before.has_unknown_inputs
+    old, new = (inspect(command, "kuberay", f"submit.image=image:{tag}") for tag in (1, 2))
+    assert old.has_unknown_inputs and old.inputs != new.inputs
+
+
+def test_results_are_lost_with_their_directory_or_after_an_edit_that_is_undone():
+    append("own_method.py", "\ndef ours(model, images, targets):\n    return -images\n")
+    Path("run/config.yaml").write_text(yaml.safe_dump(inspect(RUN).settings))
+    assert not inspect(RUN).has_lost_results
+    Path("own_method.py").write_text(FILES["own_method.py"])
+    assert inspect(RUN).has_lost_results
+    shutil.rmtree("run")
+    assert inspect(TARS).has_lost_results
+
+
+@pytest.mark.parametrize(
+    ("command", "n_runs"),
+    [(TARS, 1), (["reevaluate", "baseline=./run", "out=run"], 2), (["aggregate", "out=run"], 2)],
+)
+def test_a_job_that_reads_a_run_directory_is_always_repeated(command, n_runs, monkeypatch):
+    monkeypatch.setattr(Job, "command", lambda *_: ["true"])
+    for _ in range(2):
+        assert run_job_inline("submit", "poll_s=0.05", "--", *command) == 0
+    assert len(os.listdir("runs/submitted")) == n_runs
+
+
+def test_a_night_does_not_take_the_verdict_of_one_that_still_tests_older_weights(monkeypatch):
+    script = "status=$(cat a.pth); touch begun; until [ -e go ]; do sleep 0.05; done; exit $status"
+    monkeypatch.setattr(Job, "command", lambda *_: ["timeout", "60", "sh", "-c", script])
+    night = ["poll_s=0.05", "--", "reevaluate", "baseline=main", "out=run", "model.weights=a.pth"]
+    Path("a.pth").write_text("0")
+    run_job_inline("submit", "--no-wait", *night)
+    while not Path("begun").exists():
+        time.sleep(0.05)
+    Path("a.pth").write_text("3")
+    with pytest.raises(RunError, match="still running, but its inputs have changed"):
+        run_job_inline("submit", "--no-wait", *night)
+    monkeypatch.setattr("jobs.submit._log", lambda _: Path("go").touch())
+    assert run_job_inline("submit", *night) == 3
+    Path("a.pth").write_text("0")
+    assert run_job_inline("submit", "--status", *night) == 3

@@ -1,0 +1,78 @@
+"""The settings of pods, and the manifests that are refused because they cannot work."""
+
+import re
+from dataclasses import replace
+
+import pytest
+import yaml
+
+from jobs.submit import compose_job
+from pipeline.errors import UsageError
+from tests.support.commands import run_job_inline
+from tests.support.submissions import JOB, build_preset_backend
+
+COMPLETE = ("submit.image=registry.example/image:1", "submit.claim=shared")
+RUN = "run /data/x.tar out=/data/run"
+
+
+@pytest.mark.parametrize(
+    ("command", "culprits"),
+    [
+        (
+            "reevaluate baseline=main model.weights=latest.pth out=/data/night",
+            "baselines=baselines, model.weights=latest.pth",
+        ),
+        ("reevaluate baseline=runs/v1 shards=tars out=/data/n", "baseline=runs/v1, shards=tars"),
+        ("run /database/x.tar out=/data/run", "dataset.shards=/database/x.tar"),
+        ("run /data/x.tar out=/data/../run", "out=/data/../run"),
+        ("run /data/x.tar out=file:///tmp/run", "out=file:///tmp/run"),
+        (f"{RUN} dataset.boxes=[/data/a.csv,voc]", "dataset.boxes=voc"),
+        (f"{RUN} -m model.weights=/data/a.pth,/home/b.pth", "model.weights=/home/b.pth"),
+    ],
+)
+def test_even_a_dry_run_refuses_paths_outside_the_volume(command, culprits):
+    with pytest.raises(UsageError, match=f"^{re.escape(culprits)}: A pod cannot see your files"):
+        run_job_inline("submit", "submit=cronjob", *COMPLETE, "--dry-run", "--", *command.split())
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        f"{RUN} model=google/vit-base-patch16-224 masks.member=seg.png dataset.boxes=none",
+        f"{RUN} model.weights=file:///opt/models/a.pth dataset.slice=1/2",
+        "reevaluate baseline=main baselines=s3://bucket/baselines out=/data/night",
+        "pack images=/data/photos source=csv out=s3://bucket/photos",
+    ],
+)
+def test_urls_and_names_are_accepted(command):
+    backend = build_preset_backend("cronjob", *COMPLETE)
+    backend.validate(compose_job(command.split(), backend), "x", is_dry_run=False)
+
+
+@pytest.mark.parametrize("name", ["kuberay", "cronjob"])
+def test_an_omission_is_refused_and_a_dry_run_warns_of_it(name, capsys):
+    backend = build_preset_backend(name)
+    job = compose_job(["run", "dataset=imagenet", "out=/data/run"], backend)
+    causes = r"(?s)data/imagenet: .* No volume is mounted .* need an image"
+    with pytest.raises(UsageError, match=causes):
+        backend.validate(job, "x", is_dry_run=False)
+    backend.validate(job, "x", is_dry_run=True)
+    assert re.search(causes, capsys.readouterr().err)
+    with pytest.raises(UsageError, match="id=My_night: Kubernetes needs a name"):
+        backend.validate(job, "My_night", is_dry_run=True)
+
+
+@pytest.mark.parametrize(("name", "n_pods"), [("kuberay", 3), ("cronjob", 1)])
+def test_every_pod_gets_the_pull_secret_and_the_service_account(name, n_pods):
+    backend = build_preset_backend(name, "submit.pull_secret=login", "submit.service_account=lab")
+    manifest = str(yaml.safe_load(backend.preview(JOB, "x")))
+    assert manifest.count("'imagePullSecrets': [{'name': 'login'}]") == n_pods
+    assert manifest.count("'serviceAccountName': 'lab'") == n_pods
+
+
+def test_the_arguments_of_a_cronjob_are_protected_from_yaml_and_from_kubernetes():
+    job = replace(JOB, overrides=["a=$(HOME)", "b=$$5", "c=${out}", "d=é🐱\x85"])
+    manifest = yaml.safe_load(build_preset_backend("cronjob").preview(job, "2027"))
+    (container,) = manifest["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
+    assert container["args"][1:] == ["a=$$(HOME)", "b=$$$5", "c=${out}", "d=é🐱\x85"]
+    assert manifest["metadata"]["name"] == "2027"
