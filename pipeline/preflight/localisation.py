@@ -14,6 +14,7 @@ from typing import Any
 from torch import Tensor
 
 from ..analysis.report.tables import format_text_table
+from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.planted import PlantedScenes, measure_localisation, plant_images
 from ..models.questions import YES_CLASS, Question
 from .batch import CheckBatch
@@ -43,8 +44,10 @@ def check_localisation(report: CheckReport, batch: CheckBatch, methods: Mapping[
     Nothing is tested if there are too few images for a significant result.
 
     The report gets a table, and a warning for each method that fails a test or cannot explain the
-    model. Methods that have no heatmap or are expensive are skipped.
+    model. Methods that have no heatmap or are expensive are skipped, and so are the controls, which
+    are meant to be noise.
     """
+    methods = {name: x for name, x in methods.items() if not MethodTraits(x).is_control}
     scenes, targets, questions = _plant_on_grey(batch)
     if len(targets) < MIN_IMAGES_FOR_SIGNIFICANCE:
         return

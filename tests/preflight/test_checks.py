@@ -12,6 +12,7 @@ from torch import nn
 from torch.testing import assert_close
 
 from pipeline.attribution.methods import HeatMap
+from pipeline.attribution.methods.controls import AlmostFlat, PixelNoise
 from pipeline.attribution.methods.input_x_gradient import InputXGradient
 from pipeline.attribution.methods.rollout import Rollout
 from pipeline.attribution.methods.saliency import Saliency
@@ -122,6 +123,12 @@ def test_heatmaps_that_miss_the_planted_image_get_a_warning(tmp_path):
         and "not a supported plain Vision" in warnings[1]
     )
     assert "input_x_gradient" in report.tables[-1] and "rollout" not in report.tables[-1]
+
+
+def test_controls_get_no_warning_for_being_noise(tmp_path):
+    methods = {"pixel_noise": PixelNoise(), "almost_flat": AlmostFlat(), "saliency": Saliency()}
+    report = check_colour_model(Colours([0, 1, 2]), tmp_path, methods=methods)
+    assert {warning.partition(":")[0] for warning in report.warnings} & {*methods} == {"saliency"}
 
 
 class ClassAgnosticHeatMap(HeatMap):
