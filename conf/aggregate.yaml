@@ -5,6 +5,7 @@ defaults:
   - _self_
 
 out: ???  # The run directory of `audit`, `run`, `evaluate` or `undesirable`.
+join: []  # Run directories of `run` or `evaluate` whose rows are first copied into out, as paths, URLs or globs: 'join=[runs/part-*,s3://lab/baselines]'
 rows: current  # The stored rows to use: current (all models and settings, without images that were removed or have changed) | last (those of the last command) | all
 subset: all  # The images to include: all | correct (prediction equals label) | wrong | <attribute>:<value>
 label_check: stop  # What happens if subset needs labels that do not fit the model: stop | warn | skip (do not check)
@@ -22,3 +23,5 @@ seed: 0  # The seed of the bootstrap.
 gallery: 24  # The number of images in the report's gallery.
 display_names: {}  # The names of methods in the report, figures and tables for papers, as in display_names.moxi_fast=Ours. The run directory remembers them.
 plugins: []  # Packages whose classes the stored rows may refer to, such as plugins=[mypkg].
+lock:
+  wait_s: 600  # Seconds that a join waits for another command that is writing to out. 0 fails at once.

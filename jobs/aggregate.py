@@ -8,12 +8,18 @@ sweep.csv with one row per cell, and heatmaps over two swept settings.
 It covers all models and settings in the directory, without the rows of images that have since been
 removed or changed. rows=last covers only the last command, and rows=all every stored row.
 
+join= first copies the rows of other run directories, which are only read. Equal rows count once,
+and two versions of a method or of an image are refused.
+
     pixel-quorum aggregate out=runs/pets tracking=online
     pixel-quorum aggregate out=runs/pets against=gradcam margin=0.01 cluster=label
+    pixel-quorum aggregate out=runs/all 'join=[runs/part-*,s3://lab/baselines]'
 """
 
 from typing import Any
 
+from pixel_quorum.core.components.options import read_options
+from pixel_quorum.errors import RunError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import AggregateConfig
 
@@ -23,10 +29,30 @@ def main(settings: dict[str, Any]) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
     from pixel_quorum.runtime.aggregation import aggregate_and_report, print_tracking_location
 
+    is_unfinished = bool(settings.get("join")) and not _join_sources(settings)
+    if is_unfinished:
+        settings = settings | {"tracking": {**settings["tracking"], "mode": "disabled"}}
     text, report_path, _ = aggregate_and_report(settings)
     print(text)
     print_tracking_location(settings)
     print(f"report: {report_path}")
+    if is_unfinished:
+        raise RunError(
+            "join: A directory is unfinished, so the results are incomplete and were not tracked. "
+            "Run the same command again when it has finished."
+        )
+
+
+def _join_sources(settings: dict[str, Any]) -> bool:
+    """Copy the rows of `join` into `out`, and return whether all sources have finished."""
+    from pixel_quorum.curves.joining import join_runs
+    from pixel_quorum.runtime.tracking import check_tracker_available
+
+    config = read_options(AggregateConfig, settings)
+    check_tracker_available(settings)
+    result = join_runs(config.out, config.join, config.plugins, wait_s=config.lock.wait_s)
+    print(result.format_summary(), end="\n\n", flush=True)
+    return not result.is_unfinished
 
 
 if __name__ == "__main__":

@@ -1,6 +1,9 @@
 """Run `pixel-quorum run` from Python, and read its results."""
 
 import os
+import shutil
+import tempfile
+import weakref
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any
@@ -14,7 +17,9 @@ from ..core.components.user_code import store_function
 from ..core.components.user_code.snapshot import is_method_object
 from ..core.storage import RunDir, Storage, open_rows
 from ..core.storage.frozen import FrozenRows
+from ..core.storage.scope import list_join_gaps
 from ..curves.analysis.aggregate import CurvesAggregate, aggregate_curves
+from ..curves.joining import join_runs
 from ..curves.report.metric_table import collect_metric_records
 from ..curves.report.notebook import render_notebook_html
 from ..curves.report.protocol import describe_protocol
@@ -28,6 +33,7 @@ from ..runtime.sweep.comparison import add_sweep_columns
 from ..runtime.verification import read_last_accepted_settings
 from ..studies.base import AggregationOptions
 from .borrowing import use_pytorch_defaults
+from .caller_warnings import warn_caller
 from .command_inputs import build_command
 from .commands import as_list, check_settings, read_setting
 from .transforms import Transform
@@ -39,7 +45,7 @@ class MethodComparison:
     If pandas is installed, `to_pandas()` converts a table.
 
     Attributes:
-        out: The run directory.
+        out: The run directory. For a list of them, it is a temporary one without a report.
         report: The path at which `run` and `aggregate` write the HTML report.
         table: One row for each method and one column for each metric, as in `tables/results.csv`. A
             column such as `pointing` has its interval in `pointing/low` and `pointing/high`. With
@@ -153,14 +159,18 @@ def compare_methods(
 
 @use_pytorch_defaults()
 def load_comparison(
-    out: str | os.PathLike[str], *, rows: str = "current", plugins: Sequence[str] = ()
+    out: str | os.PathLike[str] | Sequence[str | os.PathLike[str]],
+    *,
+    rows: str = "current",
+    plugins: Sequence[str] = (),
 ) -> MethodComparison:
     """Summarise the stored rows of `compare_methods`, `run`, `evaluate` or a sweep.
 
-    No model is loaded, and nothing is written.
+    No model is loaded, and no run directory is changed.
 
     Args:
-        out: The run directory, as a path or a URL.
+        out: The run directory, as a path or a URL. A list of directories or globs is joined, as by
+            `pixel-quorum aggregate join=[...]`. A warning says if the join is incomplete.
         rows: `current` covers all models and settings, without images that were removed or have
             changed. `last` covers only the last command, and `all` every stored row.
         plugins: Your packages whose classes the stored settings may name.
@@ -169,14 +179,31 @@ def load_comparison(
         The `aucs`, `curves` and `rows`.
 
     Raises:
-        UsageError: If the directory has no such rows.
+        UsageError: If the directory has no such rows, or if two directories conflict.
+        RunError: If the directories of a list have no rows yet, or cannot be copied.
     """
-    run = open_rows(os.fspath(out), CURVES, rows)
+    if isinstance(out, str | os.PathLike):
+        return _summarize_directory(os.fspath(out), rows, plugins)
+    folder = tempfile.mkdtemp(prefix="pixel-quorum-join-")
+    try:
+        join_runs(folder, [os.fspath(path) for path in out], as_list(plugins), is_temporary=True)
+        comparison = _summarize_directory(folder, rows, plugins)
+    except BaseException:
+        shutil.rmtree(folder, ignore_errors=True)
+        raise
+    weakref.finalize(comparison, shutil.rmtree, folder, ignore_errors=True)
+    return comparison
+
+
+def _summarize_directory(out: str, rows: str, plugins: Sequence[str]) -> MethodComparison:
+    run = open_rows(out, CURVES, rows)
     if not run.count_rows():
         raise UsageError(
             f"out={run.out}: This directory has no curves among rows={rows!r}. Call "
             "compare_methods first."
         )
+    for gap in list_join_gaps(run):
+        warn_caller(gap)
     options = AggregationOptions(plugins=as_list(plugins), cells=load_cell_records(run))
     return MethodComparison(aggregate_curves(run, options), options)
 

@@ -5,6 +5,7 @@ Start with `run`, which has the sequence from the shards to W&B.
 Modules:
     evaluation: Reads the settings into a typed request.
     sweep: Runs many combinations of settings, and reports them together.
+    joining: Makes one run directory of several.
     announcer: Prints the plan of a run.
     work: The computation for one image.
     joint_work: Shares that computation among several metrics and maskings.

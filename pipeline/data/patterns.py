@@ -55,7 +55,7 @@ def expand_braces(pattern: str, option: str = "dataset.shards") -> list[str]:
     return urls
 
 
-def expand_glob(path: str) -> list[str]:
+def expand_glob(path: str, option: str = "dataset.shards") -> list[str]:
     """List the shard files that match a glob.
 
     Returns:
@@ -67,7 +67,7 @@ def expand_glob(path: str) -> list[str]:
     """
     if not is_glob_pattern(path):
         return [path]
-    with translate_storage_errors("dataset.shards", path):
+    with translate_storage_errors(option, path):
         local_path = to_local_path(path)  # This also resolves "..".
         url = path if local_path is None else escape_existing_prefix(local_path)
         fs, pattern = fsspec.core.url_to_fs(url)
@@ -76,7 +76,7 @@ def expand_glob(path: str) -> list[str]:
     named = {*pattern.split("/"), *(local_path or "").split("/")}
     matches = [name for name in names if not any(map(is_junk, set(name.split("/")) - named))]
     if not matches:
-        raise NoMatchError(f"dataset.shards: No file matches {path}. Check the path.")
+        raise NoMatchError(f"{option}: No file matches {path}. Check the path.")
     return matches if "file" in fs.protocol else [fs.unstrip_protocol(name) for name in matches]
 
 

@@ -7,6 +7,9 @@ earlier version of an image or its annotations. They stay stored, but summaries 
 import json
 from collections.abc import Collection, Container, Mapping
 
+import numpy as np
+import pyarrow as pa
+
 from ..system.retry import call_with_retries
 from .directory import RunDir
 
@@ -51,6 +54,13 @@ class OutdatedRows:
         self.replace_keys({(fingerprint, shard): known | keys if is_outdated else known - keys})
         if not is_outdated:
             self._removed_shards.discard((dataset, shard))
+
+    def mark_rows(self, table: pa.Table) -> np.ndarray:
+        """Return whether each row of a table is outdated."""
+        if not self:
+            return np.zeros(len(table), bool)
+        columns = (table[name].to_pylist() for name in ("dataset", "shard", "key", "fingerprint"))
+        return np.fromiter(map(self.includes, *columns), bool)
 
     def adopt_locations(self, other: "OutdatedRows") -> None:
         """Learn which shards another directory has seen, so that a run notices their removal."""

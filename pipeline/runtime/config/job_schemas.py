@@ -115,6 +115,8 @@ class AggregateConfig:
     plugins: list[str] = field(default_factory=list)
     rows: str = setting("current", one_of(*ROW_CHOICES))
     display_names: dict[str, Any] = field(default_factory=dict)
+    join: list[str] = field(default_factory=list)
+    lock: LockConfig = field(default_factory=LockConfig)
 
 
 @dataclass

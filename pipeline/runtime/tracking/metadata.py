@@ -70,7 +70,8 @@ def compute_evaluation_id(settings: Mapping[str, Any]) -> str:
 
 def compute_aggregation_id(settings: Mapping[str, Any], summaries: Sequence[StudySummary]) -> str:
     """Hash the run directory, the settings, the weights and the results into a content ID."""
-    other_settings = omit_later_defaults({key: settings[key] for key in settings if key != "out"})
+    names = [name for name in settings if name not in ("out", "join", "lock")]
+    other_settings = omit_later_defaults({name: settings[name] for name in names})
     results = [
         [
             list(map(dict, summary.rows)),

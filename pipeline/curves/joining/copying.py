@@ -1,0 +1,180 @@
+"""Choose one copy of each row, and bring the chosen rows into the target.
+
+Each file is written atomically, and the next join counts its rows as the target's own. An
+interrupted join therefore continues where it stopped.
+"""
+
+import json
+import logging
+import os
+import uuid
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
+from functools import partial
+
+import numpy as np
+import pyarrow as pa
+
+from ...core.storage import parts
+from ...core.storage.files import TEMPORARY_NAME_PATTERN
+from ...core.storage.replacement import remove_rows_from_part
+from ...core.system.counts import format_count
+from ...core.system.progress_bars import show_progress
+from ...core.system.retry import call_with_retries
+from ...errors import RunError, UsageError
+from ...runtime.run.stamps import ShardStamps
+from ...studies.base.work.fingerprints import select_model_identity
+from ..rows import CURVES
+from .directories import Directory
+from .index import RowIndex, combine_columns, list_distinct
+from .methods import REPEAT_ADVICE
+
+logger = logging.getLogger(__name__)
+
+RELATIVE_TOLERANCE, ABSOLUTE_TOLERANCE = 1e-3, 1e-5
+"""The difference that rounding may cause between two copies of a row."""
+
+
+def choose_rows(index: RowIndex, unconfirmed: Collection[str]) -> np.ndarray:
+    """Mark the first successful copy of each current row, or else its first copy.
+
+    Copies with different values are refused if they have one of the `unconfirmed` fingerprints.
+    """
+    rows = np.flatnonzero(index.current_N)
+    rows = rows[np.argsort(2 * index.identity_N[rows] + ~index.ok_N[rows], kind="stable")]
+    is_first = np.diff(index.identity_N[rows], prepend=-1) != 0
+    chosen = rows[is_first]
+    is_copy = ~is_first & index.ok_N[rows]
+    _compare_values(index, chosen[is_first.cumsum()[is_copy] - 1], rows[is_copy], unconfirmed)
+    chosen_N = np.zeros_like(index.current_N)
+    chosen_N[chosen] = True
+    return chosen_N
+
+
+def name_models(index: RowIndex) -> dict[str, str]:
+    """Return one name for each fingerprint's model, because only rows with equal names are paired.
+
+    The first directory names a model, unless one of them tells it apart under several names.
+    """
+    renamed = {
+        (source, fingerprint): entry.model
+        for source in index.sources
+        for entry in source.entries
+        for fingerprint in entry.provenance["fingerprints"].values()
+    }
+    names: dict[str, dict[Directory, dict[str, str]]] = defaultdict(lambda: defaultdict(dict))
+    columns = (index.directory, index.fingerprint, index.model)
+    for directory, fingerprint, name in list_distinct(index.current_N, *columns):
+        stored = index.provenance[fingerprint]
+        settings = select_model_identity({"_target_": "", **stored["config"].get("model", {})})
+        identity = [stored.get("weights_hash") or name, stored.get("preprocessing"), settings]
+        own = names[json.dumps(identity, sort_keys=True)][directory]
+        own.setdefault(fingerprint, renamed.get((directory, fingerprint)) or name)
+    chosen: dict[str, str] = {}
+    for by_directory in names.values():
+        distinct = [set(own.values()) for own in by_directory.values()]
+        is_one_model = all(len(own) == 1 for own in distinct)
+        for own in by_directory.values():
+            chosen = (dict.fromkeys(own, min(distinct[0])) if is_one_model else own) | chosen
+    return chosen
+
+
+def remove_rows(index: RowIndex, removed_N: np.ndarray) -> None:
+    """Remove some rows of the target, and the half-written files of an interrupted join."""
+    run = index.target.run
+    for name in run.list_names(CURVES.folder, include_temporary=True):
+        if TEMPORARY_NAME_PATTERN.fullmatch(name):
+            run.remove(run.get_part_path(name))
+    for directory, name, rows in index.iter_parts():
+        if directory is index.target and removed_N[rows].any():
+            remove_rows_from_part(run, name, removed_N[rows])
+
+
+def copy_stamps(index: RowIndex, copied_N: np.ndarray, kept_N: np.ndarray) -> None:
+    """Record for which state of its shard each row is valid, so that a run need not check it."""
+    stamps = {directory: ShardStamps(directory.run) for directory in index.directories}
+    columns = (index.fingerprint, index.image.map(lambda image: image[1]))
+    known = set(list_distinct(kept_N, *columns))
+    for source, fingerprint, shard in list_distinct(copied_N, index.directory, *columns):
+        is_first = (fingerprint, shard) not in known
+        stamps[index.target].adopt(stamps[source], fingerprint, shard, is_first=is_first)
+        known.add((fingerprint, shard))
+    stamps[index.target].save()
+
+
+def copy_rows(
+    index: RowIndex,
+    copied_N: np.ndarray,
+    model_names: Mapping[str, str],
+    check_lock: Callable[[], None],
+    *,
+    may_link: bool,
+) -> None:
+    """Copy the marked rows. A file is decoded only if it loses rows or its model is renamed."""
+    target = index.target.run
+    model = index.fingerprint.map(model_names.get)
+    is_renamed_N = ~combine_columns(index.fingerprint, index.model).mark(model_names.items())
+    taken = set(index.target.parts)
+
+    def copy_part(source: Directory, name: str, rows: slice) -> None:
+        is_whole = copied_N[rows].all() and not is_renamed_N[rows].any()
+        new_name = name
+        if name in taken or not is_whole:
+            new_name = (
+                f"{parts.get_part_prefix(source.parts[name])}-{uuid.uuid4().hex[:24]}.parquet"
+            )
+        taken.add(new_name)
+        path, new_path = source.run.get_part_path(name), target.get_part_path(new_name)
+        if is_whole and may_link and source.run.is_local:
+            with suppress(OSError):  # The folders may be on different file systems.
+                os.makedirs(target.path(CURVES.folder), exist_ok=True)
+                os.link(path, new_path)
+                return
+        if is_whole:
+            content = source.read_file(CURVES.folder, name)
+        else:
+            table = source.run.read_part(path)
+            names = pa.array(model.values, pa.string()).take(model.code_N[rows])
+            table = table.set_column(table.column_names.index("model"), "model", names)
+            content = parts.serialize_table(table.filter(copied_N[rows]))
+        call_with_retries(partial(target.write, new_path, content))
+
+    files = [
+        (source, name, rows) for source, name, rows in index.iter_parts() if copied_N[rows].any()
+    ]
+    with show_progress("copied", len(files), "files") as on_progress:
+        for source, name, rows in files:
+            check_lock()
+            try:
+                copy_part(source, name, rows)
+            except FileNotFoundError:
+                raise RunError(
+                    f"join: A command has rewritten {source.name} during the join. Let it finish, "
+                    "and run the same command again."
+                ) from None
+            on_progress(1)
+
+
+def _compare_values(
+    index: RowIndex, chosen: np.ndarray, copies: np.ndarray, unconfirmed: Collection[str]
+) -> None:
+    """Report the copies whose values differ from those of the chosen rows beside them."""
+    values, others = index.value_N[chosen], index.value_N[copies]
+    with np.errstate(invalid="ignore"):
+        differs = np.abs(values - others) > ABSOLUTE_TOLERANCE + RELATIVE_TOLERANCE * np.abs(values)
+    differs &= index.directory.code_N[chosen] != index.directory.code_N[copies]
+    if not differs.any():
+        return
+    is_refused = differs & index.fingerprint.mark(unconfirmed)[copies]
+    example = (is_refused if is_refused.any() else differs).argmax()
+    row, copy = int(chosen[example]), int(copies[example])
+    text = (
+        f"join: The directories have different values for {format_count(differs.sum(), 'rows')}. "
+        f"For {index.image.get(row)[-1]}, {index.methods[index.fingerprint.get(row)]} has "
+        f"{values[example]:.4g} in {index.directory.get(row).name} and {others[example]:.4g} in "
+        f"{index.directory.get(copy).name}."
+    )
+    if is_refused.any():
+        raise UsageError(f"{text} They seem to have two versions of its code. {REPEAT_ADVICE}")
+    logger.warning("%s Another device may be the cause. The first value of each row counts.", text)

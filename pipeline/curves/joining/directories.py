@@ -1,0 +1,156 @@
+"""Find the sources of a join, and read what each directory records about its rows."""
+
+import json
+import os
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ...core.storage import OutdatedRows, RunDir
+from ...core.storage.scope import load_last_scope, read_last_join
+from ...core.storage.trials import read_trials
+from ...core.storage.versions import RowVersion, VersionRecord
+from ...core.system.credentials import redact_secrets
+from ...core.system.retry import call_with_retries
+from ...data.locations import translate_storage_errors
+from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
+from ...errors import UsageError
+from ...runtime.config.history import COMMAND_FILE
+from ...runtime.run.lock import LOCK_DIRECTORY, Lock
+from ...studies.base.registry import load_row_kinds
+from ..rows import CURVES
+
+TEXT_COLUMNS = ("dataset", "shard", "key", "fingerprint", "objective", "content", "model", "judge")
+INDEX_SCHEMA = pa.schema(
+    dict.fromkeys(TEXT_COLUMNS, pa.dictionary(pa.int32(), pa.string()))
+    | {"value": pa.float64(), "is_ok": pa.bool_(), "is_outdated": pa.bool_()}
+)
+
+
+class Directory:
+    """A source or the target, as it was when the join read it.
+
+    Attributes:
+        name: The path or URL for messages.
+        location: The same in one spelling, by which the target recognises an earlier source.
+        holder: The process that has not released the lock, if there is one.
+        scope: The rows that the last command has requested, if that is known.
+        entries: Those of the scope, or none.
+        last_join: The record of the last command, if that was a join.
+        parts: The columns of `INDEX_SCHEMA` for each Parquet file, by its name.
+        stored: The distinct provenances of these files.
+    """
+
+    def __init__(self, run: RunDir):
+        self.run = run
+        self.name: str = redact_secrets(run.out)
+        self.location = locate_directory(run)
+        # A command may be running. In this order, it never seems finished without all its rows, and
+        # the rows of edited code never pass for those of its previous version.
+        self.holder = Lock(run, wait_s=0).describe_holder()
+        self.scope = load_last_scope(run, CURVES)
+        self.entries = self.scope.entries if self.scope else ()
+        self.last_join = read_last_join(run)
+        self.outdated = OutdatedRows(run)
+        self._distinct: dict[str, Mapping[str, Any]] = {}
+        columns = [*TEXT_COLUMNS, "value", "status"]
+        self.parts = dict(run.map_part_tables(columns, self._index_part))
+        self.stored = list({id(x): x for x in run.map_part_paths(self._read_provenance)}.values())
+        self.record = VersionRecord(run)
+        self.trials = read_trials(run)
+
+    @cached_property
+    def fingerprints(self) -> set[str]:
+        """Those of the rows, without the copies that lend their orders to an edited metric."""
+        columns = (table["fingerprint"] for table in self.parts.values())
+        found = {x for column in columns for x in column.unique().to_pylist()}
+        return found - self.record.shelved.keys()
+
+    @cached_property
+    def versions(self) -> list[RowVersion]:
+        """The versions of the user's code behind the rows."""
+        return [x for x in self.record.current.values() if x.fingerprint in self.fingerprints]
+
+    @cached_property
+    def order_fingerprints(self) -> dict[str, str]:
+        """The fingerprint of the orders, by that of the rows. This reads the files again."""
+        columns = ["fingerprint", "order_fingerprint"]
+        tables = self.run.map_part_tables(
+            columns, lambda _, rows: rows.drop_null().group_by(columns).aggregate([])
+        )
+        return {x[columns[0]]: x[columns[1]] for table in tables for x in table.to_pylist()}
+
+    @property
+    def requested(self) -> list[Mapping[str, Any]]:
+        """The provenances of the last command, which has the latest names and paths."""
+        return [entry.provenance for entry in self.entries]
+
+    def iter_results(self) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
+        """Yield the method, the fingerprint and each stored provenance of the rows."""
+        for provenance in self.stored:
+            for method, fingerprint in provenance["fingerprints"].items():
+                if fingerprint in self.fingerprints:
+                    yield method, fingerprint, provenance
+
+    def read_file(self, *path: str) -> bytes:
+        """Return the content of a file, or raise FileNotFoundError."""
+        content: Any = call_with_retries(lambda: self.run.fs.cat_file(self.run.path(*path)))
+        return content
+
+    def _index_part(self, name: str, rows: pa.Table) -> tuple[str, pa.Table]:
+        texts = [pc.fill_null(rows[x], "").combine_chunks() for x in TEXT_COLUMNS]
+        is_ok = pc.fill_null(pc.equal(rows["status"], "ok"), False)
+        columns = [*map(pc.dictionary_encode, texts), rows["value"], is_ok]
+        return name, pa.table([*columns, self.outdated.mark_rows(rows)], schema=INDEX_SCHEMA)
+
+    def _read_provenance(self, path: str) -> Mapping[str, Any]:
+        """Read a part's provenance, of which thousands of parts share one copy in memory."""
+        provenance = {"config": {}, "fingerprints": {}} | self.run.read_part_metadata(path)
+        return self._distinct.setdefault(json.dumps(provenance, sort_keys=True), provenance)
+
+
+def read_sources(patterns: Sequence[str], target: RunDir) -> list[Directory]:
+    """Read each run directory that some paths, URLs or globs name, except the target."""
+    runs = {locate_directory(run): run for pattern in patterns for run in _find_runs(pattern)}
+    runs.pop(locate_directory(target), None)
+    if not runs:
+        raise UsageError("join: Name at least one run directory other than out.")
+    sources = []
+    for run in runs.values():
+        with translate_storage_errors("join", run.out):
+            sources.append(Directory(run))
+    return sources
+
+
+def locate_directory(run: RunDir) -> str:
+    """Return a directory's absolute path without links, or its URL without credentials."""
+    return os.path.realpath(run.path()) if run.is_local else redact_secrets(run.location())
+
+
+def _find_runs(pattern: str) -> Iterator[RunDir]:
+    """Expand a pattern. A glob skips whatever is not a run of the main job, such as a log."""
+    for path in expand_braces(pattern, "join"):
+        with translate_storage_errors("join", path):
+            try:
+                matches = expand_glob(path.rstrip("/") or path, "join")
+            except NoMatchError:
+                matches = []
+            runs = list(filter(_is_main_run, (RunDir(match, CURVES) for match in matches)))
+        if not runs:
+            verb = "matches no" if is_glob_pattern(path) else "is not a"
+            raise UsageError(
+                f"join: {redact_secrets(path)} {verb} run directory of `{CURVES.job}`. Check the "
+                "path, or wait until its job has started. Audits cannot be joined."
+            )
+        yield from runs
+
+
+def _is_main_run(run: RunDir) -> bool:
+    """Check whether a directory has curves, or a command that has not stored any row yet."""
+    names = set(run.list_names())
+    if studies := names & {kind.folder for kind in load_row_kinds()}:
+        return CURVES.folder in studies
+    return not names.isdisjoint((COMMAND_FILE, LOCK_DIRECTORY))

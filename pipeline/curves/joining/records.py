@@ -1,0 +1,126 @@
+"""Give the target the records that one command over all sources would have written."""
+
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+import pyarrow as pa
+
+from ...analysis.report.method_styles import STYLES_FILE_STEM, MethodStyles
+from ...analysis.statistics import replace_table
+from ...core.compat.old_settings import uses_old_defaults
+from ...core.storage import RowScope, ScopeEntry
+from ...core.storage.joined import JoinedDatasets
+from ...data.summary import SUMMARY_FILE
+from ...runtime.config import history
+from ...runtime.sweep.cell_records import CellRecord, load_cell_records, save_cell_records
+from ...runtime.verification import read_last_accepted_settings
+from .datasets import NO_SELECTION, keep_distinct
+from .directories import Directory
+from .index import RowIndex, list_distinct
+
+KeysByShard = Mapping[str, pa.Array]
+
+
+def join_scopes(
+    index: RowIndex, datasets: JoinedDatasets, model_names: Mapping[str, str]
+) -> RowScope:
+    """Unite the last commands of the sources. Slices of one command become one entry."""
+    groups: dict[str, list[ScopeEntry]] = defaultdict(list)
+    for source in index.sources:
+        for entry in source.entries or _request_all_rows(index, source):
+            rows = [entry.provenance["fingerprints"], sorted(entry.provenance["wanted"])]
+            groups[json.dumps(rows, sort_keys=True)].append(entry)
+    united: dict[frozenset[int], KeysByShard] = {}  # Most entries of a source share their keys.
+    entries = []
+    for group in groups.values():
+        keys = {id(entry.keys_by_shard): entry.keys_by_shard for entry in group}
+        if frozenset(keys) not in united:
+            united[frozenset(keys)] = _unite_keys(list(keys.values()))
+        provenance = datasets.update_provenance(group[0].provenance)
+        names = filter(None, map(model_names.get, provenance["fingerprints"].values()))
+        config = {**provenance["config"], "out": index.target.name}
+        entries.append(
+            ScopeEntry(
+                provenance={**provenance, "config": config},
+                model=next(names, group[0].model),
+                keys_by_shard=united[frozenset(keys)],
+            )
+        )
+    return RowScope(tuple(entries))
+
+
+def join_cells(index: RowIndex, scope: RowScope) -> list[CellRecord]:
+    """Record the cells of the sources' sweeps, and return those of their last commands."""
+    cells = {repr(cell): cell for source in index.sources for cell in load_cell_records(source.run)}
+    if cells:
+        save_cell_records(index.target.run, list(cells.values()))
+    requested = {x for entry in scope.entries for x in entry.provenance["fingerprints"].values()}
+    return [cell for cell in cells.values() if requested.issuperset(cell.fingerprints.values())]
+
+
+def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:
+    """Write `command.txt`, `config.yaml` and `dataset.txt`."""
+    run = index.target.run
+    own, *others = (history.read_command_history(x.run.out) for x in index.directories)
+    # The first command decides whether later ones get the defaults of the first releases.
+    lines = "".join([own, *sorted(others, key=uses_old_defaults)]).splitlines(keepends=True)
+    text = "".join(dict.fromkeys(lines))
+    run.write(run.path(history.COMMAND_FILE), text.encode(errors="surrogateescape"))
+
+    documents, summaries = [], []
+    for source in index.sources:
+        for settings in read_last_accepted_settings(source.run):
+            joined = datasets.update_provenance({"config": settings})["config"]["dataset"]
+            # `verify` expects a row for each image that these settings select.
+            stored = settings["dataset"]
+            selection = {x: stored[x] for x in NO_SELECTION if x in stored and x != "slice"}
+            documents.append({**settings, "out": run.out, "dataset": joined | selection})
+        with suppress(FileNotFoundError):
+            summaries.append(source.read_file(SUMMARY_FILE))
+    if documents:
+        history.record_command(keep_distinct(documents), is_repeat=not history.CURRENT_COMMAND)
+    if summaries:
+        run.write(run.path(SUMMARY_FILE), b"".join(dict.fromkeys(summaries)))
+
+
+def join_display_names(index: RowIndex) -> None:
+    """Give the methods that are new in the target the display names of their sources."""
+    run = index.target.run
+    known = MethodStyles.load(run, ()).colours
+    names = {
+        method: name
+        for source in reversed(index.sources)
+        for method, name in MethodStyles.load(source.run, ()).chosen_names.items()
+        if method not in known
+    }
+    if names:
+        styles = MethodStyles.load(run, [*index.methods.values(), *names], names)
+        replace_table(run, STYLES_FILE_STEM, styles.to_table())
+
+
+def _request_all_rows(index: RowIndex, source: Directory) -> list[ScopeEntry]:
+    """Describe all current rows of a source that does not record its last command."""
+    own_N = index.current_N & index.directory.mark([source])
+    keys, objectives = defaultdict(list), defaultdict(list)
+    for ((_, shard, key),) in list_distinct(own_N, index.image):
+        keys[shard].append(key)
+    for ((fingerprint, objective),) in list_distinct(own_N, index.row_type):
+        objectives[fingerprint].append(objective)
+    keys_by_shard = {shard: pa.array(own) for shard, own in keys.items()}
+    entries = []
+    for stored in source.stored:
+        methods = stored["fingerprints"].items()
+        if wanted := [[name, x] for name, fingerprint in methods for x in objectives[fingerprint]]:
+            provenance = {"class_names": None, "metric_list": None, **stored, "wanted": wanted}
+            entries.append(ScopeEntry(provenance=provenance, model="", keys_by_shard=keys_by_shard))
+    return entries
+
+
+def _unite_keys(selections: Sequence[KeysByShard]) -> KeysByShard:
+    arrays = defaultdict(list)
+    for keys_by_shard in selections:
+        for shard, keys in keys_by_shard.items():
+            arrays[shard].append(keys)
+    return {shard: pa.concat_arrays(own).unique().sort() for shard, own in sorted(arrays.items())}

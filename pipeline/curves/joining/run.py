@@ -1,0 +1,131 @@
+"""The sequence of a join: read all directories, refuse conflicts, and only then write."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from ...core.cell_record import CellRecord
+from ...core.storage import RowScope, RunDir
+from ...core.storage.writer import recover_staging
+from ...errors import RunError
+from ...runtime.run.errors import translate_write_errors
+from ...runtime.run.lock import Lock
+from ..rows import CURVES
+from . import copying, records
+from .datasets import check_image_names, join_datasets
+from .directories import Directory, read_sources
+from .gaps import INTERRUPTED, Gaps
+from .images import ImageVersions
+from .index import RowIndex
+from .methods import MethodVersions, discard_shelved_copies
+
+
+@dataclass(frozen=True, kw_only=True)
+class JoinResult:
+    """What a join has done.
+
+    Attributes:
+        n_rows: The number of current rows in the joined directory.
+        n_added: How many of them this join has copied.
+        edited: The methods whose earlier rows have made way for those of a new version.
+        gaps: A sentence for each unfinished source, and for the slices that no source has.
+        is_unfinished: Whether a source is among the gaps.
+        scope: The rows that the last commands of the sources have requested.
+        cells: The cells of these commands, if they were sweeps.
+    """
+
+    n_sources: int
+    n_rows: int
+    n_added: int
+    edited: Sequence[str]
+    gaps: Sequence[str]
+    is_unfinished: bool
+    scope: RowScope
+    cells: Sequence[CellRecord]
+
+    def format_summary(self) -> str:
+        """Return the lines for the terminal."""
+        sources = "1 directory" if self.n_sources == 1 else f"{self.n_sources} directories"
+        lines = [f"{name} has changed, so its rows are replaced." for name in self.edited]
+        total = f"Joined {sources}: {self.n_added:,} of {self.n_rows:,} rows are new."
+        return "\n".join([*lines, total])
+
+
+def join_runs(
+    out: str,
+    sources: Sequence[str],
+    plugins: Sequence[str] = (),
+    *,
+    overwrite: bool = False,
+    samples: records.KeysByShard | None = None,
+    wait_s: float = 600.0,
+    is_temporary: bool = False,
+) -> JoinResult:
+    """Add the current rows of some run directories to `out`, without writing a report.
+
+    Args:
+        out: The target, which may have rows of its own.
+        sources: Paths, URLs or globs.
+        plugins: The packages whose data sets may be opened.
+        overwrite: Whether the sources win every conflict with the target. Otherwise, a source
+            replaces only the versions that it had itself at an earlier join.
+        samples: The keys of the only images to copy, by their shard.
+        wait_s: How long to wait for the target's lock.
+        is_temporary: Whether the target may share its files with the sources, as hard links.
+
+    Raises:
+        UsageError: If a source is missing or two directories conflict. No row has changed then.
+        RunError: If there are no rows yet, or if the copying has to stop.
+    """
+    run = RunDir(out, CURVES)
+    directories = read_sources(sources, run)
+    with Lock(run, wait_s=wait_s) as lock:
+        with translate_write_errors(out):
+            recover_staging(run)
+            target = Directory(run)
+        index = RowIndex([target, *directories])
+        if samples is not None:
+            wanted = {(shard, key) for shard, keys in samples.items() for key in keys.to_pylist()}
+            index.current_N &= index.in_target_N | index.image.map(lambda x: x[1:]).mark(wanted)
+
+        images = ImageVersions(index, overwrite=overwrite)
+        methods = MethodVersions(index, images.earlier_inputs, overwrite=overwrite)
+        images.compare()
+        check_image_names(index)
+        chosen_N = copying.choose_rows(index, methods.unconfirmed)
+        copied_N = chosen_N & ~index.in_target_N
+        kept_N = index.in_target_N & ~index.fingerprint.mark(methods.shelved)
+        removed_N = index.mark_copies(kept_N, of_N=copied_N)
+        removed_N |= kept_N & index.fingerprint.mark(methods.dropped)
+        replaced = {*methods.shelved, *methods.dropped}
+        gaps = Gaps(index, replaced)
+        if not len(chosen_N):
+            raise RunError(f"join: {' '.join(gaps.sentences)}")
+        datasets = join_datasets(index, plugins)
+        model_names = copying.name_models(index)
+        scope = records.join_scopes(index, datasets, model_names)
+
+        # Whatever describes the new rows is written before them, so that any step may be the last.
+        with translate_write_errors(out):
+            scope.save_as_last(run, {"requests": gaps.requests, "gaps": {INTERRUPTED: []}})
+            copying.remove_rows(index, removed_N)
+            images.save_outdated(copied_N)
+            methods.save()
+            images.save_inputs()
+            copying.copy_stamps(index, copied_N, kept_N & ~removed_N)
+            datasets.save(run)
+            cells = records.join_cells(index, scope)
+            records.join_commands(index, datasets)
+            records.join_display_names(index)
+            copying.copy_rows(index, copied_N, model_names, lock.check, may_link=is_temporary)
+            discard_shelved_copies(run)
+            scope.save_as_last(run, {"requests": gaps.requests, "gaps": gaps.sentences})
+    return JoinResult(
+        n_sources=len(directories),
+        n_rows=int(chosen_N.sum()),
+        n_added=int(copied_N.sum()),
+        edited=sorted({index.methods[fingerprint] for fingerprint in replaced}),
+        gaps=list(gaps.sentences),
+        is_unfinished=gaps.is_unfinished,
+        scope=scope,
+        cells=cells,
+    )
