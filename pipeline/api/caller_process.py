@@ -1,5 +1,6 @@
 """Run a command in the caller's process, and leave that process as it was."""
 
+import gc
 import os
 import re
 import sys
@@ -20,6 +21,7 @@ from ..core.system.random_state import seed_global_generators
 from ..core.system.torch_state import avoid_cudnn_attention, preserve_torch_settings
 from ..inference.engine.memory import keep_freed_memory
 from ..runtime.run.errors import RunInterruptedError
+from ..runtime.tracking import preserve_wandb_session
 from .borrowing import use_pytorch_defaults
 from .command_output import CommandOutput
 
@@ -45,9 +47,9 @@ def run_in_this_process(
     command = import_module(f"pixel_quorum.jobs.{job}").main
     with (
         borrow_process(variables, reloads=any(map(NAMES_CODE.match, arguments))),
+        preserve_wandb_session(),
         output.filter_own_lines(),
         lend_functions(functions),
-        freeze_existing_objects(),
     ):
         try:
             return command.run(arguments)
@@ -60,11 +62,23 @@ def borrow_process(variables: Mapping[str, str], *, reloads: bool) -> Iterator[N
     """Temporarily set the environment, PyTorch's state and the imports as in a new process."""
     with (
         _COMMAND_LOCK,
+        _free_new_networks(),
         _set_variables(variables),
         _borrow_pytorch(),
         _import_as_a_new_process(reloads=reloads),
     ):
         yield
+
+
+@contextmanager
+def _free_new_networks() -> Iterator[None]:
+    """Give the GPU its memory back after a block. Cycles of references hold networks there."""
+    with freeze_existing_objects():
+        try:
+            yield
+        finally:
+            gc.collect()
+            torch.cuda.empty_cache()
 
 
 @contextmanager
@@ -95,6 +109,9 @@ def _borrow_pytorch() -> Iterator[None]:
         seed_global_generators(0),
     ):
         torch.backends.cudnn.benchmark = False  # Nearly every batch has a new shape.
+        # In the deterministic mode, CUDA refuses some backward passes, as of adaptive pooling.
+        torch.set_deterministic_debug_mode("default")
+        torch.backends.cudnn.deterministic = False
         yield
 
 

@@ -5,6 +5,7 @@ import io
 import os
 import pdb
 import random
+import shutil
 import signal
 import sys
 import threading
@@ -18,6 +19,7 @@ import wandb
 from pipeline import compare_methods
 from pipeline.errors import RunError, UsageError
 from tests.support import pets
+from tests.support.wandb_files import read_wandb_run
 
 pytestmark = pytest.mark.usefixtures("one_thread")
 
@@ -161,6 +163,69 @@ def test_the_caller_keeps_its_state_and_its_own_wandb_run(tmp_path, monkeypatch)
         assert read_state() == before
         own_run.log({"loss": 1})
     assert len(list(Path("run/wandb").glob("offline-run-*"))) == 2
+
+
+@pytest.fixture
+def unused_wandb(monkeypatch):
+    wandb.teardown()
+    monkeypatch.setenv("WANDB_MODE", "offline")
+    monkeypatch.setenv("WANDB_ERROR_REPORTING", "false")
+    yield
+    wandb.teardown()
+
+
+@pytest.mark.thorough
+def test_wandb_keeps_no_settings_and_no_hooks(unused_wandb, without_report, monkeypatch):
+    hooks = (sys.exit, sys.excepthook)
+    compare("random_0", "tracking=offline")
+    assert (sys.exit, sys.excepthook) == hooks and list(Path("run/wandb").glob("offline-run-*"))
+    monkeypatch.setenv("WANDB_PROJECT", "training")
+    assert wandb.setup().settings.project == "training"
+
+
+@pytest.mark.thorough
+def test_a_call_inside_the_trial_of_an_agent_logs_its_own_runs(unused_wandb, monkeypatch):
+    Path("trial.yaml").write_text("wandb_version: 1\nagents_rate:\n  value: 3\n")
+    variables = {"SWEEP_ID": "s", "RUN_ID": "t", "PROJECT": "p", "SWEEP_PARAM_PATH": "trial.yaml"}
+    for name, value in variables.items():
+        monkeypatch.setenv(f"WANDB_{name}", value)
+    with wandb.init():
+        compare("random_0", "tracking=offline", "tracking.project=ours")
+    runs = [read_wandb_run(folder)["run"][0] for folder in Path("run/wandb").glob("offline-run-*")]
+    assert [run["project"] for run in runs] == ["ours"] * 2
+    assert "sweep_id" not in str(runs) and "agents_rate" not in str(runs)
+    with wandb.init() as trial:
+        assert (trial.id, trial.sweep_id, trial.config["agents_rate"]) == ("t", "s", 3)
+
+
+@pytest.mark.thorough
+def test_wandb_gets_its_tables_on_a_share_without_chmod(unused_wandb, tmp_path, monkeypatch):
+    def refuse_on_the_share(function, position):
+        def call(*arguments, **options):
+            if Path(str(arguments[position])).absolute().is_relative_to(tmp_path / "run"):
+                raise PermissionError("Operation not permitted")
+            return function(*arguments, **options)
+
+        return call
+
+    monkeypatch.setattr(os, "chmod", refuse_on_the_share(os.chmod, 0))
+    # W&B moves files from the temporary directory, which between two disks also copies their modes.
+    monkeypatch.setattr(shutil, "move", refuse_on_the_share(shutil.move, 1))
+    compare("random_0", "tracking=offline")
+    logs = b"".join(file.read_bytes() for file in Path("run").glob("wandb/*/*.wandb"))
+    assert b"auc_probability_low" in logs and list(Path("run").glob("wandb/*/artifacts/kept/*"))
+    assert list(Path("run/wandb").rglob("*.table.json"))
+
+
+def test_a_function_gets_the_modes_of_a_worker(without_report):
+    def ours(model, images, targets):
+        assert not (torch.are_deterministic_algorithms_enabled() or torch.backends.cudnn.allow_tf32)
+        return images.std(1)
+
+    torch.set_deterministic_debug_mode("error")
+    torch.backends.cudnn.allow_tf32 = True
+    compare(ours)
+    assert torch.get_deterministic_debug_mode() == 2 and torch.backends.cudnn.allow_tf32
 
 
 def test_a_function_that_remembers_its_network_gets_each_network(without_report):

@@ -20,6 +20,7 @@ from .summaries import (
     log_verdict,
 )
 from .tracker import Tracker, check_tracker_available
+from .wandb_internals import preserve_wandb_session
 
 __all__ = [
     "EvaluationTracker",
@@ -30,6 +31,7 @@ __all__ = [
     "log_repair",
     "log_sweep_cell",
     "log_verdict",
+    "preserve_wandb_session",
     "sanitize_artifact_name",
     "track_evaluation",
 ]

@@ -2,12 +2,15 @@
 
 W&B has no Python interface for the records of a `.wandb` file. After a header of seven bytes, the
 file has LevelDB's log format: each record is split into chunks that do not cross the boundaries of
-32 KiB blocks. Private modules are imported late, so that a local run does not depend on them.
+32 KiB blocks. Private modules are imported late, so that a command without W&B does not load it.
 """
 
+import os
 import struct
+import sys
 import zlib
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 STAGING_FOLDER = "artifacts/staging"
@@ -18,6 +21,62 @@ BLOCK_BYTES = 2**15
 CHUNK_HEADER = struct.Struct("<IHB")
 """The checksum, the length and the kind of a chunk."""
 WHOLE, FIRST, MIDDLE, LAST = 1, 2, 3, 4
+OUTSIDE_OF_AGENT = {"sweep_id": None, "sweep_param_path": None, "launch": False}
+"""Without these values, W&B gives each run the ID, project and parameters of an agent's trial."""
+_CALLERS_SERVICES: list[Any] = []
+"""While a command uses a session that its caller has set up, the service that it had, or None."""
+
+
+@contextmanager
+def preserve_wandb_session() -> Iterator[None]:
+    """Leave W&B as a block has found it. Once started, it ignores its variables and hooks exits."""
+    session, hooks = _find_session(), (sys.exit, sys.excepthook)
+    with ExitStack() as undo:
+        if session and (settings := session.settings_if_loaded):
+            undo.callback(setattr, settings, "silent", settings.silent)
+            undo.callback(_CALLERS_SERVICES.pop)
+            _CALLERS_SERVICES.append(session._connection)
+        try:
+            yield
+        finally:
+            if shut_down_service():
+                sys.exit, sys.excepthook = hooks
+
+
+def shut_down_service() -> bool:
+    """Stop W&B's service process, or return False if it is a caller's or a caller's run needs it.
+
+    A scheduler may have signalled all processes of the job. If W&B missed its service only at exit,
+    it would print a long traceback.
+    """
+    if (session := _find_session()) is None:
+        return True
+    import wandb
+
+    if wandb.run is not None or any(_CALLERS_SERVICES):
+        return False
+    with suppress(Exception, SystemExit):
+        if not _CALLERS_SERVICES:
+            wandb.teardown()
+        elif connection := session._connection:  # The caller's login and settings stay.
+            session._connection = None
+            connection.teardown(0)
+    return True
+
+
+@contextmanager
+def hide_agent() -> Iterator[None]:
+    """Let runs start as if `wandb agent` had not started this process or its caller."""
+    from wandb.sdk.wandb_setup import singleton
+
+    session = singleton()
+    with ExitStack() as undo:
+        for name, value in OUTSIDE_OF_AGENT.items():
+            undo.callback(setattr, session.settings, name, getattr(session.settings, name))
+            setattr(session.settings, name, value)
+        undo.callback(setattr, session, "_sweep_config", session._sweep_config)
+        session._sweep_config = None
+        yield
 
 
 def add_unchecked_reference(artifact: Any, name: str, url: str) -> None:
@@ -78,6 +137,12 @@ def encode_records(records: Iterable[bytes]) -> bytes:
             content += CHUNK_HEADER.pack(_compute_checksum(kind, chunk), len(chunk), kind) + chunk
             is_first = False
     return bytes(content)
+
+
+def _find_session() -> Any:
+    """Return W&B's state for this process, if it has one, without importing or starting W&B."""
+    session: Any = getattr(sys.modules.get("wandb.sdk.wandb_setup"), "_singleton", None)
+    return session if session and session._pid == os.getpid() else None
 
 
 def _count_padding(offset: int) -> int:

@@ -7,7 +7,6 @@ import sys
 import tempfile
 import textwrap
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any, Literal
 
@@ -24,7 +23,7 @@ from . import charts, records
 from .metadata import get_directory_name, resolve_location, sanitize_name
 from .options import TrackingOptions
 from .staged_files import KEPT_FOLDER, keep_staged_files
-from .wandb_internals import add_unchecked_reference
+from .wandb_internals import add_unchecked_reference, hide_agent, shut_down_service
 
 logger = logging.getLogger(__name__)
 
@@ -47,11 +46,9 @@ class WandbRun:
     def __init__(self, options: TrackingOptions, job: str, run_id: str, config: Mapping[str, Any]):
         self._storage = Storage(options.out)
         self._is_online = options.mode == "online"
-        # W&B can only write to a local directory. For a remote run directory, `close` copies it.
-        self._local_directory = (
-            self._storage.path() if self._storage.is_local else tempfile.mkdtemp()
-        )
-        Path(self._local_directory).mkdir(parents=True, exist_ok=True)
+        # W&B needs a local directory in which it can change modes. Otherwise `close` copies it.
+        self._is_in_place = self._storage.is_local and _allows_chmod(self._storage.path())
+        self._local_directory = self._storage.path() if self._is_in_place else tempfile.mkdtemp()
         name = get_directory_name(options.out)
         entity = redact_secrets(options.entity)
         arguments = {
@@ -68,9 +65,10 @@ class WandbRun:
                 self.run = _init_run("online", name, arguments, options.private)
             except Exception as error:
                 self._switch_to_offline("W&B could not start an online run", error)
-                _shut_down_service()  # The service would refuse a second run with the same ID.
-                if any(record.id == run_id for record in records.read_records(self._storage)):
-                    # The run to resume may have been deleted, and W&B then refuses its ID for ever.
+                is_resumed = any(x.id == run_id for x in records.read_records(self._storage))
+                # The same service would refuse a second run with this ID. A run to resume may have
+                # been deleted, and W&B then refuses its ID for ever.
+                if not shut_down_service() or is_resumed:
                     arguments["id"] = records.create_run_id(run_id, "offline")
         if not self._is_online:
             self.run = _init_run("offline", f"{name}-{job}", arguments, options.private)
@@ -142,20 +140,20 @@ class WandbRun:
         """Finish the run. If its upload fails or times out, keep it as an offline run.
 
         Raises:
-            RunError: If an offline run cannot be copied to a remote run directory.
+            RunError: If an offline run cannot be copied to the run directory.
         """
         try:
             self.run.finish(exit_code=int(failed))
         except Exception as error:  # The upload timed out, or W&B's service process has ended.
             if isinstance(error, ConnectionError):
-                _shut_down_service()
+                shut_down_service()
             if self._is_online:
                 self._switch_to_offline("W&B did not receive the whole run", error)
                 folder = self._run_folder
                 folder.rename(folder.with_name(f"offline-{folder.name}"))
         if self._is_online:
             shutil.rmtree(self._run_folder / KEPT_FOLDER, ignore_errors=True)
-        if not self._storage.is_local:
+        if not self._is_in_place:
             self._move_offline_runs_to_storage()
 
     def _switch_to_offline(self, problem: str, error: Exception) -> None:
@@ -169,12 +167,12 @@ class WandbRun:
         )
 
     def _move_offline_runs_to_storage(self) -> None:
-        """Copy offline runs to the remote run directory, and delete the temporary directory.
+        """Copy offline runs to the run directory, and delete the temporary directory.
 
         If a copy fails, `RunError` is raised and the temporary directory is kept.
         """
         for directory in Path(self._local_directory).glob("wandb/offline-run-*"):
-            _shut_down_service()  # The service may keep writing files until it has ended.
+            shut_down_service()  # The service may keep writing files until it has ended.
             destination = self._storage.path("wandb", directory.name)
             try:
                 self._storage.fs.put(f"{directory}/", f"{destination}/", recursive=True)
@@ -257,36 +255,37 @@ def _init_run(
     # W&B stores the command line.
     sys.argv = sys.argv[:1] if is_private else redact_secrets(sys.argv)
     try:
-        return wandb.init(
-            mode=mode,
-            name=sanitize_name("label", name),
-            reinit="create_new",  # The process may be a caller's, with a run of its own.
-            resume="allow" if mode == "online" else None,
-            settings=wandb.Settings(
-                silent=True,
-                console="off",
-                # Listing the packages is slow, and the run that computes the rows has them.
-                x_save_requirements=arguments["job_type"] not in ("aggregate", "cell"),
-                init_timeout=PATIENCE_S,
-                finish_timeout=4 * PATIENCE_S,
-                finish_timeout_raises=True,
-                **(PRIVATE_SETTINGS if is_private else {}),
-            ),
-            **arguments,
-        )
+        with hide_agent():
+            return wandb.init(
+                mode=mode,
+                name=sanitize_name("label", name),
+                reinit="create_new",  # The process may be a caller's, with a run of its own.
+                resume="allow" if mode == "online" else None,
+                settings=wandb.Settings(
+                    silent=True,
+                    console="off",
+                    # Listing the packages is slow, and the run that computes the rows has them.
+                    x_save_requirements=arguments["job_type"] not in ("aggregate", "cell"),
+                    init_timeout=PATIENCE_S,
+                    finish_timeout=4 * PATIENCE_S,
+                    finish_timeout_raises=True,
+                    **(PRIVATE_SETTINGS if is_private else {}),
+                ),
+                **arguments,
+            )
     finally:
         sys.argv = original_argv
 
 
-def _shut_down_service() -> None:
-    """Stop W&B's service process, or forget it if it has already ended.
-
-    A scheduler may have signalled all processes of the job. If W&B missed its service only at exit,
-    it would print a long traceback.
-    """
-    if wandb.run is None:  # Otherwise the run of a caller still needs the service.
-        with suppress(Exception):
-            wandb.teardown()
+def _allows_chmod(folder: str) -> bool:
+    """Create a folder, and check whether the modes of its files can change, unlike on SMB."""
+    Path(folder).mkdir(parents=True, exist_ok=True)
+    with tempfile.NamedTemporaryFile(dir=folder, prefix=".") as file:
+        try:
+            os.chmod(file.name, 0o640)
+        except OSError:
+            return False
+    return True
 
 
 def _build_table(rows: Sequence[Mapping[str, Any]]) -> Any:

@@ -57,7 +57,7 @@ def build_model_loader(settings: Mapping[str, Any]) -> Any:
 def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
     """Load the model that the settings describe, for a command or a worker.
 
-    The device's TF32 switches are set as `engine.precision` says, for the rest of the process.
+    The TF32 switches are set as `engine.precision` says, for the rest of the process.
     If a Python call has started the command, the model must reproduce the caller's reference.
     """
     precision = settings["engine"]["precision"]
@@ -66,6 +66,8 @@ def load_configured_model(settings: Mapping[str, Any], device: str) -> Model:
             f"engine.precision={precision!r}: This precision is not supported. "
             f"Use one of {list(PRECISION_DTYPES)}."
         )
+    # The user's function may move the network to the other kind of device.
+    set_float32_precision("cpu" if device.startswith("cuda") else "cuda")
     set_float32_precision(device.partition(":")[0], allow_tf32=precision == "tf32")
     plugins = settings.get("plugins", ())
     with preserve_torch_settings():  # The user's file may switch to TF32 when it is imported.
