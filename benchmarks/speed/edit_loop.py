@@ -7,8 +7,8 @@ Grad-CAM's rows are already stored. The report and offline W&B are on, as by def
 """
 
 import argparse
+import os
 import shutil
-import statistics
 import tempfile
 import time
 from collections.abc import Callable, Sequence
@@ -72,6 +72,11 @@ def score_with_library(folder: Path, workers: int | None, method: Callable) -> l
     return [rows[objective]["auc_probability"] for objective in OBJECTIVES]
 
 
+def read_clocks() -> np.ndarray:
+    """Return the wall time, and the CPU time of this process with its ended children."""
+    return np.array([time.perf_counter(), sum(os.times()[:4])])
+
+
 def main() -> None:
     """Print the time of each round and the medians, and fail if the AUCs differ."""
     parser = argparse.ArgumentParser(
@@ -93,16 +98,22 @@ def main() -> None:
         library = partial(score_with_library, Path(folder), None if options.ray else 0)
         plain = partial(score_plainly, network, files)
         sides = {"plain loop": plain, "after an edit": library, "without an edit": library}
-        seconds: dict[str, list[float]] = {name: [] for name in sides}
+        seconds: dict[str, list[np.ndarray]] = {name: [] for name in sides}
         for edit in range(1 + options.edits):
             aucs = []
             for name, score in sides.items():
-                started_at = time.perf_counter()
+                started_at = read_clocks()
                 aucs.append(score(partial(ours, power=1 + edit / 4)))
-                seconds[name].append(time.perf_counter() - started_at)
+                seconds[name].append(read_clocks() - started_at)
             np.testing.assert_allclose(aucs[1:], [aucs[0]] * 2, atol=1e-3)
-    for name, (_, *warm_s) in seconds.items():
-        print(f"{name}: median {statistics.median(warm_s):.2f} s of {np.round(warm_s, 2)}")
+    for column, clock in enumerate(("wall time", "CPU time")):
+        warm_s = {name: np.array(rounds)[1:, column] for name, rounds in seconds.items()}
+        for name, own_s in warm_s.items():
+            ratio = np.median(own_s / warm_s["plain loop"])
+            print(
+                f"{clock}, {name}: median {np.median(own_s):.2f} s of {own_s.round(2)}, "
+                f"{ratio:.2f} times the loop"
+            )
 
 
 if __name__ == "__main__":
