@@ -7,18 +7,28 @@ import json
 from pathlib import Path
 from typing import Any
 
+from ..core.components.options import read_options
 from ..core.components.user_code.debugging import skip_breakpoints
 from ..core.components.user_code.functions import admit_stored_functions, lend_functions
 from ..core.storage import Storage
+from ..core.storage.trials import Trial, read_trial_image, read_trials
+from ..core.system.error_messages import format_one_line
 from ..core.system.logged_warnings import collect_warnings
+from ..core.system.patience import announce_if_slow
 from ..curves.trial_subjects import build_subjects
 from ..errors import UsageError
 from ..models.library_patches import list_library_patches, undo_new_patches
 from ..runtime.run.caller_trials import ANSWER_FILE, SETTINGS_FILE
+from ..runtime.run.examination_sites import describe_trial
+from ..runtime.run.local_pool import choose_local_device
+from ..runtime.run.settings import RunOptions
+from ..runtime.run.trial_calls import Repetition, TrialCalls
 from ..studies.base.work import load_configured_model
-from ..studies.base.work.trials import repeat_trials
+from ..studies.base.work.trials import Subject, TrialImage
 from .caller_process import borrow_process
 from .caller_warnings import warn_caller
+
+NOT_COMPARED = "The results of the workers cannot be compared with this process."
 
 
 def answer_trial_request(folder: str) -> None:
@@ -34,24 +44,50 @@ def answer_trial_request(folder: str) -> None:
             collect_warnings("pixel_quorum"),
         ):
             refusal = _explain_difference(settings, directory)
-    except UsageError as error:
-        refusal = ""
-        warn_caller(f"The results of the workers cannot be compared with this process. {error}")
     finally:
         directory.write(directory.path(ANSWER_FILE), refusal.encode())
 
 
 def _explain_difference(settings: dict[str, Any], directory: Storage) -> str:
-    admit_stored_functions(settings, Storage(settings["out"]))
-    model = load_configured_model(settings, "cpu")
-    with undo_new_patches(model.unmerged_module):
-        difference = next(repeat_trials(directory, build_subjects(settings, model)), None)
-    if difference is None:
+    """Return the refusal, if any. This process uses its own GPU if the workers use one."""
+    trials, device = read_trials(directory), "cpu"
+    if any(trial.environment["device"] != "cpu" for trial in trials.values()):
+        device = choose_local_device(read_options(RunOptions, settings))
+    try:
+        admit_stored_functions(settings, Storage(settings["out"]))
+        model = load_configured_model(settings, device)
+        with undo_new_patches(model.unmerged_module):
+            repetitions = {
+                subject.setting: _repeat(subject, trials[subject.key], directory)
+                for subject in build_subjects(settings, model)
+                if subject.key in trials
+            }
+    except (UsageError, RuntimeError) as error:  # The card may be full, or admit only the worker.
+        warn_caller(f"{NOT_COMPARED} {format_one_line(error)}")
         return ""
     cause = "Something that this process has changed, such as a library,"
     if patches := list_library_patches(model.unmerged_module):
         cause = f"The patch of {', '.join(patches)}"
-    return (
-        f"{difference.describe('between your process and the workers')} {cause} does not reach "
-        "them. Apply it inside the function, or pass workers=0."
-    )
+    advice = "Apply it inside the function, or pass workers=0."
+    suspicion = f"{cause} may not reach the workers. {advice}"
+    for setting, repetition in repetitions.items():
+        if repetition.error:
+            text = repetition.describe(setting, "between your process and the workers")
+            if repetition.is_certain or patches:
+                return f"{text} {cause} does not reach them. {advice}"
+            warn_caller(f"{text} Their hardware or their libraries differ from yours. {suspicion}")
+        elif repetition.obstacle or (repetition.is_incomparable and patches):
+            sentences = [NOT_COMPARED, repetition.obstacle, suspicion if patches else ""]
+            warn_caller(f"{setting}: {' '.join(filter(None, sentences))}")
+    return ""
+
+
+def _repeat(subject: Subject, trial: Trial, directory: Storage) -> Repetition:
+    content = read_trial_image(directory, trial.image)
+    assert content is not None
+    on_gpu = subject.model.device.type != "cpu"
+    try:
+        with announce_if_slow(describe_trial(subject.setting, "your process", on_gpu=on_gpu)):
+            return TrialCalls().repeat(subject, TrialImage.decode(content), trial)
+    except UsageError as error:
+        return Repetition(obstacle=str(error).removeprefix(f"{subject.setting}: "))

@@ -15,10 +15,9 @@ import numpy as np
 import torch
 
 from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
-from ..attribution.methods.function import MethodObject
 from ..attribution.metrics import Judge, Verdict
 from ..attribution.metrics.protocol import MetricTraits
-from ..core.components.plugin_errors import is_plugin, locate_plugin_error
+from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
 from ..errors import UnusableMethodError, UsageError
 from ..inference.engine import Engine, ForwardCounter, ProgramWrapper
@@ -29,7 +28,6 @@ from ..inference.masking import Masking
 from ..inference.players import View, compute_rank_scores
 from ..models import Model
 from ..models.layers import make_example_image
-from ..models.loose_state import needs_gpu
 
 MAX_REQUESTS = 4
 """The number of requests after which a method or metric is abandoned."""
@@ -135,10 +133,6 @@ def run_dry_run(
         try:
             run_for_setting(f"methods.{name}", engine, start(method.explain, game))
         except UsageError as error:
-            if (is_plugin(method) or isinstance(method, MethodObject)) and needs_gpu(
-                error, model.device
-            ):
-                continue  # A worker with a GPU repeats the dry run.
             raise UnusableMethodError(str(error), name) from error.__cause__
 
     if check_methods_fit := MetricTraits(judge).fits:

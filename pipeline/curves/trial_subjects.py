@@ -126,6 +126,11 @@ class MethodSubject(Subject):
     masking: Masking
     faces_sanity: bool
 
+    @property
+    def needs_trial(self) -> bool:
+        """Even a declared version must show that the shuffled weights of sanity reach it."""
+        return self.faces_sanity or not self.has_declared_version
+
     def compute(self, image: TrialImage) -> TrialResult:
         """Return the heatmap, or else the importance of the players."""
         n_players = int(image.regions_HW.max()) + 1

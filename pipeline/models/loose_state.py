@@ -25,13 +25,6 @@ def describe_device_error(device: Any, cause: str) -> str:
     )
 
 
-def needs_gpu(error: BaseException, device: torch.device) -> bool:
-    """Check whether the user's code has failed on the CPU because it names a GPU."""
-    while cause := error.__cause__ or error.__context__:
-        error = cause
-    return device.type == "cpu" and re.search("(?i)cuda|nvidia", str(error)) is not None
-
-
 def move_loose_state(
     module: nn.Module, device: torch.device, dtype: torch.dtype | None = None
 ) -> None:

@@ -3,27 +3,48 @@
 Otherwise, a night would blame the checkpoint for a change of a file that a function reads.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
 
-from ..core.components.user_code.debugging import skip_breakpoints
-from ..core.storage.trials import read_trials
+from ..core.components.options import Settings, read_options
+from ..core.storage import RunDir
+from ..core.storage.trials import Trial, read_trial_image, read_trials
 from ..curves.rows import CURVES
 from ..curves.trial_subjects import build_subjects
-from ..errors import UsageError
+from ..errors import RunError, UsageError
+from ..models import Model
+from ..runtime.run.errors import ClusterLostError
+from ..runtime.run.examination_sites import LocalSite, Sites, WorkerSite
+from ..runtime.run.examiner import Examiner
+from ..runtime.run.local_pool import choose_local_device
+from ..runtime.run.settings import RunOptions
+from ..runtime.run.stopping import listen_for_stop
+from ..runtime.run.trial_calls import Repetition
+from ..runtime.run.worker_cache import WorkerCache
 from ..studies.base.work import load_configured_model
-from ..studies.base.work.trials import repeat_trials
+from ..studies.base.work.trials import Subject, TrialImage
 from .baseline_settings import list_baseline_evaluations
 from .baselines import Baseline
 
+OTHER_RANDOM_NUMBERS = "This device draws other random numbers than that of the baseline's trial."
 
-def check_baseline_code(baseline: Baseline, plugins: Sequence[str]) -> list[str]:
-    """Repeat the baseline's trials with its own checkpoint. Return notes, or raise UsageError."""
-    run = baseline.open_rows(CURVES)
-    if not (trials := read_trials(run)):
+
+def check_baseline_code(baseline: Baseline, night: Settings) -> list[str]:
+    """Repeat the baseline's trials with its own checkpoint, on the device of a night's evaluation.
+
+    The result holds notes. If the code has certainly changed, UsageError is raised.
+    """
+    run, options = baseline.open_rows(CURVES), read_options(RunOptions, night)
+    if not read_trials(run):
         return []
-    evaluations = list_baseline_evaluations(baseline, run, plugins)
+    evaluations: list[Settings] = [
+        settings | {"out": options.out, "cluster": options.cluster}
+        for settings in list_baseline_evaluations(baseline, run, options.plugins)
+    ]
+    device = choose_local_device(options) if options.is_in_process else "cpu"
     try:
-        model = load_configured_model(evaluations[0], "cpu")
+        model = load_configured_model(evaluations[0], device)
     except UsageError:
         model = None
     if model is None or not model.weights_hash.startswith(baseline.weights):
@@ -31,24 +52,62 @@ def check_baseline_code(baseline: Baseline, plugins: Sequence[str]) -> list[str]
             "The baseline's checkpoint is no longer at its path, so it is unknown whether your "
             "code still gives the baseline's results."
         ]
-    subjects = {
-        subject.key: subject
-        for settings in evaluations
-        for subject in build_subjects(settings, model)
-        if subject.key in trials and not subject.has_declared_version
-    }
-    with skip_breakpoints():
-        differences = list(repeat_trials(run, subjects.values()))
-    if any(difference.subject.role == "network" for difference in differences):
+    repetitions = list(_repeat_trials(run, evaluations, model))
+    if any(subject.role == "network" and repetition.error for subject, repetition in repetitions):
         # A new architecture is what a night is meant to test, and it changes all other trials.
         return ["warning: The network's code has changed since the baseline was computed."]
-    notes = []
-    for difference in differences:
-        text = difference.describe("from the baseline's, even with the baseline's checkpoint")
-        if difference.is_certain:
-            raise UsageError(
-                f"{text} A file or a library that it uses has changed. Restore that, or repeat the "
-                "baseline's command and promote it again."
-            )
-        notes.append(f"warning: {text} Another device or version of PyTorch may be the cause.")
-    return notes
+    return [note for subject, x in repetitions if (note := _judge(subject.setting, x))]
+
+
+def _repeat_trials(
+    run: RunDir, evaluations: list[Settings], model: Model
+) -> Iterator[tuple[Subject, Repetition]]:
+    """Repeat each trial once. With Ray, a worker loads the checkpoint for the first function."""
+    trials = {key: trial for key, trial in read_trials(run).items() if trial.is_repeatable}
+    is_in_process = read_options(RunOptions, evaluations[0]).is_in_process
+    with listen_for_stop(evaluations[0]) as stop, WorkerCache(load_configured_model) as workers:
+        for settings in evaluations:
+            local = LocalSite(Examiner(CURVES.study, settings, model))
+            wait_for_pool = partial(workers.wait_for_pool, settings)
+            worker = WorkerSite(CURVES.study, settings, wait_for_pool, stop)
+            sites = Sites(functions=local if is_in_process else worker, network=local)
+            for position, subject in enumerate(build_subjects(settings, model)):
+                trial = None if subject.has_declared_version else trials.pop(subject.key, None)
+                if not (trial and (image := read_trial_image(run, trial.image))):
+                    continue
+                question = partial(_repeat_trial, position=position, trial=trial, image=image)
+                try:
+                    repetition = sites.choose(subject.role).ask(question, subject.setting)
+                except ClusterLostError:
+                    raise
+                except RunError as error:  # The workers' hosts may lack the old checkpoint.
+                    repetition = Repetition(obstacle=str(error))
+                stop.raise_before_work()
+                yield subject, repetition
+
+
+def _repeat_trial(examiner: Examiner, position: int, trial: Trial, image: bytes) -> Repetition:
+    """Call the code. It needs neither the baseline's directory nor its data set."""
+    subject = next(islice(build_subjects(examiner.settings, examiner.model), position, None))
+    try:
+        return examiner.calls.repeat(subject, TrialImage.decode(image), trial)
+    except UsageError as error:
+        return Repetition(obstacle=str(error).removeprefix(f"{subject.setting}: "))
+
+
+def _judge(setting: str, repetition: Repetition) -> str:
+    """Return a note unless the trial was reproduced, or raise UsageError."""
+    if repetition.obstacle or repetition.is_incomparable:
+        return (
+            f"{setting}: It is unknown whether this code still gives the baseline's results. "
+            f"{repetition.obstacle or OTHER_RANDOM_NUMBERS}"
+        )
+    if not repetition.error:
+        return ""
+    text = repetition.describe(setting, "from the baseline's, even with the baseline's checkpoint")
+    if repetition.is_certain:
+        raise UsageError(
+            f"{text} A file or a library that it uses has changed. Restore that, or repeat the "
+            "baseline's command and promote it again."
+        )
+    return f"warning: {text} Another device or version of PyTorch may be the cause."

@@ -103,7 +103,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     matched, model_notes = match_baseline(
         evaluation, before, config.model, config.label_check, may_map_labels=reference is None
     )
-    notes = [*model_notes, *check_baseline_code(baseline, config.plugins), *notes]
+    notes = [*model_notes, *check_baseline_code(baseline, evaluation), *notes]
     evaluation |= matched
     further = [prepare_evaluation(other | matched) for other in others]
     outcome = compute_missing_rows("evaluate", prepare_evaluation(evaluation), further_runs=further)

@@ -2,7 +2,9 @@
 
 import fcntl
 import os
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+import subprocess
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import patch
@@ -11,7 +13,7 @@ import torch
 
 from pipeline.runtime.run.worker import Worker
 from tests.support.computing_gpu import DeviceRules, use_computing_gpus
-from tests.support.processes import JobProcess
+from tests.support.processes import RAY_ENVIRONMENT, JobProcess, _encode_call
 
 TOTAL_BYTES, FREE_BYTES = 16 * 2**30, 8 * 2**30
 BUSY_PERCENT = 37
@@ -61,12 +63,42 @@ class SimulatedCardWorker(Worker):
         return nullcontext() if has_rules else DeviceRules(self._gpus)
 
 
-def start_on_simulated_card(folder: Path, job: str, *arguments: str) -> JobProcess:
+DRIVER_PATCHES = {
+    "pipeline.core.system.devices.choose_device": choose_cuda,
+    "pipeline.core.system.devices.measure_free_cuda_memory": measure_free_memory,
+    "pipeline.runtime.run.actors.Worker": SimulatedCardWorker,
+}
+
+
+def build_card_environment(folder: Path) -> dict[str, str]:
+    return {"CUDA_VISIBLE_DEVICES": "MIG-simulated", "SIMULATED_CARD": str(folder)}
+
+
+def start_on_simulated_card(folder: Path, job: str, *arguments: str, **options) -> JobProcess:
     """Start a job whose embedded Ray has one GPU."""
-    patched = {
-        "pipeline.core.system.devices.choose_device": choose_cuda,
-        "pipeline.core.system.devices.measure_free_cuda_memory": measure_free_memory,
-        "pipeline.runtime.run.actors.Worker": SimulatedCardWorker,
-    }
-    env = {"CUDA_VISIBLE_DEVICES": "MIG-simulated", "SIMULATED_CARD": str(folder)}
-    return JobProcess(job, *arguments, env=env, patched=patched)
+    env = build_card_environment(folder)
+    return JobProcess(job, *arguments, env=env, patched=DRIVER_PATCHES, **options)
+
+
+def give_api_workers_a_card(folder: Path) -> AbstractContextManager:
+    """Give one GPU to the embedded Ray of each command that a Python call starts in a block."""
+
+    def start(command, env, **options):
+        call = _encode_call("_run_job_main", command[3:], DRIVER_PATCHES)
+        env = env | RAY_ENVIRONMENT | build_card_environment(folder)
+        return subprocess.Popen([*command[:2], JobProcess.__module__, call], env=env, **options)
+
+    replacement = SimpleNamespace(Popen=start, PIPE=subprocess.PIPE, STDOUT=subprocess.STDOUT)
+    return patch("pipeline.api.commands.subprocess", replacement)
+
+
+@contextmanager
+def give_this_process_a_card() -> Iterator[None]:
+    card = SimpleNamespace(total_memory=TOTAL_BYTES, major=8, minor=0, name="card")
+    with (
+        patch("pipeline.runtime.run.local_pool.choose_device", choose_cuda),
+        patch("torch.cuda.get_device_properties", lambda _: card),
+        patch("torch.cuda.mem_get_info", lambda _: (FREE_BYTES, TOTAL_BYTES)),
+        use_computing_gpus(),
+    ):
+        yield

@@ -6,6 +6,8 @@ from types import SimpleNamespace
 from pipeline.core.components.options import read_options
 from pipeline.curves.rows import CURVES
 from pipeline.runtime.run.current_rows import CurrentRows
+from pipeline.runtime.run.examination_sites import LocalSite, Sites
+from pipeline.runtime.run.examiner import Examiner
 from pipeline.runtime.run.inspection import Inspector
 from pipeline.runtime.run.plan import build_plan
 from pipeline.runtime.run.settings import ModelOptions
@@ -44,7 +46,10 @@ def open_rows(run, work, settings=None, *, retry=False, log=print) -> tuple[Curr
     settings = settings or {}
     plan = replace(build_plan(work, settings), retries_failed=retry)
     code = UserCode(run, settings, ())
-    inspector = Inspector(run, work, code, read_options(ModelOptions, settings))
+    site = LocalSite(
+        Examiner("evaluate", {**settings, "out": run.out}, work.model, built_work=work)
+    )
+    inspector = Inspector(run, work, code, read_options(ModelOptions, settings), Sites(site, site))
     return CurrentRows(StateReader(run), plan, log), inspector
 
 

@@ -5,6 +5,7 @@ import gc
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
 from itertools import filterfalse, islice
 from typing import Any, TypeVar
 
@@ -24,21 +25,25 @@ class Sandbox:
     """Keeps a function's copy of a network for as long as its calls leave the copy unchanged.
 
     Some functions prepare the network in their first call, and rely on that later. Such a change is
-    kept if a second call gives the same result and changes nothing more.
+    kept if a second call gives the same result and changes nothing more. With `is_lazy`, that call
+    waits until the copy is needed again, which spares it where a function only has its trial.
 
     Attributes:
         expansion: The steps that the function needs after a single logit, once they are known.
         has_own_network: Whether the first call has run a network that is no copy of the given one.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_lazy: bool = False) -> None:
         self.expansion: Sequence[OutputStep] | None = None
         self.has_own_network: bool | None = None
         self._copy: _NetworkCopy | None = None
         self._may_be_preparation = True
+        self._is_lazy = is_lazy
+        self._is_preparation: Callable[[], bool] | None = None
 
     def call(self, source: nn.Module, run: Callable[[nn.Module], Result]) -> tuple[Result, int]:
         """Call `run` on a copy of `source`, and return its result and its forward passes."""
+        self._settle_change()
         self._copy = self._copy or _NetworkCopy(source)
         has_changed = None
         try:
@@ -53,14 +58,33 @@ class Sandbox:
             n_forwards += n_other_forwards
             has_changed = self._copy.has_changed()
             if has_changed and self._may_be_preparation:
-                self._may_be_preparation = self._copy.accept_if_repeatable(run, result)
-                has_changed = not self._may_be_preparation
-            return result, n_forwards
+                self._is_preparation = partial(
+                    self._copy.accept_if_repeatable, run, copy.deepcopy(result)
+                )
+                has_changed = False
         finally:
             self._copy.clear_gradients()
             if has_changed or (has_changed is None and self._copy.has_changed()):
-                self._copy = None
-                gc.collect()  # Hooks usually form cycles, which would keep the weights in memory.
+                self._drop_copy()
+        if not self._is_lazy:
+            self._settle_change()
+        return result, n_forwards
+
+    def _settle_change(self) -> None:
+        """Keep or drop a copy that the previous call has changed."""
+        if self._copy and self._is_preparation:
+            self._may_be_preparation = False
+            try:
+                self._may_be_preparation = self._is_preparation()
+            finally:
+                self._is_preparation = None
+                self._copy.clear_gradients()
+                if not self._may_be_preparation:
+                    self._drop_copy()
+
+    def _drop_copy(self) -> None:
+        self._copy = None
+        gc.collect()  # Hooks usually form cycles, which would keep the weights in memory.
 
 
 class _OtherNetworks:

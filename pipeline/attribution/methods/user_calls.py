@@ -163,9 +163,11 @@ def _assign_function(component: UserFunction, source: nn.Module) -> tuple[UserFu
     A function that the caller has lent goes to the first network, and all others get a copy.
     """
     if (lent := component.lent) and lent.state_by_network.keys() <= {source}:
-        sandbox = lent.state_by_network.setdefault(source, Sandbox())
+        sandbox = lent.state_by_network.setdefault(source, Sandbox(is_lazy=True))
         return replace(component, function=lent.value), sandbox
-    return replace(component), Sandbox()
+    # A lazy sandbox keeps its network alive, which only the model of a command is anyway.
+    is_model_of_command = component.snapshot is not None and not component.state_by_network
+    return replace(component), Sandbox(is_lazy=is_model_of_command)
 
 
 @contextmanager

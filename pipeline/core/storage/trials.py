@@ -1,7 +1,8 @@
 """Keep what the user's code has returned for one real image.
 
-<out>/code/trials.json         the latest trial of each function and network, by its key
-<out>/code/trials/<image>.pt   the input of some trials
+<out>/code/trials.json           the latest trial of each function and network, by its key
+<out>/code/earlier-trials.json   the trials that they have replaced, after an edit or on other hosts
+<out>/code/trials/<image>.pt     the input of some trials
 """
 
 import json
@@ -16,6 +17,7 @@ from ..system.retry import call_with_retries
 from .files import Storage
 
 RECORD = f"{CODE_FOLDER}/trials.json"
+EARLIER_RECORD = f"{CODE_FOLDER}/earlier-trials.json"
 TOLERANCE = 1e-3
 """The relative distance up to which two results count as equal."""
 OTHER_THREADS_TOLERANCE = 0.1
@@ -73,6 +75,12 @@ def read_trials(directory: Storage) -> dict[str, Trial]:
     }
 
 
+def read_earlier_trials(directory: Storage) -> dict[str, list[Trial]]:
+    """Return the replaced trials of each key, the latest first."""
+    stored = directory.read_optional_json(EARLIER_RECORD, dict)
+    return {key: [Trial(**trial) for trial in trials] for key, trials in stored.items()}
+
+
 def read_trial_image(directory: Storage, image: str) -> bytes | None:
     """Return a stored input, or None if it has been deleted."""
     path = directory.path(CODE_FOLDER, "trials", f"{image}.pt")
@@ -93,6 +101,11 @@ def save_trials(
         for trial in trials.values()
         if f"{trial.image}.pt" not in stored_files and trial.image in images
     }
+    if replaced := {key: old for key, old in stored.items() if trials.get(key, old) != old}:
+        earlier = read_earlier_trials(directory)
+        for key, old in replaced.items():
+            earlier[key] = [old, *(trial for trial in earlier.get(key, ()) if trial != old)]
+        files[EARLIER_RECORD] = json.dumps(earlier, default=asdict).encode()
     if (record := {**stored, **trials}) != stored:
         files[RECORD] = json.dumps(record, default=asdict).encode()
     for name, content in files.items():

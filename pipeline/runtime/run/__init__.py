@@ -9,6 +9,8 @@ A good order in which to read the modules:
 3. `schedule`: which actor gets which images.
 4. `driver`: the event loop that carries out the schedule, on Ray's `actors` or a `local_pool`.
 5. `worker_core` and `image_pipeline`: the work inside one worker.
+6. `user_code` and `trials`: the version of the user's code. The driver asks an `examiner` at one of
+   the `examination_sites`, which makes the `trial_calls`.
 
 Terms:
     driver: The process of the command. It hands out images and keeps counts, but holds no rows.

@@ -60,7 +60,8 @@ class ActorPool(WorkerPool):
         )
         return actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd(), variables)
 
-    def _call_worker(self, handle: Any, method: str, *args: Any) -> Future:
+    def call_worker(self, handle: Any, method: str, *args: Any) -> Future:
+        """Call a method of an actor."""
         return translate_ray_errors(getattr(handle, method).remote(*args).future())
 
     def _kill_worker(self, handle: Any) -> None:

@@ -6,7 +6,7 @@ can therefore be repeated after a crash.
 
 import json
 import uuid
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from itertools import tee
@@ -23,7 +23,6 @@ from ...core.storage.writer import recover_staging
 from ...errors import RunError
 from . import steps
 from .errors import translate_write_errors
-from .inspection import Inspector
 from .plan import SMOOTHED_COLUMN, Plan
 from .reconcile import Moment, reconcile
 from .row_counts import RowCounts, count_indexed_rows
@@ -34,6 +33,7 @@ from .worklist import ShardSelection, Worklist
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
+    from .inspection import Inspector
 
 UNKNOWN_VERSION = "unknown"
 
@@ -47,6 +47,7 @@ class CurrentRows:
         self._run = reader.run
         self._log = cache(log)  # Several metrics give the same message.
         self._selections: Iterable[ShardSelection] = ()
+        self._missing: Collection[str] = ()
 
     def count_if_finished(self, selections: Sequence[ShardSelection]) -> RowCounts | None:
         """Count the planned rows if nothing has to be changed, asked or computed."""
@@ -60,13 +61,14 @@ class CurrentRows:
         return counts if counts.expected and not counts.duplicates else None
 
     def find_missing(
-        self, inspector: Inspector, selections: Iterable[ShardSelection]
+        self, inspector: "Inspector", selections: Iterable[ShardSelection]
     ) -> tuple[Worklist, ShardStamps]:
         """Leave only current rows, and return the worklist with the stamps for its scan."""
         self._selections = selections
         with translate_write_errors(self._run.out):
             recover_staging(self._run)
             stored = self._settle("before_run", inspector, Evidence())
+            self._missing = stored.missing
             # What was recorded about removed rows must not apply to their successors.
             outdated, stamps = OutdatedRows(self._run), ShardStamps(self._run)
             outdated.keep_groups({(group.fingerprint, group.shard) for group in stored.groups})
@@ -77,7 +79,7 @@ class CurrentRows:
         return Worklist(inspector.work, committed, self._selections), stamps
 
     def drop_replaced(
-        self, inspector: Inspector, known: dict[str, Mapping[str, str]], *, is_finished: bool
+        self, inspector: "Inspector", known: dict[str, Mapping[str, str]], *, is_finished: bool
     ) -> None:
         """Remove what the run's rows replace, and raise RunError if a plugin was edited meanwhile.
 
@@ -92,12 +94,16 @@ class CurrentRows:
                 f"versions of {name}. Run the same command again."
             )
 
+    def record_patches(self, patches: Sequence[str]) -> None:
+        """Mark the rows that were just computed by workers in which patches falsify gradients."""
+        self._settle("after_patch", None, Evidence(patches=patches, computed=self._missing))
+
     def drop_estimates(self) -> None:
         """Remove the estimates that the plan of a whole command has replaced."""
         self._settle("after_command", None, Evidence())
 
     def _settle(
-        self, moment: Moment, inspector: Inspector | None, evidence: Evidence
+        self, moment: Moment, inspector: "Inspector | None", evidence: Evidence
     ) -> StoredState:
         """Ask `reconcile` for steps, and carry them out, until there are none."""
         with translate_write_errors(self._run.out):
@@ -114,7 +120,7 @@ class CurrentRows:
                     self._carry_out(step, inspector, evidence)
                     evidence.done.append(step)
 
-    def _carry_out(self, step: Step, inspector: Inspector | None, evidence: Evidence) -> None:
+    def _carry_out(self, step: Step, inspector: "Inspector | None", evidence: Evidence) -> None:
         run = self._run
         match step:
             case steps.Shelve(version, is_verified):

@@ -17,7 +17,7 @@ from ...core.storage.writer import RowIdentity, register_writer
 from ...core.system.devices import reports_out_of_memory
 from ...core.system.error_messages import end_sentence
 from ...data import StorageUnavailableError
-from ...errors import RunError, StorageError, UsageError
+from ...errors import StorageError, UsageError
 from ...studies.base.work import build_provenance
 from .crash_history import CrashHistory
 from .errors import translate_write_errors
@@ -25,6 +25,14 @@ from .pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_work
 from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
 from .status import ActorStatus, Status
 from .stopping import StopSignal
+from .worker_errors import (
+    OCCUPIED_GPU_PHRASE,
+    build_fatal_error,
+    build_placement_error,
+    build_start_error,
+    explain_failed_start,
+    has_ended_without_error,
+)
 from .worklist import Worklist
 
 if TYPE_CHECKING:
@@ -37,8 +45,6 @@ EXPECTED_STARTUP_S = 60.0
 """For this long after an actor is started, the schedule saves a share of the images for it."""
 MISSED_REPORTS_UNTIL_SILENT = 5
 """The number of report intervals without a report after which an actor is shown as silent."""
-OCCUPIED_GPU_PHRASE = "busy or unavailable"
-"""CUDA refuses a second process on a card in exclusive-process mode with these words."""
 
 
 @dataclass(frozen=True)
@@ -268,14 +274,8 @@ class Driver:
     def _check_placement_timeout(self, now: float) -> None:
         """Raise `UsageError` if no actor has become ready within `cluster.placement_timeout_s`."""
         waited_s = now - self._started_at
-        if self._has_had_ready_actor or waited_s <= self.limits.placement_timeout_s:
-            return
-        needs = " or ".join(str(dict(group.resources)) for group in self.pool.layout.groups)
-        raise UsageError(
-            f"No actor could be placed within {waited_s:.0f} s. Either the cluster has no free "
-            f"{needs}, or the model is still loading. Lower cluster.actors or cluster.threads, add "
-            "nodes, or raise cluster.placement_timeout_s."
-        )
+        if not self._has_had_ready_actor and waited_s > self.limits.placement_timeout_s:
+            raise build_placement_error(self.pool.layout, waited_s)
 
     def _kill_overdue_actors(self, now: float) -> None:
         """Kill the actors that have an image past its deadline."""
@@ -418,7 +418,7 @@ class Driver:
         if is_input_missing:
             logger.warning("A worker could not read its input: %s", reason)
         elif not reports_out_of_memory(reason):
-            raise _build_fatal_error(error) from None
+            raise build_fatal_error(error) from None
         self.pool.kill_member(member)
         self._handle_startup_death(reason, is_input_missing=is_input_missing)
 
@@ -434,7 +434,7 @@ class Driver:
         active_nodes = {actor.node for actor in self.pool.members.values() if actor.is_ready}
         healthy_nodes = active_nodes - self._commit_errors_by_node.keys()
         if isinstance(error, UsageError) or (is_persistent and not healthy_nodes):
-            raise _build_fatal_error(error) from None
+            raise build_fatal_error(error) from None
         reason = end_sentence(describe_worker_error(error))
         logger.warning("A worker could not commit its rows and is replaced: %s", reason)
         self._handle_death(member, reason, blame_images=False)
@@ -477,7 +477,7 @@ class Driver:
         has_tries_left = self._n_consecutive_startup_deaths < self.limits.tries
         n_ready = sum(member.is_ready for member in self.pool.members.values())
         is_occupied = OCCUPIED_GPU_PHRASE in reason
-        lacks_memory = reports_out_of_memory(reason) or _has_ended_without_error(reason)
+        lacks_memory = reports_out_of_memory(reason) or has_ended_without_error(reason)
         cannot_share = is_occupied or (lacks_memory and not has_tries_left and not n_ready)
         if self.pool.layout.divides_gpus and cannot_share:
             self._fall_back_to_whole_gpus(reason)
@@ -486,10 +486,7 @@ class Driver:
             return
         others_may_start = is_input_missing or is_occupied or reports_out_of_memory(reason)
         if not n_ready and not (others_may_start and self.pool.members):
-            raise RunError(
-                f"The workers cannot start: {_explain_failed_start(reason)} Fix the cause, then "
-                "run the same command again."
-            )
+            raise build_start_error(reason)
         self._n_abandoned_slots += 1
         logger.warning(
             "More workers cannot start: %s Continuing with %d workers.",
@@ -502,7 +499,7 @@ class Driver:
         logger.warning(
             "The workers cannot share a GPU: %s Continuing with one worker for each GPU, as with "
             "cluster.gpus_per_actor=1.",
-            _explain_failed_start(reason),
+            explain_failed_start(reason),
         )
         members = self.pool.members.values()
         self._close_members([member for member in members if "GPU" in member.group.demand])
@@ -548,28 +545,3 @@ class Driver:
                 self.schedule.record_report(name, done, time.monotonic())
                 durable = self._record_recovered_rows(name, recovered_rows)
                 self.schedule.remove_actor(name, durable, blame_images=False)
-
-
-def _build_fatal_error(error: BaseException) -> UsageError | RunError:
-    """Return the error with which a worker's error ends the run."""
-    message = f"A worker cannot continue: {end_sentence(describe_worker_error(error))}"
-    if isinstance(error, UsageError):
-        return UsageError(message)
-    return RunError(
-        f"{message} The finished rows are kept. Fix the cause and run the same command again."
-    )
-
-
-def _has_ended_without_error(reason: str) -> bool:
-    """Return whether Ray knows only that a process has ended, as after a kill by the kernel."""
-    return "SYSTEM_ERROR" in reason or "never ran" in reason
-
-
-def _explain_failed_start(reason: str) -> str:
-    """Add the likely cause to a reason that does not name it."""
-    reason = end_sentence(reason)
-    if OCCUPIED_GPU_PHRASE in reason:
-        return f"{reason} A card in exclusive-process mode admits only one process."
-    if _has_ended_without_error(reason):
-        return f"{reason} A common cause is that the model does not fit into memory."
-    return reason

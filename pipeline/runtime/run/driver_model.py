@@ -13,6 +13,8 @@ if TYPE_CHECKING:
     from ...core.storage import RunDir
     from ...models import Model
     from ...studies.base.work import Work
+    from .examiner import Examiner
+    from .trial_calls import TrialCalls
     from .trials import Trials
 
 
@@ -29,6 +31,7 @@ class DriverModel:
         self.recomputed_fingerprints: dict[str, dict[str, Mapping[str, str]]] = {}
         self._models: dict[str, Model] = {}
         self._trials: dict[str, Trials] = {}
+        self._calls: dict[str, TrialCalls] = {}
         self._key = ""
         self._checked_setups: set[str] = set()
         self._weights_by_files: dict[str, set[str]] = {}
@@ -46,7 +49,7 @@ class DriverModel:
                 gc.collect()
             self.recomputed_fingerprints = {}
             self.announced_ranking = ""
-            self._trials = {}
+            self._trials, self._calls = {}, {}
             self._key = key
         if device not in self._models:
             from ...studies.base.work import load_configured_model
@@ -59,6 +62,15 @@ class DriverModel:
         from .trials import Trials
 
         return self._trials.setdefault(run.out, Trials(run))
+
+    def open_examiner(self, settings: Settings, work: "Work", device: str) -> "Examiner":
+        """Return an examiner in this process, given the work of the settings on the CPU."""
+        from .examiner import Examiner
+        from .trial_calls import TrialCalls
+
+        calls = self._calls.setdefault(device, TrialCalls())
+        model = self.load(settings, device)
+        return Examiner(work.kind.study, settings, model, calls, work if device == "cpu" else None)
 
     def check_files(self, work: "Work") -> None:
         """Say how files such as heatmaps match the images, and if another model has used them."""

@@ -66,7 +66,8 @@ class LocalPool(WorkerPool):
         model = self._load_model(self.settings, self._device)
         return WorkerCore(model, self.settings, on_fatal_error=None)
 
-    def _call_worker(self, handle: WorkerCore, method: str, *args: Any) -> Future:
+    def call_worker(self, handle: WorkerCore, method: str, *args: Any) -> Future:
+        """Do what an actor does for a call during a run."""
         if method == "exchange":
             leases, low_watermark, timeout_s = args
             handle.pipeline.add_leases(leases)

@@ -23,6 +23,7 @@ class Outcome:
         counters: The work of all engines.
         seconds: The wall time of the computation.
         remarks: Further lines to print, such as the decision of `until=decided`.
+        patches: The patches of libraries that have falsified the gradients in a worker.
         row_counts: The requested rows that are stored now, including those of earlier runs.
         fingerprints: The fingerprint of each method's rows.
         scope: The requested rows. A summary of the run reads them through `scope.open`.
@@ -36,6 +37,7 @@ class Outcome:
     counters: Counters = field(default_factory=Counters)
     seconds: float = 0.0
     remarks: Sequence[str] = ()
+    patches: Sequence[str] = ()
     row_counts: RowCounts = field(default_factory=RowCounts)
     fingerprints: Mapping[str, str] = field(default_factory=dict)
     scope: RowScope = field(default_factory=RowScope, repr=False, compare=False)

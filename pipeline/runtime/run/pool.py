@@ -167,6 +167,24 @@ class WorkerPool(ABC):
         group = max(self.layout.groups, key=lambda group: group.actors - n_actors[id(group)])
         self.idle.append((self._start_worker(group), group))
 
+    def provide_idle_actors(self, count: int) -> list[Any]:
+        """Return up to `count` idle actors of the first group, which has the GPUs if any has."""
+        group = self.layout.groups[0]
+        handles = [handle for handle, own in self.idle if own.resources == group.resources]
+        while len(handles) < min(count, group.actors):
+            handles.append(self._start_worker(group))
+            self.idle.append((handles[-1], group))
+        return handles[:count]
+
+    def prefer_idle_actor(self, handle: Any) -> None:
+        """Let an idle actor get the next question, and the first images."""
+        self.idle.sort(key=lambda entry: entry[0] is not handle)
+
+    def kill_idle_actor(self, handle: Any) -> None:
+        """End an idle actor, which may be dead already."""
+        self.idle = [entry for entry in self.idle if entry[0] is not handle]
+        self._kill_worker(handle)
+
     def add_members(self, count: int, now: float) -> None:
         """Add actors to the current run, using idle actors before starting new ones."""
         run = self.job.run
@@ -182,7 +200,7 @@ class WorkerPool(ABC):
 
     def call_actor(self, member: PoolActor, method: str, *args: Any) -> Future:
         """Call a method of a worker. Its result comes from `wait_for_answer`."""
-        call = self._call_worker(member.handle, method, *args)
+        call = self.call_worker(member.handle, method, *args)
         call.add_done_callback(lambda future: self.inbox.put((member.name, method, future)))
         return call
 
@@ -231,7 +249,7 @@ class WorkerPool(ABC):
             The unreported work of each actor, by name.
         """
         ready = [member for member in members if member.is_ready]
-        close_calls = {member.name: self._call_worker(member.handle, "close") for member in ready}
+        close_calls = {member.name: self.call_worker(member.handle, "close") for member in ready}
         # Closing also answers a pending `exchange`, whose answer the driver's loop will not read.
         calls = [*close_calls.values()]
         calls += [member.pending_call for member in ready if member.pending_call is not None]
@@ -266,7 +284,7 @@ class WorkerPool(ABC):
         """Return the handle of a new worker."""
 
     @abstractmethod
-    def _call_worker(self, handle: Any, method: str, *args: Any) -> Future:
+    def call_worker(self, handle: Any, method: str, *args: Any) -> Future:
         """Start a call, which ends with a result, the worker's error or `WorkerDiedError`."""
 
     @abstractmethod

@@ -16,7 +16,7 @@ from .plan import SMOOTHED_COLUMN, Plan, PlannedPart, PlannedResult
 from .steps import Evidence, Step
 from .stored_state import RowGroup, StoredState
 
-Moment = Literal["before_run", "after_stop", "after_run", "after_command"]
+Moment = Literal["before_run", "after_patch", "after_stop", "after_run", "after_command"]
 Rule = Callable[[Plan, StoredState, Evidence], Iterator[Step]]
 
 
@@ -175,12 +175,19 @@ def record_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> 
     if methods and evidence.patches is None:
         yield steps.AskPatches()
     elif methods and evidence.patches:
-        text = (
-            f"warning: A patch of {', '.join(evidence.patches)} changes the network's gradients in "
-            f"the whole process, also for {', '.join(methods.values())}. Compute these alone, in a "
-            "new process without the patch. Then add your method, with the patch in its function."
-        )
-        yield steps.RecordPatched(stored.patched_orders.union(methods), message=text)
+        yield _record_patched(stored, methods, evidence.patches)
+
+
+def record_late_patches(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Do the same for a patch that appeared only during the run, because its code had no trial."""
+    methods = {
+        result.order_fingerprint: result.method
+        for result in plan.results
+        if result.uses_gradients and result.fingerprint in evidence.computed
+        if result.order_fingerprint not in stored.patched_orders
+    }
+    if methods and evidence.patches:
+        yield _record_patched(stored, methods, evidence.patches)
 
 
 def withdraw_lent_orders(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
@@ -250,6 +257,7 @@ RULES: Mapping[Moment, Sequence[Rule]] = {
         drop_block_rows,
         record_patched_rows,
     ),
+    "after_patch": (record_late_patches,),
     "after_stop": (drop_completed_rows, shelve_edited_plugins),
     "after_run": (
         drop_completed_rows,
@@ -259,6 +267,17 @@ RULES: Mapping[Moment, Sequence[Rule]] = {
     ),
     "after_command": (drop_covered_estimates,),
 }
+
+
+def _record_patched(
+    stored: StoredState, methods: Mapping[str, str], patches: Sequence[str]
+) -> Step:
+    text = (
+        f"warning: A patch of {', '.join(patches)} changes the network's gradients in the whole "
+        f"process, also for {', '.join(methods.values())}. Compute these alone, in a new process "
+        "without the patch. Then add your method, with the patch in its function."
+    )
+    return steps.RecordPatched(stored.patched_orders.union(methods), message=text)
 
 
 def _find_doubtful_groups(

@@ -92,6 +92,7 @@ class ActorReport:
         gpu: A name of the worker's GPU that is unique in the cluster, or "" on a CPU.
         gpu_busy: In the last report, the busy share of that GPU by its own counter, if it has one.
         output: The lines that the user's code has printed in another process.
+        patches: In the last report, the patches by which that code has falsified the gradients.
     """
 
     done: list[Image]
@@ -109,6 +110,7 @@ class ActorReport:
     gpu: str = ""
     gpu_busy: float | None = None
     output: str = ""
+    patches: Sequence[str] = ()
 
 
 @dataclass

@@ -1,11 +1,10 @@
 """One run from its lock to its last row, and the state that consecutive runs share."""
 
-import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import wait
-from contextlib import ExitStack, nullcontext
+from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -21,7 +20,6 @@ from .current_rows import CurrentRows
 from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
-from .inspection import Inspector
 from .locked_directory import LockedDirectory, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
 from .plan import Plan, build_plan
@@ -40,8 +38,9 @@ if TYPE_CHECKING:
     from ...models import Model
     from ...studies.base.work import Work
     from .early_stopping import EarlyStopping
+    from .examination_sites import Sites
+    from .inspection import Inspector
     from .placement import ActorLayout
-    from .pool import WorkerPool
 
 SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
@@ -189,7 +188,7 @@ class RunSession(ExitStack):
             UsageError: If the settings cannot work. This is raised before any image is computed.
             RunError: If the work cannot continue, or a stop was requested before it began.
         """
-        self._raise_if_stopped()
+        self.stop.raise_before_work()
         self._display.begin_run()
         options = read_options(RunOptions, settings)
         study = study or self.study
@@ -204,28 +203,34 @@ class RunSession(ExitStack):
         if cached and (outcome := self._conclude_if_already_complete(run, cached)):
             return outcome
 
-        is_sure_to_compute = bool(cached) or not has_parts or code.is_new()
-        if options.uses_embedded_ray and is_sure_to_compute:
+        needs_worker = bool(cached) or not has_parts or code.needs_worker()
+        if options.uses_embedded_ray and needs_worker:
             # The first worker loads the model while the driver checks its own copy. Ray gets a head
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
+
+        from .inspection import Inspector  # It imports PyTorch.
 
         work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
             # The recorded settings must give the same labels to commands that load no model.
             dataset_settings = {**options.dataset, "class_level": level}
             run = run._replace(settings={**settings, "dataset": dataset_settings})
-        _check_settings(run, work)
+        sites = self._open_sites(run, work)
+        _check_settings(run, work, sites)
         selections = select_samples(work, options.dataset)
         self.model.check_files(work)
         self.model.check_labels(settings, work)
-        self._try_own_code(run, work, code)
+        self._try_own_code(run, work, code, sites)
         self._record_run(
             run, [part.select_settings(run.settings) for part in work.parts], work.data
         )
+        unranked = work
         run, work = self._settle_ranking(run, work)
+        if work is not unranked:
+            sites = self._open_sites(run, work)
         plan = code.add_versions(build_plan(work, run.settings), run.settings, work)
-        inspector = Inspector(directory, work, code, options)
+        inspector = Inspector(directory, work, code, options, sites)
         outcome = self._complete_work(run, self._open_rows(run, plan), inspector, selections)
         if outcome.failure is None:
             save_cached_plan(run.directory, cache_key, plan)
@@ -307,16 +312,28 @@ class RunSession(ExitStack):
         )
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
-    def _try_own_code(self, run: _Run, work: "Work", code: UserCode) -> None:
-        """Run the user's code on one image. Without Ray, this uses the worker's device."""
+    def _open_sites(self, run: _Run, work: "Work") -> "Sites":
+        """Decide where the user's code is tried. Nothing is started or called yet."""
+        from .examination_sites import LocalSite, Sites, WorkerSite
+        from .examiner import iter_placed_subjects
         from .local_pool import choose_local_device
 
         is_in_process = run.options.is_in_process
-        if is_in_process and (device := choose_local_device(run.options)) != "cpu":
-            model = self.model.load(run.settings, device)
-            work = registry.build_work(run.study.name, run.settings, model=model)
-        with nullcontext() if is_in_process else skip_breakpoints():
-            code.run_trials(self.model.open_trials(run.directory), run.settings, work)
+        device = choose_local_device(run.options) if is_in_process else "cpu"
+        local = LocalSite(self.model.open_examiner(run.settings, work, device), is_in_process)
+        subjects = iter_placed_subjects(run.settings, work)
+        if is_in_process or all(subject.role == "network" for _, subject in subjects):
+            return Sites(functions=local, network=local)
+        wait_for_pool = partial(self._workers.wait_for_pool, run.settings)
+        return Sites(WorkerSite(run.study.name, run.settings, wait_for_pool, self.stop), local)
+
+    def _try_own_code(self, run: _Run, work: "Work", code: UserCode, sites: "Sites") -> None:
+        """Run the user's code on one image, and then lock the run directory."""
+        trials = self.model.open_trials(run.directory)
+        code.run_trials(trials, run.settings, work, sites)
+        self.lock_run_directory(run.settings)
+        if trials.forget_overtaken():
+            code.run_trials(trials, run.settings, work, sites)
 
     def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
         """Lock the run directory, and store the checked settings and a summary of the dataset."""
@@ -360,7 +377,7 @@ class RunSession(ExitStack):
 
         def get_layout() -> "ActorLayout":
             """Return the planned workers once Ray is connected."""
-            layout = self._wait_for_workers(run).layout
+            layout = self._workers.wait_for_pool(run.settings).layout
             self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
             return layout
 
@@ -380,7 +397,7 @@ class RunSession(ExitStack):
         self,
         run: _Run,
         rows: CurrentRows,
-        inspector: Inspector,
+        inspector: "Inspector",
         selections: Iterable[ShardSelection],
     ) -> Outcome:
         """Find the missing rows in the locked run directory, compute them, and count the result.
@@ -408,6 +425,8 @@ class RunSession(ExitStack):
             scope = self._remember_request(run, rows.plan, scanned)
         with translate_write_errors(run.directory.out):
             stamps.save()
+        if computed.patches:
+            rows.record_patches(computed.patches)
         # The rows that the new ones replace are kept if the run was stopped without a verdict.
         is_finished = computed.error is None or bool(early_stopping and early_stopping.is_decided)
         known = self.model.recomputed_fingerprints.setdefault(run.study.name, {})
@@ -447,9 +466,9 @@ class RunSession(ExitStack):
             )
         if not run.options.is_in_process:
             release_freed_memory()  # From now on, only other processes run the model.
-        pool = self._wait_for_workers(run)
+        pool = self._workers.wait_for_pool(run.settings)
         self.stop.install_handlers()  # Ray replaces the signal handlers when it starts.
-        self._raise_if_stopped()
+        self.stop.raise_before_work()
         if workload := describe_workload(worklist, run.study.images):
             pool.fit_layout(workload)
         self._display.open_progress(run.options.out, run.study.name, pool.layout.describe())
@@ -486,24 +505,9 @@ class RunSession(ExitStack):
             counters=pool.job.counters,
             seconds=time.monotonic() - started_at,
             remarks=[usage] if usage else [],
+            patches=sorted({name for x in pool.job.closing_reports for name in x.patches}),
             error=error,
         )
-
-    def _wait_for_workers(self, run: _Run) -> "WorkerPool":
-        """Return the actor pool for a run once Ray is connected.
-
-        An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
-        cannot be started or joined.
-        """
-        is_embedded = run.options.uses_embedded_ray
-        pool = self._workers.start(run.settings)
-        if not pool.done():
-            message = "Starting the workers ..." if is_embedded else "Joining the Ray cluster ..."
-            print(message, file=sys.stderr, flush=True)
-        if is_embedded and pool.exception():
-            # Ray may have timed out only because the driver was loading the model at the same time.
-            pool = self._workers.restart(run.settings)
-        return pool.result()
 
     def _conclude(
         self,
@@ -561,14 +565,6 @@ class RunSession(ExitStack):
         )
         self._display.show_progress(Status(images=0), run.cell_name, run.study.images)
 
-    def _raise_if_stopped(self) -> None:
-        """Raise `RunError` if a stop was requested before the workers have begun."""
-        if self.stop.reason is not None:
-            raise self.stop.build_error(
-                f"The run was stopped by {self.stop.reason} before its work began. Run the "
-                "same command again."
-            )
-
 
 def _raise_early_end(outcome: Outcome) -> Outcome:
     """Return the outcome of a run that has stored all its rows, and otherwise raise its error."""
@@ -577,17 +573,23 @@ def _raise_early_end(outcome: Outcome) -> Outcome:
     return outcome
 
 
-def _check_settings(run: _Run, work: "Work") -> None:
-    """Try the settings on the CPU, unless a worker in this process tries them on its GPU."""
-    if not run.options.is_in_process:
-        with skip_breakpoints():
-            work.check_settings()
-        return
+def _check_settings(run: _Run, work: "Work", sites: "Sites") -> None:
+    """Try the settings on the CPU, unless that calls a plugin's method or this process has a GPU.
+
+    A worker with a GPU tries them in any case.
+    """
+    from .examiner import Examiner, iter_placed_subjects
     from .local_pool import choose_local_device
 
-    # The caller's own function may remember its first network, which must be the worker's.
-    if choose_local_device(run.options) == "cpu":
-        work.check_settings()
+    if run.options.is_in_process:
+        # The caller's own function may remember its first network, which must be the worker's.
+        if choose_local_device(run.options) == "cpu":
+            work.check_settings()
+    elif any(subject.is_plugin for _, subject in iter_placed_subjects(run.settings, work)):
+        sites.functions.ask(Examiner.check_settings, "the methods")
+    else:
+        with skip_breakpoints():
+            work.check_settings()
 
 
 def _log(message: str) -> None:

@@ -116,7 +116,7 @@ class AskSamples(Step):
 
 @dataclass(frozen=True)
 class AskPatches(Step):
-    """Ask which patches of libraries falsify the network's gradients in this process."""
+    """Ask which patches of libraries falsify the network's gradients where rows are computed."""
 
 
 @dataclass(frozen=True)
@@ -150,6 +150,7 @@ class Evidence:
         comparisons: The answers to `AskSamples`, by the number of the part.
         fingerprints: The answers to `AskFingerprints`, by the key of the source.
         edited_plugins: The names of the plugins whose files have changed during the run.
+        computed: The fingerprints for which the run has computed rows.
         done: The steps that have been carried out.
     """
 
@@ -160,4 +161,5 @@ class Evidence:
     fingerprints: dict[str, Mapping[str, str]] = field(default_factory=dict)
     is_covered: dict[str, bool] = field(default_factory=dict)
     edited_plugins: Collection[str] = ()
+    computed: Collection[str] = ()
     done: list[Step] = field(default_factory=list)

@@ -11,6 +11,7 @@ from types import FrameType
 from typing import Any
 
 from ...errors import RunError
+from .child_signals import give_children_handlers
 from .errors import RunInterruptedError
 from .settings import ClusterSettings
 
@@ -48,6 +49,14 @@ class StopSignal:
         """Return the error with which a stopped run ends."""
         return (RunInterruptedError if self._signal_name == "Ctrl-C" else RunError)(message)
 
+    def raise_before_work(self) -> None:
+        """Raise `RunError` if a stop was requested before the workers have begun."""
+        if self.reason is not None:
+            raise self.build_error(
+                f"The run was stopped by {self.reason} before its work began. Run the same command "
+                "again."
+            )
+
     def install_handlers(self) -> None:
         """Make this object the handler of its signals, replacing the current handlers."""
         for number in self.signals:
@@ -83,10 +92,11 @@ def listen_for_stop(settings: Mapping[str, Any]) -> Iterator[StopSignal]:
     is_main_thread = threading.current_thread() is threading.main_thread()
     signals = (signal.SIGTERM, signal.SIGINT) if is_main_thread else ()
     stop = StopSignal(signals=signals, deadline=deadline, limit_s=limit_s)
-    previous_handlers = {number: signal.getsignal(number) for number in signals}
+    previous_handlers: dict[int, Any] = {number: signal.getsignal(number) for number in signals}
     stop.install_handlers()
     try:
-        yield stop
+        with give_children_handlers(previous_handlers):
+            yield stop
     finally:
         for number, handler in previous_handlers.items():
             signal.signal(number, handler)

@@ -6,7 +6,6 @@ A version consists of the hash of the source, and of what the code has returned 
 import copy
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from ...core.components.options import Settings, read_options
@@ -18,10 +17,10 @@ from ...errors import UsageError
 from ...studies.base import registry
 from .errors import translate_write_errors
 from .plan import Plan, PlannedPart, PlannedResult, PlannedTrial
-from .steps import AskTrials
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
+    from .examination_sites import Sites
     from .trials import Trials, TriedCode
 
 
@@ -47,25 +46,29 @@ class UserCode:
         components = read_options(_Components, settings)
         self._code = find_code_versions(vars(components), plugins) if components.methods else {}
         self._trials: Trials | None = None
-        self._tried: list[list[TriedCode]] = []
+        self.tried: list[TriedCode] = []
+        self._has_undeclared_function = any(
+            node["code_version"] is None for _, node in iter_function_settings(settings)
+        )
 
-    def is_new(self) -> bool:
-        """Check whether rows are certainly missing, because the directory has not seen the code."""
+    def needs_worker(self) -> bool:
+        """Check whether a function has to be tried, or the directory has not seen the code."""
+        if self._has_undeclared_function:
+            return True
         with translate_write_errors(self._run.out):
             known = VersionRecord(self._run).parts if self._code else {}
         return any(code.version not in known for code in self._code.values())
 
-    def run_trials(self, trials: "Trials", settings: Settings, work: "Work") -> None:
+    def run_trials(
+        self, trials: "Trials", settings: Settings, work: "Work", sites: "Sites"
+    ) -> None:
         """Find out what the code returns today, or raise UsageError. This needs no lock."""
         self._trials = trials
-        self._tried = [
-            [code for code in of_part if not code.subject.has_declared_version]
-            for of_part in trials.try_work(settings, work)
-        ]
+        self.tried = trials.try_work(settings, work, sites)
 
     def add_versions(self, plan: Plan, settings: Settings, work: "Work") -> Plan:
         """Give each result its version, and store the functions and trials for the workers."""
-        if not self._trials or not (self._code or any(self._tried)):
+        if not self._trials or not (self._code or self.tried):
             return plan
         with translate_write_errors(self._run.out):
             save_functions(settings, self._run)
@@ -77,9 +80,9 @@ class UserCode:
         if unversioned != settings:
             lineages = registry.build_work(self._run.kind.study, unversioned, model=work.model)
 
-        def add_to_part(
-            part: PlannedPart, lineage: "Work", tried: "list[TriedCode]"
-        ) -> PlannedPart:
+        def add_to_part(number: int, part: PlannedPart) -> PlannedPart:
+            lineage = lineages.parts[number]
+            tried = [code for code in self.tried if code.place.part == number]
             components = read_options(_Components, part.select_settings(settings))
             results = []
             for result in part.results:
@@ -92,25 +95,10 @@ class UserCode:
 
         trials = {
             subject.key: PlannedTrial(trial.revision, subject.setting, subject.role == "network")
-            for subject, trial in chain(*self._tried)
+            for subject, trial, _ in self.tried
         }
-        parts = tuple(map(add_to_part, plan.parts, lineages.parts, self._tried))
+        parts = tuple(add_to_part(*numbered) for numbered in enumerate(plan.parts))
         return replace(plan, parts=parts, code=self._code, trials=trials)
-
-    def reproduces_rows(self, question: AskTrials, part: "Work") -> bool:
-        """Check whether the code gives some stored rows again."""
-        assert self._trials is not None
-        verdicts = [
-            (code.subject.role, self._trials.reproduces_rows(part, code, question.fingerprint))
-            for code in self._tried[question.part]
-            if code.subject.key in question.keys
-        ]
-        if any(verdict is False for _, verdict in verdicts):
-            return False
-        covers_plugins = question.n_plugins <= verdicts.count(("method", True))
-        return covers_plugins or self._trials.reproduces_image(
-            part, question.method, question.fingerprint
-        )
 
     def find_edited_files(self) -> dict[str, str]:
         """Return a file of each plugin that has been edited since the run began, by its name."""
@@ -141,7 +129,7 @@ class UserCode:
 
 
 def _list_revisions(tried: "Iterable[TriedCode]") -> dict[str, str]:
-    return {subject.key: trial.revision for subject, trial in tried}
+    return {subject.key: trial.revision for subject, trial, _ in tried}
 
 
 def _check_source_version(source: RunDir, version: RowVersion) -> None:

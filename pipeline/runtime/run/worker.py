@@ -8,9 +8,10 @@ import gc
 import os
 import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from typing import TYPE_CHECKING, Any
 
 import ray
 
@@ -21,16 +22,21 @@ from ...core.storage import Storage
 from ...core.system.command_caches import clear_command_caches
 from ...core.system.files import ensure_writable_cache_dirs
 from ...errors import UsageError
+from .child_signals import give_sigterm_to_children
 from .placement import ActorLayout
 from .schedule import ActorReport, Image, Lease
 from .settings import RunOptions
 from .worker_output import capture_output
 
+if TYPE_CHECKING:
+    from .examiner import Examiner
+
 
 class Worker:
     """Loads a model once, and then computes images with it for one run after another.
 
-    For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`.
+    For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`. Before
+    that, it may call `examine` on one worker.
 
     The constructor changes the working directory, the environment, the output streams and the
     settings of PyTorch for its whole process.
@@ -69,6 +75,20 @@ class Worker:
         self._lifetime.enter_context(skip_breakpoints())
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
 
+    async def examine(
+        self, study: str, settings: Settings, question: "Callable[[Examiner], Any]"
+    ) -> tuple[Any, list[str]]:
+        """Run the user's code for the driver, and return the reply with any warnings."""
+        give_sigterm_to_children()
+        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
+        self._output.is_enabled = True
+        reply = await asyncio.to_thread(self.core.examine, study, settings, question)
+        return reply, self.core.calls.take_warnings()
+
+    async def take_output(self) -> str:
+        """Return the lines that the user's code has printed since the previous call."""
+        return self._output.take_lines()
+
     async def begin(
         self, study: str, settings: Settings, writer_name: str, layout: ActorLayout
     ) -> tuple[int, str, str, str, int | None]:
@@ -89,6 +109,7 @@ class Worker:
         from ...inference.engine.memory import release_freed_memory
         from .worker_core import WorkerShare
 
+        give_sigterm_to_children()
         context = ray.get_runtime_context()
         node = context.get_node_id()
         on_cpu = self.core.model.device.type == "cpu"
@@ -102,9 +123,10 @@ class Worker:
         options = read_options(RunOptions, settings)
         admit_stored_functions(settings, Storage(options.out))
         self.core.begin(study, settings, writer_name, layout, share)
-        clear_command_caches()  # The hidden output of the trials must not count as printed.
+        if not self._output.is_enabled:
+            clear_command_caches()  # The hidden output of the trials must not count as printed.
         self._output.is_enabled = bool(options.plugins) or any(iter_function_settings(settings))
-        for warning in self.core.warnings:
+        for warning in self.core.calls.take_warnings():
             print(f"warning: {warning}", flush=True)
         # glibc keeps the previous run's memory in the arenas of threads that have ended.
         gc.collect()

@@ -1,6 +1,7 @@
 """Keep Ray and the actors that hold a model alive from one run to the next."""
 
 import json
+import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
@@ -59,10 +60,22 @@ class WorkerCache(ExitStack):
             self._pool_key = pool_key
         return self._pool
 
-    def restart(self, settings: Settings) -> "Future[WorkerPool]":
-        """Forget the current pool, kill any actors that it has, and start a new pool."""
-        self._pool = None
-        return self.start(settings)
+    def wait_for_pool(self, settings: Settings) -> "WorkerPool":
+        """Return the pool for a run once Ray is connected.
+
+        An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
+        cannot be started or joined.
+        """
+        is_embedded = read_options(RunOptions, settings).uses_embedded_ray
+        pool = self.start(settings)
+        if not pool.done():
+            message = "Starting the workers ..." if is_embedded else "Joining the Ray cluster ..."
+            print(message, file=sys.stderr, flush=True)
+        if is_embedded and pool.exception():
+            # Ray may have timed out only because the driver was loading the model at the same time.
+            self._pool = None
+            pool = self.start(settings)
+        return pool.result()
 
     def _create_pool(self, settings: Settings) -> "WorkerPool":
         """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
@@ -75,7 +88,7 @@ class WorkerCache(ExitStack):
             self._ray_stack.enter_context(connect_to_ray(options.cluster))
             self._is_connected = True
         pool = ActorPool(settings, plan_actor_layout(options.cluster, model=options.model))
-        pool.add_idle_actor()
+        pool.provide_idle_actors(1)
         return pool
 
 

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from typing import Any
 
 import torch
 
@@ -13,14 +14,14 @@ from ...core.system.torch_state import set_float32_precision
 from ...inference.engine import Engine
 from ...inference.engine.image_limit import count_fitting_images, measure_usable_memory
 from ...models import Model
-from ...studies.base import registry
 from ...studies.base.work import build_provenance
+from .examiner import Examiner, iter_placed_subjects
 from .gpu_usage import BusyMeter
 from .image_pipeline import ImagePipeline
 from .placement import ActorLayout
 from .schedule import ActorReport
 from .settings import RunOptions
-from .trials import check_worker_results
+from .trial_calls import TrialCalls
 
 TENSOR_MEMORY_FRACTION = 0.75
 """The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
@@ -59,10 +60,18 @@ class WorkerCore:
         self.model = model.with_packed_convolutions()
         self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
         self.is_running = False
-        self.warnings: list[str] = []
+        self.calls = TrialCalls()
+        self._examiner: Examiner | None = None
         self._on_fatal_error = on_fatal_error
         self._has_memory_limit = False
         self._checked_trials: set[str] = set()
+
+    def examine(self, study: str, settings: Settings, question: Callable[[Examiner], Any]) -> Any:
+        """Answer a question of the driver between two runs."""
+        try:
+            return question(self._open_examiner(study, settings))
+        finally:
+            release_cached_memory(self.model.device)  # A Python caller may need the card next.
 
     def begin(
         self,
@@ -75,7 +84,8 @@ class WorkerCore:
         """Start the `pipeline` of a run, which stages its rows under a registered writer's name."""
         options = read_options(RunOptions, settings)
         on_cpu = self.model.device.type == "cpu"
-        work = registry.build_work(study, settings, model=self.model)
+        examiner = self._open_examiner(study, settings)
+        work = examiner.work
         self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
         if self.model.fast_copy is not None:
             self.model.fast_copy.load()
@@ -83,7 +93,7 @@ class WorkerCore:
             work.check_settings()
         run = RunDir(options.out, work.kind)
         if not layout.is_in_process:
-            self.warnings = check_worker_results(run, settings, work, self._checked_trials)
+            examiner.check_stored_trials(self._checked_trials)
         # The import of a plugin may have changed it.
         set_float32_precision(self.model.device.type, allow_tf32=self.model.allows_tf32)
         if share.of_gpu < 1 and self.model.device.type == "cuda":
@@ -116,13 +126,30 @@ class WorkerCore:
         """Seal all staged rows, abandon the images in flight, and return the last report."""
         self.is_running = False
         gpu_busy = self._busy_meter.stop()
-        report = self.pipeline.close()
+        report = replace(self.pipeline.close(), patches=self._list_late_patches())
+        self._examiner = None  # The next run may have equal settings, but other input files.
         if self.model.device.type != "cpu":  # The next run's batches need the memory.
             self.pipeline.work.release_device_memory()
             self.engine.forget_programs_with_networks()
             self._lift_memory_limits()
             release_cached_memory(self.model.device)
         return replace(report, gpu_busy=gpu_busy)
+
+    def _open_examiner(self, study: str, settings: Settings) -> Examiner:
+        """Let a run use the work of its trials, in which the user's code is already loaded."""
+        examiner = self._examiner
+        if examiner is None or (examiner.study, examiner.settings) != (study, settings):
+            examiner = self._examiner = Examiner(study, settings, self.model, self.calls)
+        return examiner
+
+    def _list_late_patches(self) -> list[str]:
+        """Look for harmful patches again if the run has called code that has had no trial."""
+        examiner = self._examiner
+        if examiner is None or not any(part.gradient_baselines for part in examiner.work.parts):
+            return []
+        subjects = iter_placed_subjects(examiner.settings, examiner.work)
+        is_untried = any(subject.has_declared_version for _, subject in subjects)
+        return examiner.list_harmful_patches() if is_untried else []
 
     def _limit_gpu_memory(self, share: float, free_bytes: int | None) -> None:
         """Keep this worker to a share of the memory that was free, or else of its whole GPU."""

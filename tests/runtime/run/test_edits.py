@@ -223,9 +223,10 @@ def test_an_exception_fails_only_its_image():
 
 
 @pytest.mark.thorough
-def test_the_trial_on_the_driver_does_not_refuse_a_function_for_gpus():
+def test_a_function_for_gpus_is_refused_by_a_run_on_the_cpu():
     edit("saturation(images)", "saturation(images.cuda())")
-    assert "mine.py, line 10" in evaluate(*FUNCTION, "max_failed=1")[0]["error"]
+    with pytest.raises(UsageError, match=r"mine\.py, line 10"):
+        evaluate(*FUNCTION, "cluster.gpus_per_actor=0")
 
 
 def test_a_misspelt_argument_is_refused():

@@ -4,7 +4,6 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -17,7 +16,11 @@ from pipeline.curves.rows import CURVES
 from tests.support import plain_curves as plain
 from tests.support.computing_gpu import use_computing_gpus
 from tests.support.processes import JobProcess
-from tests.support.simulated_card import BUSY_PERCENT, start_on_simulated_card
+from tests.support.simulated_card import (
+    BUSY_PERCENT,
+    give_this_process_a_card,
+    start_on_simulated_card,
+)
 
 IDENTITY = ["key", "method", "objective", "fingerprint", "prediction"]
 needs_gpu = pytest.mark.skipif(not torch.cuda.is_available(), reason="needs a GPU")
@@ -126,12 +129,8 @@ def test_own_code_runs_on_a_gpu(settings, tmp_path):
     check_own_code_on_a_card(tmp_path, *settings)
 
 
-def test_own_code_runs_on_a_simulated_card_without_ray(tmp_path, monkeypatch, without_report):
-    card = SimpleNamespace(total_memory=2**34, major=8, minor=0, name="card")
-    monkeypatch.setattr("pipeline.runtime.run.local_pool.choose_device", lambda: "cuda")
-    monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: card)
-    monkeypatch.setattr("torch.cuda.mem_get_info", lambda _: (2**33, 2**34))
-    with use_computing_gpus():
+def test_own_code_runs_on_a_simulated_card_without_ray(tmp_path, without_report):
+    with give_this_process_a_card():
         check_own_code_on_a_card(tmp_path)
 
 

@@ -20,15 +20,16 @@ from pipeline.core.storage.trials import compare_trials, read_trials
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.models.library_patches import list_library_patches
+from pipeline.runtime.run.session import RunSession
 from pixel_quorum import compare_methods, load_comparison
 from tests.support import paper, pets
 from tests.support import plain_curves as plain
 from tests.support.commands import run_job_inline
-from tests.support.processes import RAY_ENVIRONMENT
+from tests.support.processes import RAY_ENVIRONMENT, run_job
 
 pytestmark = pytest.mark.usefixtures("one_thread", "without_report")
 CODE = """
-import random
+import multiprocessing, os, random, signal, subprocess, time
 import numpy as np
 import torch
 from torch import nn
@@ -81,6 +82,34 @@ def sampled(model, images, targets):
 
 def projected(model, images, targets):
     return torch.linalg.svd(model[0](images)[0].flatten(1))[2][0]
+
+def hooking(model, images, targets):
+    print("called")
+    model.register_forward_hook(lambda *_: None)
+    return images.std(1)
+
+def patching(model, images, targets):
+    nn.Tanh.forward = lambda _, x: 3 * x + (x.tanh() - 3 * x).detach()
+    return gradient(model, images, targets)
+
+def with_children(model, images, targets, is_signalled=False):
+    if is_signalled:  # A scheduler signals all processes of a job.
+        os.kill(os.getpid(), signal.SIGTERM)
+    forked = multiprocessing.get_context("fork").Process(target=time.sleep, args=[20])
+    forked.start(), forked.terminate(), forked.join()
+    (started := subprocess.Popen(["sleep", "20"])).terminate()
+    assert forked.exitcode == started.wait() == -signal.SIGTERM
+    return images.std(1)
+
+def crashing(model, images, targets):
+    os._exit(1)
+
+def hanging(model, images, targets):
+    time.sleep(1000)
+
+def failing(model, images, targets):
+    print("last words")
+    return 1 / 0
 
 def empty(model, images, targets):
     return torch.zeros(4, 4)
@@ -195,6 +224,83 @@ def test_declared_version_keeps_the_rows():
     before = run(*LEARNED, "methods.learned.code_version=1")
     Path("method.txt").write_text("-1")
     assert run(*LEARNED, "methods.learned.code_version=1") == before
+
+
+@pytest.mark.thorough
+def test_repeat_calls_a_function_once_and_a_declared_version_never(capsys):
+    for version, n_calls in [("null", 1), ("1", 0)]:
+        for _ in range(2):
+            capsys.readouterr()
+            run("methods=[trial_code.py:hooking]", f"methods.hooking.code_version={version}")
+        assert capsys.readouterr().out.count("called") == n_calls
+
+
+@pytest.mark.thorough
+def test_undone_edit_restores_its_rows_although_the_last_digits_differ():
+    before = run(LEARNED[0])
+    Path("method.txt").write_text("-1")
+    assert run(LEARNED[0]) != before
+    Path("method.txt").write_text("1.00001")
+    assert run(LEARNED[0]) == before
+
+
+@pytest.mark.thorough
+def test_task_keeps_the_rows_that_another_has_stored_since_its_trial(monkeypatch):
+    lock = RunSession.lock_run_directory
+
+    def lock_after_other_task(*arguments):
+        monkeypatch.setattr(RunSession, "lock_run_directory", lock)
+        Path("method.txt").write_text("1.00001")
+        run(LEARNED[0], "dataset.slice=1/2")
+        lock(*arguments)
+
+    monkeypatch.setattr(RunSession, "lock_run_directory", lock_after_other_task)
+    assert len(run(LEARNED[0], "dataset.slice=0/2")[0]) == 2 * 2 * 2
+
+
+def run_on_ray(*arguments):
+    settings = (*paper.SETTINGS, *OWN_NETWORK, "cluster.actors=1", "tracking=disabled", "out=run")
+    job = run_job("evaluate", *settings, *arguments, cwd=Path.cwd(), check=False)
+    return job.returncode, job.stdout + job.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.sampled(every=2)
+@pytest.mark.parametrize("version", ["1", "null"])
+def test_patch_that_only_a_worker_applies_gets_a_warning(version, forked_processes):
+    methods = "methods=[trial_code.py:patching,saliency]"
+    status, output = run_on_ray(methods, f"methods.patching.code_version={version}")
+    assert status == 0 and output.count("A patch of Tanh") == 1, output
+    assert json.loads(Path("run/code/patched-orders.json").read_text())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "expected_status", "phrases"),
+    [
+        ("crashing", 1, ["lost during its trial"]),
+        ("hanging", 1, ["Trying methods.hanging", "image_deadline_s=2"]),
+        ("failing", 2, ["worker: last words", "ZeroDivisionError", "trial_code.py, line"]),
+    ],
+)
+def test_failed_trial_on_a_worker_names_its_cause(name, expected_status, phrases, forked_processes):
+    deadline = ["cluster.image_deadline_s=2"] * (name == "hanging")
+    status, output = run_on_ray(f"methods=[trial_code.py:{name}]", *deadline)
+    assert status == expected_status and f"error: methods.{name}" in output, output
+    assert all(phrase in output for phrase in phrases), output
+
+
+@pytest.mark.thorough
+def test_function_can_terminate_its_children():
+    run("methods=[trial_code.py:with_children]")
+
+
+@pytest.mark.slow
+def test_function_can_terminate_its_children_in_an_embedded_ray():
+    status, output = run_on_ray(
+        "methods=[trial_code.py:with_children]", "methods.with_children.is_signalled=true"
+    )
+    assert status == 0, output
 
 
 @pytest.mark.thorough

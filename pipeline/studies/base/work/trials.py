@@ -5,9 +5,8 @@ No analysis of the source sees a retrained explainer or a patched library, but a
 
 import hashlib
 import io
-import math
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from functools import cached_property
 from importlib.metadata import version
@@ -17,14 +16,15 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ....core.storage import Storage
-from ....core.storage.trials import TOLERANCE, Trial, read_trial_image, read_trials
+from ....core.storage.trials import TOLERANCE, Trial
 from ....core.system.devices import describe_device
 from ....core.system.torch_state import preserve_torch_settings
 from ....models import Model
 from .reference import MIN_NUDGE, NUDGE_FACTOR, count_mantissa_bits, make_noise, measure_error
 
 SKETCH_SIZE = 64
+OTHER_SEEDS = 3
+"""Two random values of a metric can agree by chance, so several are drawn."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False)
@@ -57,10 +57,8 @@ class TrialImage:
         return hashlib.sha256(b"".join(parts)).hexdigest()[:16]
 
     @classmethod
-    def load(cls, directory: Storage, name: str) -> Self | None:
-        """Read a stored input without running any code, or return None if it has been deleted."""
-        if (content := read_trial_image(directory, name)) is None:
-            return None
+    def decode(cls, content: bytes) -> Self:
+        """Read a `content` without running any code."""
         values = torch.load(io.BytesIO(content), weights_only=True)
         return cls(**values | {"regions_HW": values["regions_HW"].long()})
 
@@ -92,6 +90,16 @@ class Subject(ABC):
     has_declared_version: bool = False
     must_succeed: bool = False
     is_from_caller: bool = False
+
+    @property
+    def needs_trial(self) -> bool:
+        """Whether a run calls the code before its first image."""
+        return not self.has_declared_version
+
+    @property
+    def is_plugin(self) -> bool:
+        """Whether it is a plugin's method, which the dry run of the settings calls too."""
+        return self.role == "method" and not self.must_succeed
 
     @abstractmethod
     def compute(self, image: TrialImage) -> TrialResult:
@@ -127,6 +135,8 @@ class Subject(ABC):
         with preserve_torch_settings():
             if threads != torch.get_num_threads():
                 torch.set_num_threads(threads)
+            if self.model.device.type == "cuda":  # Iterations can amplify the order of a sum.
+                torch.backends.cudnn.deterministic = True
             return self.compute(image)
 
     def agrees(self, values: Tensor, trial: Trial) -> bool:
@@ -140,54 +150,27 @@ class Subject(ABC):
         actual: Tensor,
         expected: Tensor,
         *,
-        other_seed: bool,
         is_row: bool = False,
     ) -> float:
         """Return the relative error of a result, or 0 if rounding may explain it.
 
-        Rounding may explain a few times what a nudge of the image changes. With `other_seed`, the
-        nudged call also draws other random numbers, as another kind of device does.
+        Rounding may explain a few times what a nudge of the image changes. A row's device is
+        unknown, so with `is_row`, the nudged call also draws other random numbers.
         """
         if (error := measure_error(actual, expected)) <= self.tolerance:
             return 0.0
         bits = 10 if self.model.allows_tf32 else count_mantissa_bits(self.model.dtype)
         nudge_CHW = 1 + max(2.0**-bits, MIN_NUDGE) * make_noise(image.image_CHW.shape)
-        key = f"{image.key}." if other_seed else image.key
+        key = f"{image.key}." if is_row else image.key
         nudged = self.run(replace(image, image_CHW=image.image_CHW * nudge_CHW, key=key), threads)
         noise = measure_error(nudged.row_values if is_row else nudged.values, actual)
         return 0.0 if error <= NUDGE_FACTOR * noise else error
 
-
-class Difference(NamedTuple):
-    """A trial that was not reproduced. It is certain unless the environment has changed too."""
-
-    subject: Subject
-    error: float
-    is_certain: bool
-
-    def describe(self, place: str) -> str:
-        """Return a sentence, in which `place` says where the other result arose."""
-        amount = f"by {self.error:.1%}" if self.error < math.inf else "completely"
-        return f"{self.subject.setting}: For the same image, its result differs {amount} {place}."
-
-
-def repeat_trials(directory: Storage, subjects: Iterable[Subject]) -> Iterator[Difference]:
-    """Repeat the trials that a directory has of some subjects, and yield those that differ."""
-    trials = None
-    for subject in subjects:
-        trials = read_trials(directory) if trials is None else trials
-        trial = trials.get(subject.key)
-        if trial and trial.is_repeatable and (image := TrialImage.load(directory, trial.image)):
-            values = subject.run(image, trial.threads).values
-            if error := measure_from_trial(subject, image, values, trial):
-                yield Difference(subject, error, subject.environment == trial.environment)
-
-
-def measure_from_trial(subject: Subject, image: TrialImage, values: Tensor, trial: Trial) -> float:
-    """Return the relative difference from a trial that neither rounding nor the device explains."""
-    other_seed = trial.environment["device"] != subject.model.device.type
-    expected = torch.tensor(trial.values)
-    return subject.measure_difference(image, trial.threads, values, expected, other_seed=other_seed)
+    def depends_on_seed(self, image: TrialImage, threads: int, values: Tensor) -> bool:
+        """Check whether other random numbers change the `values` of an image."""
+        reseeded = (replace(image, key=f"{image.key}.{seed}") for seed in range(OTHER_SEEDS))
+        errors = (measure_error(self.run(other, threads).values, values) for other in reseeded)
+        return any(error > self.tolerance for error in errors)
 
 
 def sketch_values(values: Tensor) -> Tensor:
