@@ -162,6 +162,8 @@ class WorkerSite:
                     output = pool.call_worker(handle, "take_output")
         _print_output(output)
         _print_output(pool.call_worker(handle, "take_output"))
+        if on_gpu and call.exception():  # An index out of range leaves CUDA unusable.
+            pool.kill_idle_actor(handle)
         try:
             reply, warnings = call.result()
         except (UsageError, WorkerDiedError, StorageUnavailableError):

@@ -128,6 +128,10 @@ class TrialCalls:
                 image = work.read_trial_image(ref, subject)
             except (ValueError, UsageError):  # The image's rows will report the cause.
                 continue
+            except RuntimeError:
+                if not errors:
+                    raise
+                break  # The function's error has left the GPU unusable.
             try:
                 trial = self._make_trial(subject, image, min(torch.get_num_threads(), MAX_THREADS))
             except UsageError as error:

@@ -68,10 +68,9 @@ class WorkerCore:
 
     def examine(self, study: str, settings: Settings, question: Callable[[Examiner], Any]) -> Any:
         """Answer a question of the driver between two runs."""
-        try:
-            return question(self._open_examiner(study, settings))
-        finally:
-            release_cached_memory(self.model.device)  # A Python caller may need the card next.
+        reply = question(self._open_examiner(study, settings))
+        release_cached_memory(self.model.device)  # A Python caller may need the card next.
+        return reply
 
     def begin(
         self,
