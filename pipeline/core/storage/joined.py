@@ -31,9 +31,12 @@ class JoinedDatasets:
         content = json.dumps(self._pairs).encode()
         call_with_retries(lambda: directory.write(directory.path(DATASETS_FILE), content))
 
+    def get(self, stored: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Return the joined settings of a data set, which may be its stored ones."""
+        return self._joined.get(json.dumps(stored, sort_keys=True), stored)
+
     def update_provenance(self, provenance: Mapping[str, Any]) -> Mapping[str, Any]:
         """Return a provenance with the joined data set in place of its own."""
-        if not (self._joined and (config := provenance.get("config"))):
+        if not (self._joined and "dataset" in (config := provenance.get("config") or {})):
             return provenance
-        joined = self._joined.get(json.dumps(config.get("dataset"), sort_keys=True))
-        return {**provenance, "config": {**config, "dataset": joined}} if joined else provenance
+        return {**provenance, "config": {**config, "dataset": self.get(config["dataset"])}}

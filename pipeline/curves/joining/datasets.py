@@ -113,7 +113,9 @@ def _choose_location(
     datasets: Sequence[Settings], images: Collection[tuple[str, str]], plugins: Sequence[str]
 ) -> dict[str, Any]:
     """Return the paths at which this machine has all the images, if the directories differ."""
-    if len(set(map(_describe_paths, datasets))) == 1 or not images:
+    with_boxes = [dataset for dataset in datasets if dataset.get("boxes")]
+    paths_of_boxes = keep_distinct(dataset["boxes"] for dataset in with_boxes)
+    if not images or max(len(set(map(_describe_paths, datasets))), len(paths_of_boxes)) == 1:
         return {}
 
     def get_location(dataset: Settings) -> dict[str, Any]:
@@ -122,7 +124,7 @@ def _choose_location(
     useful: list[Settings] = []
     urls: dict[str, str] = {}
     missing = set(images)
-    for dataset in keep_distinct(_update(dataset, NO_SELECTION) for dataset in datasets):
+    for dataset in keep_distinct(_update(x, NO_SELECTION) for x in (*with_boxes, *datasets)):
         found, own_urls = _list_images(dataset, plugins)
         if found.issuperset(images):
             return get_location(dataset)

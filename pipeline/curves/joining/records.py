@@ -72,9 +72,8 @@ def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:
     documents, summaries = [], []
     for source in index.sources:
         for settings in read_last_accepted_settings(source.run):
-            joined = datasets.update_provenance({"config": settings})["config"]["dataset"]
             # `verify` expects a row for each image that these settings select.
-            stored = settings["dataset"]
+            stored, joined = settings["dataset"], dict(datasets.get(settings["dataset"]))
             selection = {x: stored[x] for x in NO_SELECTION if x in stored and x != "slice"}
             documents.append({**settings, "out": run.out, "dataset": joined | selection})
         with suppress(FileNotFoundError):

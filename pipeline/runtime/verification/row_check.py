@@ -15,9 +15,12 @@ import pyarrow.compute as pc
 
 from ...core.storage import CommittedIndex, OutdatedRows, RunDir
 from ...core.storage.committed import ShardRowStatus
+from ...core.storage.joined import JoinedDatasets
 from ...core.storage.scope import load_last_scope
 from ...core.system.counts import format_count
 from ...data import build_dataset
+from ...errors import UsageError
+from ..config.dataset_names import PATH_SETTINGS
 from .expectations import (
     DatasetRequest,
     Settings,
@@ -94,7 +97,11 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     """
     surveys = run.map_part_paths(lambda path: survey_part(run, path))
     method_names, requests = collect_expected_rows(surveys, read_last_accepted_settings(run))
-    requests = [(_relocate_key_list(dataset, run), row_keys) for dataset, row_keys in requests]
+    joined = JoinedDatasets.load(run)
+    requests = [
+        (_relocate_key_list(_relocate_joined(dataset, joined, plugins), run), row_keys)
+        for dataset, row_keys in requests
+    ]
     readable_parts = [survey.name for survey in surveys if not survey.read_error]
     committed = CommittedIndex.read(run, list(method_names), part_names=readable_parts)
 
@@ -108,6 +115,19 @@ def verify_run(run: RunDir, plugins: Sequence[str] = ()) -> RowCheck:
     _check_surveys(check, surveys, method_names)
     _check_other_files(check, run)
     return check
+
+
+def _relocate_joined(dataset: Settings, joined: JoinedDatasets, plugins: Sequence[str]) -> Settings:
+    """Use the paths that a join has chosen, if those of another machine cannot be opened here."""
+    paths = {
+        name: x for name, x in joined.get(dataset).items() if name in (*PATH_SETTINGS, "boxes")
+    }
+    if (relocated := {**dataset, **paths}) != dataset:
+        try:
+            next(build_dataset({"dataset": dataset, "plugins": plugins}).select_samples(), None)
+        except UsageError:
+            return relocated
+    return dataset
 
 
 def _relocate_key_list(dataset: Settings, run: RunDir) -> Settings:

@@ -25,8 +25,8 @@ def save_image(path: str, seed: int) -> None:
 
 
 def run(out: str, *arguments: str, data: str = "photos") -> None:
-    methods = [] if any(x.startswith("methods=") for x in arguments) else ["methods=[random_0]"]
-    assert run_job_inline("run", data, *DEFAULTS, f"out={out}", *methods, *arguments) == 0
+    words = {x.partition("=")[0]: x for x in (*DEFAULTS, "methods=[random_0]", *arguments)}
+    assert run_job_inline("run", data, f"out={out}", *words.values()) == 0
 
 
 def run_slices(*arguments: str) -> None:

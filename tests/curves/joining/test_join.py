@@ -56,6 +56,7 @@ def test_function_joined_with_baselines_has_the_paired_tests_of_a_single_run():
     joined, single = (pq.read_table(f"{out}/comparisons.parquet") for out in ("all", "single"))
     assert len(single) and repr(joined.to_pylist()) == repr(single.to_pylist())
     assert run_job_inline("show", "out=all", "key=1", "only=[gradcam]", "dpi=20") == 0
+    assert run_job_inline("verify", "out=all") == 0
     Path("hidden.txt").rename("channel.txt")
     assert_nothing_to_compute("all", "methods=[mine.py:ours,gradcam,random_0]")
 
@@ -111,6 +112,16 @@ def test_list_of_sweeps_gives_the_table_of_one_sweep():
     del joined
     gc.collect()
     assert not folder.exists()
+
+
+def test_other_models_and_metrics_give_the_tables_of_one_directory():
+    commands = [("metrics=[regions]",), ("metrics=[sparseness]",), ("model.name=test_convnext",)]
+    for number, arguments in enumerate(commands):
+        for out in ("single", f"part-{number}"):
+            run(out, OURS, *arguments)
+    joined = load_comparison(["part-*"])
+    assert len(joined.aucs["model"].unique()) == 2
+    assert repr(joined) == repr(load_comparison("single"))
 
 
 def test_last_rows_are_those_of_the_last_commands():
