@@ -16,10 +16,11 @@ and two versions of a method or of an image are refused.
     pixel-quorum aggregate out=runs/all 'join=[runs/part-*,s3://lab/baselines]'
 """
 
+import os
 from typing import Any
 
 from pixel_quorum.core.components.options import read_options
-from pixel_quorum.errors import RunError
+from pixel_quorum.errors import RunError, UsageError
 from pixel_quorum.runtime.config import entry_point
 from pixel_quorum.runtime.config.job_schemas import AggregateConfig
 
@@ -29,6 +30,11 @@ def main(settings: dict[str, Any]) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
     from pixel_quorum.runtime.aggregation import aggregate_and_report, print_tracking_location
 
+    if "*" in settings["out"] and not os.path.exists(settings["out"]):
+        raise UsageError(
+            "out: Give one directory. To make one table of several, write out=<new directory> "
+            "'join=[<pattern>]'."
+        )
     is_unfinished = bool(settings.get("join")) and not _join_sources(settings)
     if is_unfinished:
         settings = settings | {"tracking": {**settings["tracking"], "mode": "disabled"}}
@@ -46,12 +52,14 @@ def main(settings: dict[str, Any]) -> None:
 def _join_sources(settings: dict[str, Any]) -> bool:
     """Copy the rows of `join` into `out`, and return whether all sources have finished."""
     from pixel_quorum.curves.joining import join_runs
+    from pixel_quorum.inference.engine.memory import release_freed_memory
     from pixel_quorum.runtime.tracking import check_tracker_available
 
     config = read_options(AggregateConfig, settings)
     check_tracker_available(settings)
     result = join_runs(config.out, config.join, config.plugins, wait_s=config.lock.wait_s)
     print(result.format_summary(), end="\n\n", flush=True)
+    release_freed_memory()
     return not result.is_unfinished
 
 

@@ -8,8 +8,9 @@ import json
 import logging
 import os
 import uuid
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
 
@@ -32,6 +33,8 @@ from .methods import REPEAT_ADVICE
 
 logger = logging.getLogger(__name__)
 
+COPY_THREADS = 4
+"""Each holds one file in memory."""
 RELATIVE_TOLERANCE, ABSOLUTE_TOLERANCE = 1e-3, 1e-5
 """The difference that rounding may cause between two copies of a row."""
 
@@ -115,16 +118,16 @@ def copy_rows(
     target = index.target.run
     model = index.fingerprint.map(model_names.get)
     is_renamed_N = ~combine_columns(index.fingerprint, index.model).mark(model_names.items())
-    taken = set(index.target.parts)
+    files = [(own, name, rows) for own, name, rows in index.iter_parts() if copied_N[rows].any()]
+    n_uses = Counter([*index.target.parts, *(name for _, name, _ in files)])
 
     def copy_part(source: Directory, name: str, rows: slice) -> None:
         is_whole = copied_N[rows].all() and not is_renamed_N[rows].any()
         new_name = name
-        if name in taken or not is_whole:
+        if n_uses[name] > 1 or not is_whole:
             new_name = (
                 f"{parts.get_part_prefix(source.parts[name])}-{uuid.uuid4().hex[:24]}.parquet"
             )
-        taken.add(new_name)
         path, new_path = source.run.get_part_path(name), target.get_part_path(new_name)
         if is_whole and may_link and source.run.is_local:
             with suppress(OSError):  # The folders may be on different file systems.
@@ -140,20 +143,19 @@ def copy_rows(
             content = parts.serialize_table(table.filter(copied_N[rows]))
         call_with_retries(partial(target.write, new_path, content))
 
-    files = [
-        (source, name, rows) for source, name, rows in index.iter_parts() if copied_N[rows].any()
-    ]
-    with show_progress("copied", len(files), "files") as on_progress:
-        for source, name, rows in files:
-            check_lock()
-            try:
-                copy_part(source, name, rows)
-            except FileNotFoundError:
-                raise RunError(
-                    f"join: A command has rewritten {source.name} during the join. Let it finish, "
-                    "and run the same command again."
-                ) from None
-            on_progress(1)
+    with (
+        show_progress("copied", len(files), "files") as on_progress,
+        ThreadPoolExecutor(COPY_THREADS) as pool,
+    ):
+        try:
+            for _ in pool.map(lambda file: copy_part(*file), files):
+                check_lock()
+                on_progress(1)
+        except FileNotFoundError as error:
+            raise RunError(
+                f"join: A command has rewritten a source during the join ({error}). Let it finish, "
+                "and run the same command again."
+            ) from None
 
 
 def _compare_values(

@@ -71,6 +71,8 @@ class MethodVersions:
         }
         self.unconfirmed: set[str] = set()
         target = index.target
+        for source in index.sources:
+            _check_rows_match_trials(source, index.methods)
         shelves = {
             name
             for x in index.sources
@@ -228,6 +230,17 @@ def discard_shelved_copies(run: RunDir) -> None:
 
     for version in shelved:
         rewrite.discard_rows(record.open_shelf(version), mark_copies)
+
+
+def _check_rows_match_trials(source: Directory, methods: Mapping[str, str]) -> None:
+    """Refuse a source whose command has tried changed code, but not yet shelved the old rows."""
+    revisions = {key: trial.revision for key, trial in source.trials.items()}
+    for version in source.versions:
+        if version.list_changed_results(revisions):
+            raise UsageError(
+                f"join: In {source.name}, the code behind {methods[version.fingerprint]} has "
+                "changed since its rows were computed. Let its command finish, or repeat it."
+            )
 
 
 def _iter_differences(

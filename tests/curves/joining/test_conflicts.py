@@ -161,6 +161,14 @@ def test_common_rows_reveal_a_change_if_the_trials_had_different_images():
     assert_refused("two versions of its code")
 
 
+def test_old_rows_of_a_source_that_stopped_after_its_new_trial_are_refused():
+    run("a", OURS)
+    Path("channel.txt").write_text("1")
+    run("b", OURS)
+    shutil.copy("b/code/trials.json", "a/code/trials.json")
+    assert_refused("In a, the code behind ours has changed")
+
+
 def test_successful_row_replaces_a_failed_one():
     run("good")
     Path("photos/2.png").write_bytes(Path("photos/2.png").read_bytes()[:60])

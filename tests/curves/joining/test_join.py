@@ -178,6 +178,11 @@ def test_source_that_is_no_run_is_refused_before_anything_is_written(source):
     assert not Path("all").exists()
 
 
+def test_pattern_in_out_leads_to_the_setting_join():
+    with pytest.raises(UsageError, match="join="):
+        aggregate("out=part-*")
+
+
 def test_only_the_given_samples_are_copied():
     run("single")
     join_runs("task", ["single"], samples={"photos": pa.array(["0", "2", "4"])})
