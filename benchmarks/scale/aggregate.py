@@ -23,7 +23,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from pipeline.core.storage import METADATA_KEY
-from pipeline.core.storage.parts import ROWS_PER_GROUP
+from pipeline.core.storage.parts import MAX_ROWS_PER_GROUP
 from pipeline.curves.rows import SCHEMA
 
 OBJECTIVES = ("insertion", "deletion")
@@ -52,7 +52,7 @@ def write_run(directory: Path, min_rows: int, n_methods: int, n_players: int) ->
             build_part(images, fingerprints, n_players, schema),
             directory / "results" / f"made-{part_index:06}.parquet",
             compression="zstd",
-            row_group_size=ROWS_PER_GROUP,
+            row_group_size=MAX_ROWS_PER_GROUP,
             write_page_checksum=True,
         )
     return n_images * rows_per_image

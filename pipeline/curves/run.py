@@ -103,7 +103,7 @@ def compute_and_report(settings: Settings) -> None:
         except RunError as error:
             tracked_run.__exit__(type(error), error, error.__traceback__)
             scope = session.scope if session else RowScope()
-            if scope.entries and scope.open(options.out, CURVES).count_rows():
+            if scope.entries and scope.open(options.out, CURVES).has_rows():
                 write_report(settings, PARTIAL_REPORT_PREFIX, scope)
             raise
         tracked_run.callback(log_outcome, outcome)

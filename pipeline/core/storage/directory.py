@@ -1,11 +1,12 @@
 """Read the rows of a run directory, from all parts together or from a single part."""
 
+import json
 import logging
 import posixpath
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, TypeVar, cast
 
@@ -14,6 +15,7 @@ import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ..compat.old_rows import MIGRATED_KEY
+from ..system.allocation import count_usable_cores
 from . import parts
 from .files import Storage
 from .joined import JoinedDatasets
@@ -42,6 +44,9 @@ class RunDir(Storage):
     """
 
     kind: RowKind
+    _metadata_by_path: dict[str, bytes] = field(
+        default_factory=dict, init=False, repr=False, compare=False
+    )
 
     def list_parts(self) -> list[str]:
         """Return the sorted names of the finished Parquet files, which may be an empty list."""
@@ -60,7 +65,7 @@ class RunDir(Storage):
         part lacks is null. A directory without parts or an unknown column raises `UsageError`.
         """
         needed = columns and list(dict.fromkeys([*columns, *self.kind.identity_columns, "status"]))
-        fields = [field for field in self.kind.schema if needed is None or field.name in needed]
+        fields = [column for column in self.kind.schema if needed is None or column.name in needed]
         tables = self.map_part_paths(lambda path: (path, self.read_part(path, needed, where)))
         if not tables:
             raise UsageError(
@@ -122,10 +127,16 @@ class RunDir(Storage):
         """Return the provenance of every part, in the order of `list_parts`.
 
         A part is one finished Parquet file of rows. Its provenance is the record of the settings
-        that produced its rows.
+        that produced its rows. Parts with equal provenance share one dictionary.
         """
-        stored, joined = self.map_part_paths(self.read_part_metadata), JoinedDatasets.load(self)
-        return cast(list[Provenance], list(map(joined.update_provenance, stored)))
+        encoded = [
+            self._metadata_by_path.get(self.get_part_path(x), b"") for x in self.list_parts()
+        ]
+        if not all(encoded):
+            encoded = self.map_part_paths(self._read_encoded_metadata)
+        joined = JoinedDatasets.load(self)
+        decoded = {text: joined.update_provenance(json.loads(text)) for text in set(encoded)}
+        return cast(list[Provenance], [decoded[text] for text in encoded])
 
     def index_provenance(self) -> dict[str, Provenance]:
         """Return, for each fingerprint, the last provenance that lists it."""
@@ -157,7 +168,14 @@ class RunDir(Storage):
 
     def read_part_metadata(self, path: str) -> dict[str, Any]:
         """Read the provenance that is stored in one part (a finished Parquet file of rows)."""
-        return parts.read_metadata(self.fs, path, self.kind.detect_legacy_format)
+        return json.loads(self._read_encoded_metadata(path))
+
+    def _read_encoded_metadata(self, path: str) -> bytes:
+        """Read a part's footer only once, because a part never changes."""
+        if path not in self._metadata_by_path:
+            encoded = parts.read_encoded_metadata(self.fs, path, self.kind.detect_legacy_format)
+            self._metadata_by_path[path] = encoded
+        return self._metadata_by_path[path]
 
     def map_part_tables(
         self,
@@ -212,12 +230,16 @@ class RunDir(Storage):
         while True:
             attempts_left -= 1
             names = self.list_parts() if part_names is None else part_names
-            with ThreadPoolExecutor(READ_THREADS) as pool:
+            with ThreadPoolExecutor(self.count_read_threads()) as pool:
                 try:
                     return list(pool.map(function, map(self.get_part_path, names)))
                 except FileNotFoundError:
                     if part_names is not None or not attempts_left:
                         raise
+
+    def count_read_threads(self) -> int:
+        """Return how many parts to read at once. A mounted disk is mostly limited by the cores."""
+        return min(READ_THREADS, 2 * count_usable_cores()) if self.is_local else READ_THREADS
 
     def _select_schema(self, columns: Sequence[str]) -> pa.Schema:
         """Return the kind's schema reduced to some columns."""

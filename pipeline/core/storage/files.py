@@ -2,6 +2,7 @@
 
 import json
 import logging
+import os
 import posixpath
 import re
 from collections.abc import Callable, Mapping
@@ -126,6 +127,17 @@ class Storage:
             if not isinstance(error, FileExistsError) and _is_already_exists_error(error):
                 raise FileExistsError(path) from error
             raise
+
+    def move(self, path: str, new_path: str) -> None:
+        """Move a file. An interruption leaves it complete in one of the two places, or in both."""
+        if self.is_local:
+            with suppress(OSError):  # A link may lead to another disk.
+                os.makedirs(posixpath.dirname(new_path), exist_ok=True)
+                os.replace(path, new_path)
+                return
+        content: Any = call_with_retries(lambda: self.fs.cat_file(path))
+        call_with_retries(lambda: self.write(new_path, content))
+        self.remove(path)
 
     def remove(self, path: str) -> None:
         """Remove a file, which may already be gone, and retry while the storage fails."""

@@ -38,6 +38,10 @@ class OutdatedRows:
         is_shard_removed = (dataset, shard) in self._removed_shards
         return is_shard_removed or key in self._keys.get((fingerprint, shard), ())
 
+    def includes_any(self, dataset: str, shard: str, fingerprint: str) -> bool:
+        """Check whether any row with a fingerprint is outdated in a shard."""
+        return (dataset, shard) in self._removed_shards or (fingerprint, shard) in self._keys
+
     def replace_keys(self, keys: Mapping[tuple[str, str], set[str]]) -> None:
         """Store the result of comparing some rows with their samples.
 

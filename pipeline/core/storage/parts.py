@@ -4,6 +4,7 @@ import io
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import lru_cache
 from types import MappingProxyType
 from typing import Any
 
@@ -12,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
+from fsspec.implementations.local import LocalFileSystem
 
 from ...errors import UsageError
 from ..compat.old_rows import (
@@ -24,8 +26,10 @@ from ..compat.old_rows import (
 from ..system.credentials import redact_secrets
 from ..system.error_messages import format_one_line
 
-ROWS_PER_GROUP = 128
-"""The size of a Parquet row group. It is small, so that reading one image reads little else."""
+MIN_ROWS_PER_GROUP = 128
+MAX_ROWS_PER_GROUP = 2048
+BYTES_PER_GROUP = 2 * 2**20
+"""Reading one image reads its whole row group, and reading a column has a cost for each group."""
 GROUPS_PER_READ = 8
 IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
 """The order of the rows in a part."""
@@ -53,11 +57,15 @@ def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
 def serialize_table(table: pa.Table) -> bytes:
     """Encode a table as a compressed Parquet file with page checksums."""
     buffer = io.BytesIO()
+    group_size = MIN_ROWS_PER_GROUP
+    if len(table) > group_size:
+        fitting_rows = BYTES_PER_GROUP * len(table) // max(1, table.nbytes)
+        group_size = min(max(group_size, fitting_rows), MAX_ROWS_PER_GROUP)
     pq.write_table(
         table,
         buffer,
         compression="zstd",
-        row_group_size=ROWS_PER_GROUP,
+        row_group_size=group_size,
         write_page_checksum=True,
     )
     return buffer.getvalue()
@@ -84,9 +92,10 @@ def open_part(fs: fsspec.AbstractFileSystem, path: str) -> Iterator[pq.ParquetFi
         OSError: If the file is missing or the storage fails.
     """
     try:
-        with fs.open(path, "rb") as file:
+        # Arrow reads its own kind of file without the interpreter, so threads use several cores.
+        with pa.OSFile(path) if type(fs) is LocalFileSystem else fs.open(path, "rb") as file:
             parquet = pq.ParquetFile(file, pre_buffer=False, page_checksum_verification=True)
-            if METADATA_KEY not in (parquet.schema_arrow.metadata or {}):
+            if METADATA_KEY not in (parquet.metadata.metadata or {}):
                 raise UsageError(
                     f"{path} holds no rows of Pixel Quorum (it lacks our metadata). Move it "
                     "out of the run directory."
@@ -140,6 +149,8 @@ def _read_matching_rows(
     parquet: pq.ParquetFile, columns: list[str], where: Mapping[str, Any]
 ) -> pa.Table:
     """Read a few row groups at a time, in order, which suits the read-ahead of a remote file."""
+    if not where and columns and parquet.num_row_groups <= GROUPS_PER_READ:
+        return parquet.read(columns, use_threads=False).select(columns)
     needed_columns = list(dict.fromkeys([*columns, *where]))
     batches = []
     groups = _find_candidate_groups(parquet.metadata, where)
@@ -196,22 +207,34 @@ def iter_batches(
 
 def _keep_present_columns(columns: Sequence[str] | None, schema: pa.Schema) -> list[str]:
     """Return the requested columns that a schema has. None requests all columns."""
-    return schema.names if columns is None else [name for name in columns if name in schema.names]
+    names = schema.names
+    return names if columns is None else [name for name in columns if name in names]
 
 
-def read_metadata(
+def read_metadata(fs: fsspec.AbstractFileSystem, path: str) -> dict[str, Any]:
+    """Read the provenance of one file as it is stored."""
+    return json.loads(read_encoded_metadata(fs, path))
+
+
+def read_encoded_metadata(
     fs: fsspec.AbstractFileSystem,
     path: str,
     detect_legacy_format: MigrationFinder = find_no_migration,
-) -> dict[str, Any]:
-    """Read the provenance of one file in the current format, without reading its rows."""
+) -> bytes:
+    """Read the provenance of one file as JSON in the current format, without reading its rows."""
     with open_part(fs, path) as parquet:
-        metadata = json.loads(parquet.schema_arrow.metadata[METADATA_KEY])
-        if (migration := detect_legacy_format(parquet.schema_arrow)) is not None:
-            return dict(migration.metadata)
-        if not isinstance(metadata, dict):
-            raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.
-        return metadata
+        schema = parquet.schema_arrow
+        encoded = _check_metadata(schema.metadata[METADATA_KEY])
+        migration = detect_legacy_format(schema)
+        return encoded if migration is None else json.dumps(migration.metadata).encode()
+
+
+@lru_cache
+def _check_metadata(encoded: bytes) -> bytes:
+    """Return valid provenance as one object, which the many files that repeat it then share."""
+    if not isinstance(json.loads(encoded), dict):
+        raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.
+    return encoded
 
 
 def merge_tables(
@@ -222,6 +245,9 @@ def merge_tables(
     Each table comes with its path, for error messages. Missing columns become null. Without
     `exact_schema`, additional columns are kept and differing types are widened.
     """
+    if tables and all(table.schema.equals(schema) for _, table in tables):
+        merged = pa.concat_tables(table for _, table in tables)
+        return merged.replace_schema_metadata(schema.metadata)
     common_schema = schema
     for path, table in tables:
         with _translate_schema_conflict(path):
@@ -269,6 +295,8 @@ def mark_preferred_rows(table: pa.Table, identity: Sequence[str]) -> np.ndarray:
     for column in identity:
         values, codes = dictionary_encode(table[column])
         identity_code = identity_code * (len(values) + 1) + codes
+    if np.diff(np.sort(identity_code)).all():
+        return np.ones(len(table), bool)
     is_failed = np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
     order = np.lexsort((is_failed, identity_code))  # The sort is stable, so earlier rows win ties.
     first_of_identity = np.flatnonzero(np.diff(identity_code[order], prepend=-1))
@@ -294,7 +322,27 @@ def dictionary_encode(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.
     if not pa.types.is_dictionary(column.type):
         column = column.dictionary_encode()
     values = column.dictionary
-    return values, np.asarray(pc.fill_null(column.indices, len(values)))
+    codes = column.indices
+    return values, np.asarray(pc.fill_null(codes, len(values)) if codes.null_count else codes)
+
+
+def find_distinct_rows(
+    table: pa.Table, columns: Sequence[str]
+) -> tuple[list[tuple[Any, ...]], np.ndarray]:
+    """Return the distinct tuples of some columns, and the index of each row's tuple among them.
+
+    Python code can then decide once for all equal rows. A column that the table lacks is None.
+    """
+    present = table.column_names
+    arrays = [table[x] if x in present else pa.nulls(len(table), pa.string()) for x in columns]
+    code_R = np.zeros(len(table), np.int64)
+    for values, value_R in map(dictionary_encode, arrays):
+        _, code_R = dictionary_encode(
+            pa.array(code_R.astype(np.int64) * (len(values) + 1) + value_R)
+        )
+    # The codes are numbered in the order of their first rows.
+    first_rows = pa.array(np.flatnonzero(np.diff(np.maximum.accumulate(code_R), prepend=-1)))
+    return list(zip(*(array.take(first_rows).to_pylist() for array in arrays), strict=True)), code_R
 
 
 def _mark_matches(column: pa.ChunkedArray, value: Any) -> pa.ChunkedArray:

@@ -7,16 +7,20 @@ last command is stored in `<out>/scope/last.json`.
 
 import json
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
+from itertools import groupby
 from types import MappingProxyType
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...errors import UsageError
 from ..system.retry import call_with_retries
+from . import parts
 from .directory import RunDir
 from .files import Storage
 from .outdated import SCOPE_FOLDER, OutdatedRows
@@ -92,6 +96,8 @@ class RunView(RunDir):
     scope: RowScope
     is_restricted: bool
     outdated: OutdatedRows | None = None
+    _whole_paths: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
+    """The files that are known to have no hidden row."""
 
     def read_part(
         self,
@@ -100,20 +106,28 @@ class RunView(RunDir):
         where: Mapping[str, Any] = MappingProxyType({}),
     ) -> pa.Table:
         """Read the visible rows of one Parquet file."""
-        needed = None if columns is None else self._add_needed_columns(columns)
-        table = self._select_visible_rows(super().read_part(path, needed, where))
+        may_hide = self._may_hide_rows(path)
+        needed = None if columns is None else self._add_needed_columns(columns, may_hide)
+        stored = super().read_part(path, needed, where)
+        table = self._rename(self._drop_hidden_rows(stored) if may_hide else stored)
+        if not where and len(table) == len(stored):
+            self._whole_paths.add(path)
         if columns is None:
             return table
-        return table.select([name for name in columns if name in table.column_names])
+        present = table.column_names
+        return table.select([name for name in columns if name in present])
 
     def iter_part_batches(self, part: str, columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
         """Read the visible rows of one Parquet file in batches."""
-        for table in super().iter_part_batches(part, self._add_needed_columns(columns), rows):
-            yield self._select_visible_rows(table).select(list(columns))
+        may_hide = self._may_hide_rows(self.get_part_path(part))
+        needed = self._add_needed_columns(columns, may_hide)
+        for stored in super().iter_part_batches(part, needed, rows):
+            table = self._rename(self._drop_hidden_rows(stored) if may_hide else stored)
+            yield table.select(list(columns))
 
     def read_all_metadata(self) -> list[Provenance]:
         """Return the provenance of the visible rows. That of the scope's rows comes last."""
-        stored = super().read_all_metadata()
+        stored = {id(metadata): metadata for metadata in super().read_all_metadata()}.values()
         distinct = {json.dumps(metadata, sort_keys=True): metadata for metadata in stored}
         requested = {}
         for entry in self.scope.entries:
@@ -131,6 +145,13 @@ class RunView(RunDir):
         """Return the number of visible rows, including duplicates."""
         return sum(self.map_part_tables(["status"], lambda _, table: len(table)))
 
+    def has_rows(self) -> bool:
+        """Check whether any row is visible, which the first file usually shows."""
+        with suppress(FileNotFoundError):  # Another command may be rewriting the file.
+            if any(self.map_part_tables(["status"], lambda _, x: len(x), self.list_parts()[:1])):
+                return True
+        return self.count_rows() > 0
+
     def describe_outdated_rows(self) -> str:
         """Return a sentence on the outdated rows that are hidden, or "" if there are none."""
         if not self.outdated:
@@ -144,48 +165,59 @@ class RunView(RunDir):
             "add rows=all to include them."
         )
 
-    def _add_needed_columns(self, columns: Sequence[str]) -> list[str]:
+    def _may_hide_rows(self, path: str) -> bool:
+        return (self.is_restricted or bool(self.outdated)) and path not in self._whole_paths
+
+    def _add_needed_columns(self, columns: Sequence[str], may_hide: bool) -> list[str]:
         """Return some columns together with those that decide how a row is shown."""
-        needed = ["fingerprint"]
-        if self.is_restricted or self.outdated:
-            needed += ["dataset", *self.kind.identity_columns]
+        needed = ["dataset", *self.kind.identity_columns] if may_hide else ["fingerprint"]
         return list(dict.fromkeys([*columns, *needed]))
 
-    def _select_visible_rows(self, table: pa.Table) -> pa.Table:
-        """Drop the hidden rows of a table, and give the scope's rows their current names."""
-        if self.is_restricted:
-            rows = _iter_values(table, self.kind.identity_columns)
-            table = table.filter(pa.array([self._is_requested(*row) for row in rows], pa.bool_()))
-        elif self.outdated:
-            rows = _iter_values(table, ["dataset", "shard", "key", "fingerprint"])
-            is_visible = [not self.outdated.includes(*row) for row in rows]
-            table = table if all(is_visible) else table.filter(pa.array(is_visible, pa.bool_()))
+    def _drop_hidden_rows(self, table: pa.Table) -> pa.Table:
+        if self.outdated and not self.is_restricted:
+            is_visible_R = ~_mark_outdated(table, self.outdated)
+        else:
+            is_visible_R = self._mark_requested(table)
+        return table if is_visible_R.all() else table.filter(pa.array(is_visible_R))
+
+    def _rename(self, table: pa.Table) -> pa.Table:
+        """Give the scope's rows their current names."""
+        present = table.column_names
         for column, names in self._names_by_column.items():
-            if names and {column, "fingerprint"} <= set(table.column_names):
-                indices = pc.index_in(table["fingerprint"], value_set=pa.array(list(names)))
-                renamed = pc.coalesce(pc.take(pa.array(names.values()), indices), table[column])
-                table = table.set_column(table.column_names.index(column), column, renamed)
+            if names and column in present and "fingerprint" in present:
+                fingerprints = pa.array(list(names), pa.string())
+                indices = pc.index_in(table["fingerprint"], value_set=fingerprints)
+                renamed = pa.array(list(names.values()), pa.string()).take(indices)
+                if renamed.null_count:
+                    renamed = pc.coalesce(renamed, table[column])
+                table = table.set_column(present.index(column), column, renamed)
         return table
 
-    def _is_requested(self, shard: str, key: str, fingerprint: str, variant: Any) -> bool:
-        """Return whether the row with this identity belongs to the scope."""
-        candidates = self._samples_by_row_type.get((fingerprint, variant), ())
-        return any(key in samples.get(shard, ()) for samples in candidates)
+    def _mark_requested(self, table: pa.Table) -> np.ndarray:
+        """Return whether each row belongs to the scope."""
+        images, image_R = parts.find_distinct_rows(table, ["shard", "key"])
+        types, type_R = parts.find_distinct_rows(table, ["fingerprint", self.kind.variant_column])
+        is_requested_R = np.zeros(len(table), bool)
+        for row_types, samples in self._requests:
+            has_type = np.array([row_type in row_types for row_type in types], bool)
+            if has_type.any():
+                has_image = np.array([key in samples.get(shard, ()) for shard, key in images])
+                is_requested_R |= has_type[type_R] & has_image[image_R]
+        return is_requested_R
 
     @cached_property
-    def _samples_by_row_type(self) -> dict[tuple[str, Any], list[dict[str, set[str]]]]:
-        """For each fingerprint and variant, the keys by shard of each entry that requests it."""
-        result: dict[tuple[str, Any], list[dict[str, set[str]]]] = {}
-        previous_keys: Mapping[str, pa.Array] = {}
-        samples: dict[str, set[str]] = {}
-        for entry in self.scope.entries:
-            if entry.keys_by_shard != previous_keys:
-                previous_keys = entry.keys_by_shard
-                samples = {shard: set(keys.to_pylist()) for shard, keys in previous_keys.items()}
-            for method, variant in entry.provenance["wanted"]:
-                fingerprint = entry.provenance["fingerprints"][method]
-                result.setdefault((fingerprint, variant), []).append(samples)
-        return result
+    def _requests(self) -> list[tuple[set[tuple[str, Any]], dict[str, set[str]]]]:
+        """Sets of fingerprints and variants, each with the keys by shard that it is wanted for."""
+        requests: list[tuple[set[tuple[str, Any]], dict[str, set[str]]]] = []
+        for keys_by_shard, entries in groupby(self.scope.entries, lambda x: x.keys_by_shard):
+            row_types = {
+                (entry.provenance["fingerprints"][method], variant)
+                for entry in entries
+                for method, variant in entry.provenance["wanted"]
+            }
+            samples = {shard: set(keys.to_pylist()) for shard, keys in keys_by_shard.items()}
+            requests.append((row_types, samples))
+        return requests
 
     @cached_property
     def _names_by_column(self) -> dict[str, dict[str, str]]:
@@ -266,10 +298,13 @@ def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) 
     return {**stored, **requested, "config": config}
 
 
-def _iter_values(table: pa.Table, columns: Sequence[str]) -> Iterator[tuple[Any, ...]]:
-    """Yield each row's values in some columns, with None for a column that the table lacks."""
-    values = [
-        table[name].to_pylist() if name in table.column_names else [None] * len(table)
-        for name in columns
-    ]
-    return zip(*values, strict=True)
+def _mark_outdated(table: pa.Table, outdated: OutdatedRows) -> np.ndarray:
+    """Return whether each row of a table is outdated."""
+    groups, group_R = parts.find_distinct_rows(table, ["dataset", "shard", "fingerprint"])
+    keys, key_R = parts.find_distinct_rows(table, ["key"])
+    is_outdated_R = np.zeros(len(table), bool)
+    for group, (dataset, shard, fingerprint) in enumerate(groups):
+        if outdated.includes_any(dataset, shard, fingerprint):
+            has_key = np.array([outdated.includes(dataset, shard, *x, fingerprint) for x in keys])
+            is_outdated_R |= (group_R == group) & has_key[key_R]
+    return is_outdated_R

@@ -11,6 +11,9 @@ next claim. The process that creates claim n + 1 decides about everything staged
 the loser is fenced off, however long it has been silent. A claim describes its parts completely, so
 carrying it out twice gives the same files.
 
+A method that is the user's code gets parts of its own, so that an edit moves whole files and
+rewrites no other rows.
+
 Groups are not written directly among the parts, although our own readers count each row once. A
 worker that was given up may keep writing while another worker recomputes its images, and no store
 can merge small files atomically. SQL queries over the parts would see duplicates in the meantime.
@@ -19,16 +22,20 @@ can merge small files atomically. SQL queries over the parts would see duplicate
 import json
 import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from ...errors import RunError
 from ..compat.old_rows import METADATA_KEY
+from ..components.user_code.versions import names_user_code
 from ..system.retry import call_with_retries
 from . import parts
-from .directory import RunDir
+from .directory import READ_THREADS, Result, RunDir
+from .extracts import describe_rows
 
 _STAGED_FILE_NAME = re.compile(r"(\d{6})\.(claim|parquet)")
 
@@ -59,10 +66,29 @@ def list_staged_files(run: RunDir, writer: str) -> tuple[list[int], list[int]]:
     return numbers["parquet"], numbers["claim"]
 
 
-def read_group(run: RunDir, writer: str, number: int) -> pa.Table:
-    """Read a staged group of rows, retrying while the storage fails."""
-    path = get_group_path(run, writer, number)
-    return call_with_retries(lambda: parts.read_table(run.fs, path))
+def read_groups(run: RunDir, writer: str, numbers: Sequence[int]) -> list[pa.Table]:
+    """Read staged groups of rows, retrying while the storage fails."""
+
+    def read(path: str) -> pa.Table:
+        return call_with_retries(lambda: parts.read_table(run.fs, path))
+
+    return _map_groups(run, writer, numbers, read)
+
+
+def remove_groups(run: RunDir, writer: str, numbers: Iterable[int]) -> None:
+    """Remove staged groups of rows."""
+    _map_groups(run, writer, numbers, run.remove)
+
+
+def _map_groups(
+    run: RunDir, writer: str, numbers: Iterable[int], function: Callable[[str], Result]
+) -> list[Result]:
+    """Apply a function to the paths of groups. An object store gets many requests at once."""
+    paths = [get_group_path(run, writer, number) for number in numbers]
+    if run.is_local or len(paths) < READ_THREADS:
+        return list(map(function, paths))
+    with ThreadPoolExecutor(READ_THREADS) as pool:
+        return list(pool.map(function, paths))
 
 
 def read_claim(run: RunDir, writer: str, number: int) -> dict[str, Any]:
@@ -72,9 +98,10 @@ def read_claim(run: RunDir, writer: str, number: int) -> dict[str, Any]:
     a living process to fill it.
 
     Returns:
-        The keys `groups` (first and last number), `parts` (group numbers by part name) and
-        `closed`, as far as the claim has them. The result is empty if the creator died while
-        writing the claim, which is before it could act on the claim.
+        The keys `groups` (first and last number), `parts` (group numbers by part name),
+        `fingerprints` (for each part that takes only some rows of its groups) and `closed`, as far
+        as the claim has them. The result is empty if the creator died while writing the claim,
+        which is before it could act on the claim.
     """
     path = get_claim_path(run, writer, number)
     try:
@@ -85,7 +112,7 @@ def read_claim(run: RunDir, writer: str, number: int) -> dict[str, Any]:
 
 def create_claim(
     run: RunDir, writer: str, number: int, groups: Mapping[int, pa.Table], *, closed: bool
-) -> dict[str, list[int]]:
+) -> dict[str, Any]:
     """Claim some staged groups, which gives the caller the sole right to make parts of them.
 
     Args:
@@ -96,46 +123,65 @@ def create_claim(
         closed: Whether this is the writer's final claim, after which it can store no more rows.
 
     Returns:
-        The group numbers for each part that is to be written, by the part's file name. The result
-        is empty if `groups` is empty.
+        The claim, as `read_claim` returns it.
 
     Raises:
         FencedError: If another process has created this claim or removed the previous claim.
     """
-    groups_by_part = _assign_groups_to_parts(writer, number, groups)
-    claim = {"groups": [min(groups), max(groups)], "parts": groups_by_part} if groups else {}
-    _write_claim(run, writer, number, json.dumps(claim | {"closed": closed}).encode())
-    return groups_by_part
+    claim = (_assign_groups_to_parts(writer, number, groups) if groups else {}) | {"closed": closed}
+    _write_claim(run, writer, number, json.dumps(claim).encode())
+    return claim
 
 
-def write_part(run: RunDir, part: str, tables: Sequence[pa.Table]) -> None:
-    """Merge groups of rows, sort them by image, and write them as one part.
+def write_part(
+    run: RunDir, part: str, tables: Sequence[pa.Table], fingerprints: Sequence[str] | None = None
+) -> None:
+    """Merge groups of rows with one provenance, sort them by image, and write them as one part.
 
-    A part is one finished Parquet file of rows. All groups must have the same provenance.
+    With `fingerprints`, the part has only their rows, and its provenance names only their methods.
     """
-    merged = parts.merge_tables([(part, table) for table in tables], pa.schema([]))
-    merged = merged.sort_by(parts.IMAGE_SORT_KEYS)
-    content = parts.serialize_table(merged.replace_schema_metadata(tables[0].schema.metadata))
+    rows = parts.merge_tables([(part, table) for table in tables], tables[0].schema)
+    rows = rows.replace_schema_metadata(tables[0].schema.metadata).combine_chunks()
+    if fingerprints is not None:
+        metadata = json.loads(rows.schema.metadata[METADATA_KEY])
+        methods = {name: x for name, x in metadata["fingerprints"].items() if x in fingerprints}
+        rows = rows.filter(pc.is_in(rows["fingerprint"], pa.array(fingerprints)))
+        rows = describe_rows(rows, metadata, methods)
+    content = parts.serialize_table(rows.sort_by(parts.IMAGE_SORT_KEYS))
     call_with_retries(lambda: run.write(run.get_part_path(part), content))
 
 
 def _assign_groups_to_parts(
     writer: str, claim_number: int, groups: Mapping[int, pa.Table]
-) -> dict[str, list[int]]:
-    """Name one part per provenance. A run with several metrics has one for each metric.
-
-    A part is one finished Parquet file of rows. Its provenance is the record of the settings that
-    produced its rows.
-    """
+) -> dict[str, Any]:
+    """Name the parts of each provenance. A run has one provenance for each of its metrics."""
     numbers_by_provenance: dict[bytes, list[int]] = defaultdict(list)
     for number, table in groups.items():
         numbers_by_provenance[table.schema.metadata[METADATA_KEY]].append(number)
-    groups_by_part = {}
-    for index, numbers in enumerate(numbers_by_provenance.values()):
-        prefix = parts.get_part_prefix(groups[numbers[0]])
-        suffix = f"-{index}" if index else ""
-        groups_by_part[f"{prefix}-{writer}-{claim_number:06d}{suffix}.parquet"] = numbers
-    return groups_by_part
+    claim = {"groups": [min(groups), max(groups)], "parts": {}, "fingerprints": {}}
+    for provenance, numbers in numbers_by_provenance.items():
+        tables = [groups[number] for number in numbers]
+        for fingerprints in _separate_user_methods(json.loads(provenance), tables) or [None]:
+            suffix = f"-{len(claim['parts'])}" if claim["parts"] else ""
+            part = f"{parts.get_part_prefix(tables[0])}-{writer}-{claim_number:06d}{suffix}.parquet"
+            claim["parts"][part] = numbers
+            if fingerprints:
+                claim["fingerprints"][part] = fingerprints
+    return claim
+
+
+def _separate_user_methods(
+    metadata: Mapping[str, Any], tables: Sequence[pa.Table]
+) -> list[list[str]]:
+    """List the fingerprints of each part, or nothing if no method is the user's code."""
+    listed = metadata.get("fingerprints", {})
+    methods = metadata.get("config", {}).get("methods") or {}
+    of_user = {listed[name] for name in listed if names_user_code(methods.get(name))}
+    if not of_user:
+        return []
+    present = {x for table in tables for x in table["fingerprint"].unique().to_pylist()}
+    selections = [sorted({*listed.values(), *present} - of_user), *([x] for x in sorted(of_user))]
+    return [selection for selection in selections if present.intersection(selection)]
 
 
 def _write_claim(run: RunDir, writer: str, number: int, content: bytes) -> None:

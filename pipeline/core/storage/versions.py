@@ -9,7 +9,8 @@ holder of the directory's lock may change anything. Every step can be repeated a
 
 import hashlib
 import json
-from collections.abc import Iterator, Mapping
+import posixpath
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
 import pyarrow as pa
@@ -22,6 +23,7 @@ from . import parts
 from .directory import RunDir
 from .extracts import describe_rows, select_methods
 from .replacement import recover_rewrite, replace_parts
+from .scope import RunView
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,7 +83,7 @@ class VersionRecord:
     """
 
     def __init__(self, run: RunDir):
-        self._run = RunDir(run.out, run.kind)
+        self._run = RunDir(run.out, run.kind) if isinstance(run, RunView) else run
         self._file_name = f"{CODE_FOLDER}/versions-{run.kind.folder}.json"
         stored = run.read_optional_json(self._file_name, dict)
         self.current, self.previous, self.shelved = (
@@ -112,8 +114,7 @@ class VersionRecord:
     def shelve(self, version: RowVersion) -> None:
         """Move all rows of a version out of the results."""
         shelf = self.open_shelf(version)
-        for rows in self._take_rows(version.fingerprint):
-            _write_part(shelf, rows)
+        self._take_rows(version.fingerprint, shelf)
         if shelf.list_parts() and len(shelf.read(["status"], status="ok")):
             self.previous[version.lineage] = version
         self.shelved[version.shelf] = version
@@ -123,9 +124,7 @@ class VersionRecord:
     def restore(self, version: RowVersion) -> None:
         """Move the shelved rows of a version back. It must already be saved as current."""
         shelf = self.open_shelf(version)
-        for path in map(shelf.get_part_path, shelf.list_parts()):
-            _write_part(self._run, shelf.read_part(path))
-            shelf.remove(path)
+        _move_parts(shelf, shelf.list_parts(), self._run)
 
     def lend_orders(self, version: RowVersion) -> None:
         """Copy shelved rows to the results, so that an edited metric can score their orders.
@@ -142,26 +141,40 @@ class VersionRecord:
 
     def withdraw_orders(self, version: RowVersion) -> None:
         """Remove the copies of `lend_orders`."""
-        for _ in self._take_rows(version.shelf):
-            pass
+        self._take_rows(version.shelf)
 
-    def _take_rows(self, fingerprint: str) -> Iterator[pa.Table]:
-        """Yield a fingerprint's rows of each part, and then rewrite that part without them."""
+    def _take_rows(self, fingerprint: str, shelf: RunDir | None = None) -> None:
+        """Move the rows of a fingerprint to a shelf, or remove them.
+
+        Only a part that other methods share is rewritten.
+        """
         run = self._run
         recover_rewrite(run)
         names = run.list_parts()
-        all_metadata = run.map_part_paths(run.read_part_metadata, names)
-        for name, metadata in zip(names, all_metadata, strict=True):
+        own_parts = []
+        for name, metadata in zip(names, run.read_all_metadata(), strict=True):
             listed = metadata.get("fingerprints", {})
             own = {method: value for method, value in listed.items() if value == fingerprint}
             if not own:
                 continue
+            if shelf and own == listed:
+                own_parts.append(name)
+                continue
             rows = run.read_part(run.get_part_path(name))
-            if len(taken := select_methods(rows, metadata, own)):
-                yield taken
+            if shelf and len(taken := select_methods(rows, metadata, own)):
+                _write_part(shelf, taken)
             others = {method: value for method, value in listed.items() if method not in own}
             rest = rows.filter(pc.field("fingerprint") != fingerprint)
             replace_parts(run, [name], describe_rows(rest, metadata, others) if rest else None)
+        if shelf:
+            _move_parts(run, own_parts, shelf)
+
+
+def _move_parts(source: RunDir, names: Sequence[str], destination: RunDir) -> None:
+    """Move parts under their own names, so that a repetition adds no rows."""
+    source.map_part_paths(
+        lambda path: source.move(path, destination.get_part_path(posixpath.basename(path))), names
+    )
 
 
 def _write_part(run: RunDir, rows: pa.Table) -> None:

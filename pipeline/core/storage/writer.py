@@ -21,6 +21,11 @@ from .directory import RunDir
 from .replacement import REWRITE_PLAN_FILE, recover_rewrite
 from .staging import FencedError
 
+ROWS_PER_PART = 4096
+"""The rows for each provenance after which a writer seals. Every later reader pays for each file."""
+MAX_STAGED_GROUPS = 2048
+MAX_STAGED_BYTES = 128 * 2**20
+"""The staged rows also stay in memory."""
 MAX_KEPT_CLAIMS = 20
 """The number of recent claims that a writer keeps, so that listing its directory stays cheap.
 
@@ -50,8 +55,18 @@ class Writer:
     metadata: Mapping[str, Any]
     last_claim: int = 0
     n_staged_rows: int = 0
+    _n_staged_bytes: int = 0
     _last_group: int = 0
     _unsealed_groups: dict[int, pa.Table] = field(default_factory=dict)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so much is staged that it should be sealed now."""
+        return (
+            self.n_staged_rows >= ROWS_PER_PART * max(1, len(self.metadata.get("parts", ())))
+            or len(self._unsealed_groups) >= MAX_STAGED_GROUPS
+            or self._n_staged_bytes >= MAX_STAGED_BYTES
+        )
 
     def stage(self, rows: Sequence[dict[str, Any]]) -> None:
         """Write rows durably to a staging file. Readers see them only after `seal`.
@@ -64,6 +79,7 @@ class Writer:
             call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
         self._last_group += len(groups)
         self.n_staged_rows += len(rows)
+        self._n_staged_bytes += sum(table.get_total_buffer_size() for table in groups.values())
         self._unsealed_groups |= groups
 
     def _build_tables(self, rows: Sequence[dict[str, Any]]) -> Iterator[pa.Table]:
@@ -87,14 +103,14 @@ class Writer:
         if not groups:
             return
         claim = self.last_claim + 1
-        groups_by_part = staging.create_claim(self.run, self.name, claim, groups, closed=False)
+        content = staging.create_claim(self.run, self.name, claim, groups, closed=False)
         self.last_claim = claim
-        for part, numbers in groups_by_part.items():
-            staging.write_part(self.run, part, [groups[number] for number in numbers])
-        for number in groups:
-            self.run.remove(staging.get_group_path(self.run, self.name, number))
+        for part, numbers in content["parts"].items():
+            tables = [groups[number] for number in numbers]
+            staging.write_part(self.run, part, tables, content["fingerprints"].get(part))
+        staging.remove_groups(self.run, self.name, groups)
         self._unsealed_groups = {}
-        self.n_staged_rows = 0
+        self.n_staged_rows = self._n_staged_bytes = 0
         if claim > MAX_KEPT_CLAIMS:
             self.run.remove(staging.get_claim_path(self.run, self.name, claim - MAX_KEPT_CLAIMS))
 
@@ -137,11 +153,8 @@ def take_over_writer(run: RunDir, name: str, since: int = 0) -> set[RowIdentity]
         if claims[-1].get("closed"):
             return identities
         last_claimed = max((claim["groups"][1] for claim in claims if "groups" in claim), default=0)
-        unclaimed = {
-            number: staging.read_group(run, name, number)
-            for number in group_numbers
-            if number > last_claimed
-        }
+        numbers = [number for number in group_numbers if number > last_claimed]
+        unclaimed = dict(zip(numbers, staging.read_groups(run, name, numbers), strict=True))
         # The writer itself may win this claim. Either way, the next pass completes the claim.
         with suppress(FencedError):
             staging.create_claim(run, name, last_number + 1, unclaimed, closed=True)
@@ -222,12 +235,11 @@ def _complete_claim(
     for part, numbers in claim["parts"].items():
         part_exists = run.fs.exists(run.get_part_path(part))
         if has_all_groups and not part_exists:
-            tables = [staging.read_group(run, writer, number) for number in numbers]
-            staging.write_part(run, part, tables)
+            tables = staging.read_groups(run, writer, numbers)
+            staging.write_part(run, part, tables, claim.get("fingerprints", {}).get(part))
         if has_all_groups or part_exists:
             identities |= _read_identities(run, part)
-    for number in remaining:
-        run.remove(staging.get_group_path(run, writer, number))
+    staging.remove_groups(run, writer, remaining)
     return identities
 
 

@@ -37,7 +37,6 @@ from .schedule import ActorReport, Image, Lease
 
 logger = logging.getLogger(__name__)
 
-ROWS_PER_PART = 4096
 FIRST_SEAL_INTERVAL_S = 15.0
 """The first part is sealed early, so that results can be inspected. Then the interval doubles."""
 MAX_SEAL_INTERVAL_S = 600.0
@@ -331,7 +330,7 @@ class ImagePipeline:
                     self._record_durable(images, rows)
                     self.add_leases()  # The window has room again.
                 now = time.monotonic()
-                if self.writer.n_staged_rows >= ROWS_PER_PART or now - sealed_at > seal_interval_s:
+                if self.writer.is_full or now - sealed_at > seal_interval_s:
                     self.writer.seal()
                     sealed_at = now
                     seal_interval_s = min(2 * seal_interval_s, MAX_SEAL_INTERVAL_S)

@@ -158,7 +158,7 @@ def summarize_run(
                 run, f"subset={options.subset}", settings.get("label_check", "stop")
             )
     summaries = [
-        load_study(run.kind.study).aggregate(run, options) for run in runs if run.count_rows()
+        load_study(run.kind.study).aggregate(run, options) for run in runs if run.has_rows()
     ]
     if not summaries:
         commands = " or ".join(f"`{run.kind.job}`" for run in runs)

@@ -125,7 +125,7 @@ def test_unreadable_part_or_column_is_named_in_one_line(tmp_path):
 
 
 def test_store_error_is_not_reported_as_damaged_file(tmp_path, monkeypatch):
-    run = RunDir(str(tmp_path), CURVES)
+    run = RunDir(f"memory://{tmp_path}", CURVES)
     write_part(run, [make_row("a")])
     monkeypatch.setattr(run.fs, "open", Mock(side_effect=OSError(errno.EBUSY, "SlowDown")))
     with pytest.raises(OSError, match="SlowDown") as caught:

@@ -17,8 +17,9 @@ ROWS = [
 
 
 @pytest.fixture
-def store():
+def store(monkeypatch):
     """A file system with one part, which records the thread of each read."""
+    monkeypatch.setattr(parts, "BYTES_PER_GROUP", 0)
     content = parts.serialize_table(parts.build_table(ROWS, {}, SCHEMA))
     reads = []
 

@@ -206,7 +206,7 @@ def test_slow_store_gets_larger_groups_without_losing_rows(run, monkeypatch):
 
 
 def test_rows_are_sealed_by_count_or_by_time(run, monkeypatch):
-    monkeypatch.setattr(module, "ROWS_PER_PART", 10)
+    monkeypatch.setattr("pipeline.core.storage.writer.ROWS_PER_PART", 10)
     pipeline = start_pipeline(run, ToyWork(), in_engine=1)
     pipeline.add_leases(make_numbered_leases(40))
     assert len(wait_for_images(pipeline, 40)) == 40

@@ -49,6 +49,14 @@ def find_code_versions(tree: Any, plugins: Sequence[str], key: str = "") -> dict
     return versions
 
 
+def names_user_code(tree: Any) -> bool:
+    """Check whether nested settings name a function or a plugin, without importing either."""
+    if not isinstance(tree, Mapping):
+        return isinstance(tree, list) and any(map(names_user_code, tree))
+    is_plugin = "_target_" in tree and tree["_target_"].partition(".")[0] not in PROJECT_PACKAGES
+    return is_plugin or is_function_settings(tree) or any(map(names_user_code, tree.values()))
+
+
 def name_function(node: Mapping[str, Any]) -> str:
     """Return the name under which the versions of a function succeed each other."""
     location = node["function"].rpartition(":")[0]
