@@ -149,15 +149,22 @@ def write_report(
         table = "" if is_preview else f"\n{summary.main_result}\n"
         return "\n".join(filter(None, [table, headline]))
 
+    output = aggregation.GrowingText()
+
     def show(answer: str) -> None:
-        print(answer, flush=True)
+        output.print(answer)
         after_table()
 
     if (stored_answer := record.read_answer()) is not None:
         show(stored_answer)
     else:
         _, _, summaries = aggregation.aggregate_and_report(
-            settings, {"evaluate": scope}, cells, notes, lambda found: show(format_answer(found))
+            settings,
+            {"evaluate": scope},
+            cells,
+            notes,
+            on_summaries=lambda found: show(format_answer(found)),
+            on_table=None if is_preview else lambda first: output.print(f"\n{first.main_result}"),
         )
         record.save(format_answer(summaries), summaries)
     aggregation.print_tracking_location(settings)

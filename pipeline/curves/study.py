@@ -1,7 +1,7 @@
 """Aggregate the rows of the main evaluation. Other packages use this module through `STUDY`."""
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -20,13 +20,15 @@ from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.limits import AUC_COLUMNS
 from ..core.storage import RunDir
 from ..core.system.counts import format_count
+from ..core.system.terminal import ProgressLines
 from ..inference.game import OBJECTIVES
 from ..studies.base import AggregationOptions, CellScore, Chart, Study, StudySummary
-from ..studies.base.summary import Panel
+from ..studies.base.summary import FirstText, Panel
 from ..studies.base.titles import shorten_title
 from ..studies.base.work import build_methods
 from .analysis.aggregate import (
     CurvesAggregate,
+    TableAggregate,
     aggregate_curves,
 )
 from .analysis.comparison_groups import GroupLabels
@@ -43,6 +45,7 @@ from .report.interactions import (
     build_interaction_rows,
     collect_interaction_numbers,
 )
+from .report.metric_table import build_metric_tables
 from .report.pairs import (
     build_pair_panels,
     collect_pair_numbers,
@@ -50,8 +53,8 @@ from .report.pairs import (
 )
 from .report.protocol import describe_protocol
 from .report.section import build_section
-from .report.tables import build_all_tables, format_terminal_text
-from .report.terminal import format_main_result
+from .report.tables import build_all_tables, format_terminal_text, list_leading_tables
+from .report.terminal import format_main_result, format_main_tables
 from .report.views import ResultViews, build_views
 from .rows import CURVES
 
@@ -61,9 +64,19 @@ INTEGER_COLUMNS = ("n", "seeds")
 CHART_QUANTITIES = ("probability", "top1")
 
 
-def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
-    """Compute the statistics of a run, and arrange them for files, the report and trackers."""
-    aggregate = aggregate_curves(run, options)
+def summarize_curves(
+    run: RunDir, options: AggregationOptions, on_table: Callable[[FirstText], None] | None = None
+) -> StudySummary:
+    """Compute the statistics of a run, and arrange them for files, the report and trackers.
+
+    `on_table` gets the tables before any curve is read. The later steps then print their progress.
+    """
+    if on_table:
+        aggregate = aggregate_curves(
+            run, options, lambda table: on_table(_format_first_text(table)), ProgressLines()
+        )
+    else:
+        aggregate = aggregate_curves(run, options)
     views = build_views(aggregate)
     tables = {**build_all_tables(views), **views.pair_tables}
     numbers, directions = _collect_tracked_numbers(aggregate)
@@ -88,8 +101,11 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         main_result=format_main_result(views),
         tables=files,
         subject=subject,
+        failures=aggregate.failures,
         build_section=partial(build_section, run, views, options),
-        build_samples=partial(build_tracker_samples, run, aggregate.names, options.plugins),
+        build_samples=partial(
+            build_tracker_samples, aggregate.stored_rows, aggregate.names, options.plugins
+        ),
         build_panels=partial(_build_panels, views, options),
         charts=[*build_charts(aggregate), *build_interaction_charts(aggregate)],
         numbers=numbers | collect_interaction_numbers(aggregate) | collect_pair_numbers(aggregate),
@@ -99,6 +115,11 @@ def summarize_curves(run: RunDir, options: AggregationOptions) -> StudySummary:
         texts=_collect_texts(views),
         optional_columns=[*OBJECTIVE_SPECIFIC_COLUMNS, *PUBLISHED_COLUMNS],
     )
+
+
+def _format_first_text(table: TableAggregate) -> FirstText:
+    paragraphs = list_leading_tables(build_metric_tables(table).values())
+    return FirstText(terminal_text="\n\n".join(paragraphs), main_result=format_main_tables(table))
 
 
 def _collect_texts(views: ResultViews) -> dict[str, str]:
@@ -286,4 +307,9 @@ def _build_cell_score(aggregate: CurvesAggregate, group: GroupSummary) -> CellSc
     )
 
 
-STUDY = Study(kind=CURVES, aggregate=summarize_curves, is_more_better=is_more_better)
+STUDY = Study(
+    kind=CURVES,
+    aggregate=summarize_curves,
+    aggregate_table_first=summarize_curves,
+    is_more_better=is_more_better,
+)

@@ -29,6 +29,7 @@ def aggregate_and_report(
     cells: Sequence[CellRecord] = (),
     notes: Sequence[str] = (),
     on_summaries: Callable[[Sequence[StudySummary]], None] = lambda summaries: None,
+    on_table: registry.OnTable | None = None,
 ) -> tuple[str, str, Sequence[StudySummary]]:
     """Summarise the studies of a run, write the result files and the report, and track them.
 
@@ -41,6 +42,7 @@ def aggregate_and_report(
         cells: The sweep that `scopes` belong to. Without `scopes`, all recorded cells are used.
         notes: Further warnings for the top of the report.
         on_summaries: Called as soon as the statistics are known, before any file is written.
+        on_table: May be called still earlier, with the beginning of the text.
 
     Returns:
         The text for the terminal, the path of the report, and the summary of each study. The
@@ -53,7 +55,7 @@ def aggregate_and_report(
     tracking.check_tracker_available(settings)
     run = Storage(config.out)
     sweep_cells = load_cell_records(run) if scopes is None else cells
-    summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes)
+    summaries = registry.summarize_run(settings | {"cells": sweep_cells}, scopes, on_table)
     on_summaries(summaries)
     for summary in summaries:
         save_study_files(run, summary, sweep_cells)
@@ -86,6 +88,19 @@ def aggregate_and_report(
             numbers = {title: score.value for title, score in cell.scores.items()}
             tracking.log_sweep_cell(settings, cell.options, numbers)
     return "\n".join(["\n\n".join(paragraphs), *notes]), report_path, summaries
+
+
+class GrowingText:
+    """Prints a text whose first lines are known before the others."""
+
+    def __init__(self) -> None:
+        self._printed = ""
+
+    def print(self, text: str) -> None:
+        """Print the lines that the text has gained since the last call."""
+        if text.strip():
+            print(f"{text}\n".removeprefix(self._printed), end="", flush=True)
+            self._printed = f"{text}\n"
 
 
 def build_report_settings(
@@ -123,7 +138,10 @@ def save_study_files(
 
 def _list_notes(summaries: Sequence[StudySummary]) -> list[str]:
     """Return the warnings about failed, outdated and missing rows."""
-    failure_lines = [statistics.summarize_failures(summary.run) for summary in summaries]
+    failure_lines = [
+        statistics.summarize_failures(summary.run) if summary.failures is None else summary.failures
+        for summary in summaries
+    ]
     views = [summary.run for summary in summaries if isinstance(summary.run, RunView)]
     outdated_lines = [view.describe_outdated_rows() for view in views]
     gaps = dict.fromkeys(gap for view in views for gap in list_join_gaps(view))

@@ -9,9 +9,10 @@ The settings `subset`, `cluster` and `by` name an attribute in one of three form
 
 import json
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import starmap
 from typing import Any
 
 import numpy as np
@@ -19,12 +20,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.components import build_component
-from ...core.storage import RunDir
+from ...core.storage import RunDir, parts
 from ...data import SampleRef
 from ...data.identities import read_identities
 from ...data.members import read_sample_members
 from ...errors import UsageError
-from .units import ImageName, Units, group_images, list_image_names
+from .units import ImageName, Units, group_images
 
 logger = logging.getLogger(__name__)
 
@@ -71,7 +72,7 @@ def read_attribute(
     """
     prefix, _, separator = name.partition(":")
     if prefix == "key" and separator:
-        return [key.split(separator)[0] for key in rows["key"].to_pylist()]
+        return _map_rows(rows, ["key"], lambda key: key.split(separator)[0])
     prefix, _, field = name.partition(".")
     if prefix == "json" and field:
         return _read_json_attribute(run, rows, field, setting, plugins)
@@ -97,7 +98,13 @@ def read_units(run: RunDir, rows: pa.Table, plugins: Sequence[str]) -> list[Imag
     if not (stored.copies or subjects):
         return None
     units = Units(stored.copies, subjects)
-    return [units.get_representative(*image) for image in list_image_names(rows)]
+    return _map_rows(rows, ["shard", "key"], units.get_representative)
+
+
+def _map_rows(rows: pa.Table, columns: Sequence[str], function: Callable[..., Any]) -> list[Any]:
+    """Apply a function to each row's values in some columns, but only once for equal values."""
+    distinct, index_N = parts.find_distinct_rows(rows, columns)
+    return np.fromiter(starmap(function, distinct), object, len(distinct))[index_N].tolist()
 
 
 def _select_by_correctness(rows: pa.Table, subset: str) -> np.ndarray:
@@ -135,8 +142,7 @@ def _read_json_attribute(
             len(errors),
             min(errors),
         )
-    samples = zip(rows["shard"].to_pylist(), rows["key"].to_pylist(), strict=True)
-    values = [values_by_sample.get(sample) for sample in samples]
+    values = _map_rows(rows, ["shard", "key"], lambda *sample: values_by_sample.get(sample))
     if all(value is None for value in values):
         raise UsageError(
             f"{setting}=json.{field}: No sample has that field. Use a top-level field of the "

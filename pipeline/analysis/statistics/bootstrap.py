@@ -12,12 +12,14 @@ Shape suffixes: n counts images, R resamples, and K or G columns.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 import numpy as np
 from scipy import special
 
 RESAMPLES_PER_BLOCK = 64
+IMAGES_PER_BLOCK = 1024
+"""The number of images whose weights are in memory at once."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,12 +84,6 @@ class BootstrapSums:
             n=self.n + other.n,
         )
 
-    def select_columns(self, columns: slice) -> "BootstrapSums":
-        """Return a view of the sums of some columns."""
-        return replace(
-            self, weighted_sum_RK=self.weighted_sum_RK[:, columns], sum_K=self.sum_K[columns]
-        )
-
     def compute_mean(self) -> np.ndarray:
         """Return the unweighted mean of each column, with shape (K,), or NaN without images."""
         return self.sum_K / self.n if self.n else np.full_like(self.sum_K, np.nan)
@@ -125,6 +121,19 @@ def draw_unit_weights(unit_n: np.ndarray, resamples: int, seed: int) -> np.ndarr
         philox.state = state
         rng.standard_exponential(out=weights_uR[index])
     return weights_uR[unit_index_n].T
+
+
+def sum_under_weights(
+    values_nK: np.ndarray, unit_n: np.ndarray, resamples: int, seed: int
+) -> BootstrapSums:
+    """Compute the bootstrap's sums of values in memory, given the ID of each row's unit."""
+    sums = BootstrapSums.build_empty(resamples, values_nK.shape[1])
+    # The rows of a cluster share their weights, which are drawn only once within a block.
+    by_unit_n = unit_n.argsort(kind="stable")
+    for start in range(0, len(values_nK), IMAGES_PER_BLOCK):
+        block = by_unit_n[start : start + IMAGES_PER_BLOCK]
+        sums.add(values_nK[block], draw_unit_weights(unit_n[block], resamples, seed))
+    return sums
 
 
 def draw_weight_blocks(n: int, resamples: int, seed: int) -> Iterator[np.ndarray]:

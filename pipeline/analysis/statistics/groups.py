@@ -38,21 +38,29 @@ def group_rows(rows: pa.Table, *facets: str) -> tuple[list[dict[str, Any]], np.n
         The labels, facets and fingerprint of each group in the order of first appearance, and the
         group index of each row, with shape (N,).
     """
-    key_columns = [*facets, "fingerprint"]
-    code_N = np.zeros(len(rows), np.int64)
-    for column in key_columns:
-        values, value_index_N = parts.dictionary_encode(rows[column])
-        code_N = code_N * (len(values) + 1) + value_index_N
-    _, first_rows, group_N = np.unique(code_N, return_index=True, return_inverse=True)
-    by_appearance = first_rows.argsort()
-    if "status" in rows.column_names:
-        is_ok = pc.fill_null(pc.equal(rows["status"].cast(pa.string()), "ok"), False)
-        ok_rows = np.flatnonzero(np.asarray(is_ok))
-        ok_groups, first_ok = np.unique(group_N[ok_rows], return_index=True)
-        first_rows[ok_groups] = ok_rows[first_ok]
+    first_rows, group_N = find_groups(rows, *facets)
     label_columns = [column for column in LABEL_COLUMNS if column in rows.column_names]
-    keys = rows.select([*label_columns, *key_columns]).take(pa.array(first_rows[by_appearance]))
-    return keys.to_pylist(), by_appearance.argsort()[group_N]
+    keys = rows.select([*label_columns, *facets, "fingerprint"]).take(pa.array(first_rows))
+    return keys.to_pylist(), group_N
+
+
+def find_groups(rows: pa.Table, *facets: str) -> tuple[np.ndarray, np.ndarray]:
+    """Return the row whose labels each group of `group_rows` takes, and the group of each row."""
+    keys, group_N = parts.find_distinct_rows(rows, [*facets, "fingerprint"])
+    rank_N = np.arange(len(rows))
+    if "status" in rows.column_names:
+        rank_N[~parts.mark_value(rows["status"], "ok")] += len(rows)
+    first_ranks = np.full(len(keys), 2 * len(rows))
+    np.minimum.at(first_ranks, group_N, rank_N)
+    return first_ranks % max(1, len(rows)), group_N.astype(np.int64)
+
+
+def split_by_group(group_N: np.ndarray, n_groups: int) -> list[np.ndarray]:
+    """Return the ascending indices of each group's rows. The group -1 is left out."""
+    # NumPy sorts integers of up to 16 bits in linear time.
+    code_N = (group_N + 1).astype(np.min_scalar_type(n_groups))
+    ends = np.bincount(code_N, minlength=n_groups + 1).cumsum()
+    return [rows.copy() for rows in np.split(code_N.argsort(kind="stable"), ends[:-1])[1:]]
 
 
 def count_images(rows: pa.Table) -> int:

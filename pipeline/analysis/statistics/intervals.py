@@ -204,7 +204,9 @@ def estimate_mean(
     independent. With fewer than two clusters, the error and the interval are NaN.
     """
     n = len(values_n)
-    code_n = np.arange(n) if cluster_n is None else np.unique(cluster_n, return_inverse=True)[1]
+    code_n = np.arange(n)
+    if cluster_n is not None and not np.greater(cluster_n[1:], cluster_n[:-1]).all():
+        code_n = np.unique(cluster_n, return_inverse=True)[1]
     size_c = np.bincount(code_n) if n else np.zeros(0)
     n_clusters = len(size_c)
     estimate = Estimate(
@@ -434,5 +436,6 @@ def _estimate_skewness(sum_c: np.ndarray) -> float:
         return 0.0
     deviation_c = sum_c - sum_c.mean()
     deviation_c /= np.abs(deviation_c).max()  # The third power of a tiny value would underflow.
-    sample_skewness = float((deviation_c**3).mean() / (deviation_c**2).mean() ** 1.5)
+    square_c = deviation_c**2
+    sample_skewness = float((square_c * deviation_c).mean() / square_c.mean() ** 1.5)
     return SKEWNESS_INFLATION * sample_skewness * math.sqrt(count * (count - 1)) / (count - 2)

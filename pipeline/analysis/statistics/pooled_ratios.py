@@ -9,6 +9,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from .groups import split_by_group
+
 
 def linearise_ratios(counts: pa.ChunkedArray | pa.Array) -> np.ndarray:
     """Return each row's value for the mean of the pooled ratios in its column `counts`."""
@@ -21,8 +23,7 @@ def linearise_ratios(counts: pa.ChunkedArray | pa.Array) -> np.ndarray:
 
 def pool_values(value_N: np.ndarray, counts: pa.ChunkedArray, group_N: np.ndarray) -> np.ndarray:
     """Replace the values of all rows that have counts, pooling the rows of each group."""
-    value_N, has_counts_N = value_N.copy(), np.asarray(counts.is_valid())
-    for group in np.unique(group_N[has_counts_N]):
-        rows = np.flatnonzero(has_counts_N & (group_N == group))
-        value_N[rows] = linearise_ratios(counts.take(rows))
+    value_N, counted = value_N.copy(), np.flatnonzero(np.asarray(counts.is_valid()))
+    for positions in filter(len, split_by_group(group_N[counted], int(group_N.max(initial=0)) + 1)):
+        value_N[counted[positions]] = linearise_ratios(counts.take(counted[positions]))
     return value_N

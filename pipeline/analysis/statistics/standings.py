@@ -2,7 +2,8 @@
 
 Each draw of the Bayesian bootstrap reweights the images, in the same way for all methods. The
 fraction of draws in which a method leads is the probability that it is the best (Benavoli et al.,
-JMLR 2017), and the other ranks follow in the same way.
+JMLR 2017), and the other ranks follow in the same way. Where `moments` allows it, the draws come
+from the normal distribution with the same covariance.
 
 With few or skewed images these probabilities are overconfident. In some draws the leader is
 therefore lowered to the mean of its closest rival. This is done in just enough draws that the
@@ -19,16 +20,16 @@ Shape suffixes: n counts images, M methods, R resamples (or raters), and P ranks
 
 import math
 from dataclasses import dataclass
+from itertools import combinations
 from typing import Any
 
 import numpy as np
 from scipy import stats
 
-from .bootstrap import BootstrapSums, compute_widening_factor, draw_unit_weights
+from .bootstrap import compute_widening_factor, sum_under_weights
 from .intervals import compute_probability_above, estimate_mean
+from .moments import has_many_units, is_nearly_normal
 
-IMAGES_PER_BLOCK = 4096
-"""The number of images whose bootstrap weights are in memory at once."""
 WIDENING_CONFIDENCE = 0.95
 """The confidence level at which the widened draws match Student's t interval."""
 TIE_TOLERANCE = 1e-9
@@ -77,19 +78,21 @@ def compute_standings(
         The means and their draws, corrected for small samples. A single image or cluster says
         nothing about other images, so all methods then tie in every draw.
     """
-    sums = BootstrapSums.build_empty(resamples, values_nM.shape[1])
-    # The rows of a cluster share their weights, which are drawn only once within a block.
-    by_unit_n = unit_n.argsort(kind="stable")
-    for start in range(0, len(values_nM), IMAGES_PER_BLOCK):
-        block = by_unit_n[start : start + IMAGES_PER_BLOCK]
-        sums.add(values_nM[block], draw_unit_weights(unit_n[block], resamples, seed))
-    mean_M = sums.compute_mean()
-    n_units = len(np.unique(unit_n))
-    if n_units == 1:
+    _, unit_index_n, size_u = np.unique(unit_n, return_inverse=True, return_counts=True)
+    mean_M = values_nM.mean(0)
+    if len(size_u) == 1:
         return Standings(mean_M=mean_M, drawn_RM=np.full((resamples, len(mean_M)), mean_M.mean()))
-    factor = compute_widening_factor(n_units, WIDENING_CONFIDENCE)
-    drawn_RM = mean_M + factor * (sums.compute_resampled_means() - mean_M)
-    if len(mean_M) > 1 and sums.n:
+    deviation_Mu = np.array([np.bincount(unit_index_n, x_n) for x_n in (values_nM - mean_M).T])
+    differences = (first_u - second_u for first_u, second_u in combinations(deviation_Mu, 2))
+    if has_many_units(size_u) and all(map(is_nearly_normal, differences)):
+        # Unlike a root of the covariance matrix, this factor keeps equal methods tied.
+        root_MM = np.linalg.qr(deviation_Mu.T, mode="r") / len(values_nM)
+        error_RM = np.random.default_rng(seed).standard_normal((resamples, len(mean_M))) @ root_MM
+    else:
+        sums = sum_under_weights(values_nM, unit_n, resamples, seed)
+        error_RM = sums.compute_resampled_means() - mean_M
+    drawn_RM = mean_M + compute_widening_factor(len(size_u), WIDENING_CONFIDENCE) * error_RM
+    if len(mean_M) > 1 and len(values_nM):
         drawn_RM = _limit_leader_probability(drawn_RM, mean_M, values_nM, unit_n)
     return Standings(mean_M=mean_M, drawn_RM=drawn_RM)
 
@@ -127,7 +130,7 @@ def compute_krippendorff_alpha(ratings_RU: np.ndarray) -> float:
     if n_ratings < 2:
         return math.nan
     rank_RU = np.zeros(ratings_RU.shape)
-    rank_RU[is_rated_RU] = stats.rankdata(ratings_RU[is_rated_RU])
+    rank_RU[is_rated_RU] = _rank_few_values(ratings_RU[is_rated_RU])
     rank_RU[is_rated_RU] -= rank_RU[is_rated_RU].mean()  # Centring keeps the sums of squares exact.
     count_U = is_rated_RU.sum(0)
     disagreement_U = count_U * (rank_RU**2).sum(0) - rank_RU.sum(0) ** 2
@@ -140,7 +143,15 @@ def compute_krippendorff_alpha(ratings_RU: np.ndarray) -> float:
 
 def rank_methods(values_nM: np.ndarray) -> np.ndarray:
     """Rank the methods on each image. The highest value has rank 1, and ties get their mean."""
-    return stats.rankdata(-values_nM, axis=-1)
+    values_Mn = np.ascontiguousarray(values_nM.T)
+    ranks = [((values_Mn > x_n).sum(0) + (values_Mn >= x_n).sum(0) + 1) / 2 for x_n in values_Mn]
+    return np.stack(ranks, -1)
+
+
+def _rank_few_values(ratings_n: np.ndarray) -> np.ndarray:
+    """Return the result of `stats.rankdata`, sooner if most ratings are tied."""
+    levels, counts = np.unique(ratings_n, return_counts=True)
+    return (counts.cumsum() - (counts - 1) / 2)[np.searchsorted(levels, ratings_n)]
 
 
 def _limit_leader_probability(

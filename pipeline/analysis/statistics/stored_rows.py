@@ -5,16 +5,18 @@ are streamed from the Parquet files when they are needed (`StoredRows.read_batch
 """
 
 import logging
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
-from operator import itemgetter
+from typing import TypeVar
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import RunDir, parts
+from ...core.system.allocation import count_usable_cores
+from ...core.system.threads import map_ahead
 from ...errors import UsageError
 from .groups import IMAGE_COLUMNS, LABEL_COLUMNS
 
@@ -23,6 +25,10 @@ logger = logging.getLogger(__name__)
 RESULT_COLUMNS = ("label", "prediction", "target", "measure", "counts")
 """The small result columns that the index holds."""
 ROWS_PER_BATCH = 16384
+MAX_THREADS = 8
+"""Each thread holds the wide columns of a file or a batch."""
+
+Result = TypeVar("Result")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,8 +37,8 @@ class StoredRows:
 
     Attributes:
         run: The run directory.
-        rows: The identifying columns, the labels, the status and `RESULT_COLUMNS`. Strings are
-            dictionary-encoded.
+        rows: The identifying columns, the status, `RESULT_COLUMNS` and the further columns of
+            `read`. Strings are dictionary-encoded.
         image_N: The number of each row's image. Images are numbered from 0 in sorted order.
         row_indices_by_part: For each Parquet file, the index in `rows` of each of the file's rows.
             It is -1 for a row that is a duplicate or was filtered out.
@@ -44,40 +50,55 @@ class StoredRows:
     row_indices_by_part: Mapping[str, np.ndarray]
 
     @classmethod
-    def read(cls, run: RunDir) -> "StoredRows":
+    def read(
+        cls,
+        run: RunDir,
+        further_columns: Sequence[str] = LABEL_COLUMNS,
+        convert: Callable[[pa.Table], pa.Table] = lambda table: table,
+    ) -> "StoredRows":
         """Read the index of a run's rows, or raise a `UsageError` if there are none.
 
-        A row that was stored twice is included once, with a warning.
+        A row that was stored twice is included once, with a warning. `convert` may replace the
+        further columns of each file by smaller ones.
         """
         kind = run.kind
-        wanted = (*IMAGE_COLUMNS, *kind.identity_columns, "status", *LABEL_COLUMNS, *RESULT_COLUMNS)
+        wanted = (
+            *IMAGE_COLUMNS,
+            *kind.identity_columns,
+            "status",
+            *further_columns,
+            *RESULT_COLUMNS,
+        )
         columns = [name for name in dict.fromkeys(wanted) if name in kind.schema.names]
-        tables = dict(run.map_part_tables(columns, _encode_strings))
+        tables = dict(
+            run.map_part_tables(columns, lambda name, rows: (name, _encode_strings(convert(rows))))
+        )
         if not tables:
             raise UsageError(
                 f"out={run.out}: This directory has no {kind.folder}. Run `{kind.job}` first."
             )
-        all_rows = pa.concat_tables(list(tables.values())).unify_dictionaries()
+        sizes = {name: len(table) for name, table in tables.items()}
+        all_rows = pa.concat_tables([tables.pop(name) for name in sizes])
+        all_rows = all_rows.unify_dictionaries().combine_chunks()
         is_preferred = parts.mark_preferred_rows(all_rows, kind.identity_columns)
         if n_duplicates := int((~is_preferred).sum()):
             logger.warning(
                 "out=%s: %d rows occur twice. Each of them is counted once.", run.out, n_duplicates
             )
 
-        sort_keys = [_rank_strings(all_rows[name]) for name in IMAGE_COLUMNS]
-        order = np.lexsort(sort_keys[::-1])
+        image_numbers = _number_images(all_rows)
+        order = image_numbers.argsort(kind="stable")
         order = order[is_preferred[order]]
-        key_changes = [np.diff(sort_key[order], prepend=-1) != 0 for sort_key in sort_keys]
-        image_N = np.logical_or.reduce(key_changes).cumsum() - 1
+        image_N = (np.diff(image_numbers[order], prepend=-1) != 0).cumsum() - 1
 
         row_indices = np.full(len(all_rows), -1)
         row_indices[order] = np.arange(len(order))
-        part_starts = np.cumsum([len(table) for table in tables.values()])[:-1]
+        part_starts = np.cumsum(list(sizes.values()))[:-1]
         return cls(
             run=run,
             rows=all_rows.take(pa.array(order)),
             image_N=image_N,
-            row_indices_by_part=dict(zip(tables, np.split(row_indices, part_starts), strict=True)),
+            row_indices_by_part=dict(zip(sizes, np.split(row_indices, part_starts), strict=True)),
         )
 
     def __len__(self) -> int:
@@ -86,8 +107,7 @@ class StoredRows:
     @cached_property
     def ok_N(self) -> np.ndarray:
         """Whether each row has the status `ok`."""
-        is_ok = pc.equal(self.rows["status"].cast(pa.string()), "ok")
-        return np.asarray(pc.fill_null(is_ok, False))
+        return parts.mark_value(self.rows["status"], "ok")
 
     @cached_property
     def correct_N(self) -> np.ndarray:
@@ -95,8 +115,15 @@ class StoredRows:
         is_correct = pc.equal(self.rows["prediction"], self.rows["label"])
         return np.asarray(pc.fill_null(is_correct.cast(pa.int8()), -1))
 
+    @cached_property
+    def first_rows(self) -> np.ndarray:
+        """The index of each image's first row."""
+        return np.flatnonzero(np.diff(self.image_N, prepend=-1))
+
     def select(self, mask_N: np.ndarray) -> "StoredRows":
         """Keep the marked rows. They are renumbered, but the images keep their numbers."""
+        if mask_N.all():
+            return self
         new_index_N = np.where(mask_N, mask_N.cumsum() - 1, -1)
         row_indices_by_part = {
             part_name: np.where(indices >= 0, new_index_N[indices], -1)
@@ -111,17 +138,20 @@ class StoredRows:
 
     def get_image_names(self, image_numbers: np.ndarray) -> list[tuple[str, ...]]:
         """Return the (dataset, shard, key) of images, given their numbers in `image_N`."""
-        known_numbers, first_rows = np.unique(self.image_N, return_index=True)
-        row_indices = first_rows[np.searchsorted(known_numbers, image_numbers)]
+        row_indices = np.searchsorted(self.image_N, image_numbers)
         names = self.rows.select(list(IMAGE_COLUMNS)).take(pa.array(row_indices))
-        return list(zip(*(column.to_pylist() for column in names.columns), strict=True))
+        return list(
+            zip(*(column.cast(pa.string()).to_pylist() for column in names.columns), strict=True)
+        )
 
     def get_first_images(self, limit: int) -> list[tuple[str, ...]]:
         """List the (dataset, shard, key) of the first images in sorted order."""
-        return self.get_image_names(np.unique(self.image_N)[:limit])
+        return self.get_image_names(self.image_N[self.first_rows[:limit]])
 
-    def read_batches(self, columns: Sequence[str]) -> Iterator[tuple[np.ndarray, pa.Table]]:
-        """Stream further columns of the indexed rows from the Parquet files.
+    def read_batches(
+        self, columns: Sequence[str], mask_N: np.ndarray | None = None
+    ) -> Iterator[tuple[np.ndarray, pa.Table]]:
+        """Stream further columns of all rows, or of the marked rows, from the Parquet files.
 
         Small files are merged into one batch, so that the cost per batch stays negligible.
 
@@ -131,7 +161,7 @@ class StoredRows:
         """
         pending_indices: list[np.ndarray] = []
         pending_tables: list[pa.Table] = []
-        for indices, table in self._read_file_batches(columns):
+        for indices, table in self._read_file_batches(columns, mask_N):
             pending_indices.append(indices)
             pending_tables.append(table)
             if sum(map(len, pending_indices)) >= ROWS_PER_BATCH:
@@ -140,13 +170,40 @@ class StoredRows:
         if pending_tables:
             yield np.concatenate(pending_indices), pa.concat_tables(pending_tables)
 
+    def map_batches(
+        self,
+        columns: Sequence[str],
+        mask_N: np.ndarray,
+        function: Callable[[np.ndarray, pa.Table], Result],
+        report_progress: Callable[[float], None] = lambda share: None,
+    ) -> Iterator[Result]:
+        """Apply a function to each result of `read_batches` on several cores, keeping the order."""
+        n_done, n_rows = 0, int(mask_N.sum())
+        for n_batch_rows, result in map_ahead(
+            lambda batch: (len(batch[0]), function(*batch)),
+            self.read_batches(columns, mask_N),
+            min(MAX_THREADS, count_usable_cores()),
+        ):
+            yield result
+            n_done += n_batch_rows
+            report_progress(n_done / n_rows)
+
+    def read_columns(self, columns: Sequence[str], row_n: np.ndarray) -> pa.Table:
+        """Read further columns of some rows into memory, in the order of their indices `row_n`."""
+        if not len(row_n):
+            return self.run.kind.schema.empty_table().select(columns)
+        mask_N = np.zeros(len(self), bool)
+        mask_N[row_n] = True
+        indices, tables = zip(*self.read_batches(columns, mask_N), strict=True)
+        return pa.concat_tables(tables).take(pc.index_in(row_n, pa.array(np.concatenate(indices))))
+
     def read_full_rows(self, images: Sequence[tuple[str, ...]]) -> pa.Table:
         """Read all columns of the indexed rows of a few images into memory.
 
         The rows follow the order of `images`. Unknown images are ignored.
         """
         kind = self.run.kind
-        all_numbers = np.unique(self.image_N)
+        all_numbers = self.image_N[self.first_rows]
         all_names = self.get_image_names(all_numbers)
         number_by_name = dict(zip(all_names, all_numbers.tolist(), strict=True))
         position_by_number = {
@@ -155,49 +212,68 @@ class StoredRows:
             if image in number_by_name
         }
         is_wanted_N = np.isin(self.image_N, list(position_by_number))
-        wanted = self.rows.filter(pa.array(is_wanted_N))
-        identities = zip(*(wanted[name].to_pylist() for name in kind.identity_columns), strict=True)
-        positions = [position_by_number[number] for number in self.image_N[is_wanted_N].tolist()]
-        position_by_identity = dict(zip(identities, positions, strict=True))
+        position_I = np.zeros(self.image_N.max(initial=0) + 1, int)
+        position_I[list(position_by_number)] = list(position_by_number.values())
+        row_n = np.flatnonzero(is_wanted_N)
+        row_n = row_n[position_I[self.image_N[row_n]].argsort(kind="stable")]
+        wanted, _ = parts.find_distinct_rows(self.rows.take(row_n), kind.identity_columns)
+        if not wanted:
+            return kind.schema.empty_table()
 
-        positions_and_rows = []
-        for part_name, indices in self.row_indices_by_part.items():
-            numbers = position_by_number.keys() & set(self.image_N[indices[indices >= 0]].tolist())
-            if not numbers:
-                continue
-            _, shards, keys = zip(*(images[position_by_number[x]] for x in numbers), strict=True)
-            for row in self.run.read_rows(part_name, shard=list(shards), key=list(keys)):
-                identity = tuple(row[name] for name in kind.identity_columns)
-                if identity in position_by_identity:
-                    positions_and_rows.append((position_by_identity[identity], row))
-        rows = [row for _, row in sorted(positions_and_rows, key=itemgetter(0))]
-        table = pa.Table.from_pylist(rows, schema=kind.schema)
-        return parts.drop_duplicate_rows(table, kind.identity_columns)
+        _, shards, keys = map(list, zip(*images, strict=True))
+        tables = self.run.map_part_paths(
+            lambda path: (path, self.run.read_part(path, where={"key": keys, "shard": shards})),
+            [name for name, x in self.row_indices_by_part.items() if is_wanted_N[x[x >= 0]].any()],
+        )
+        table = parts.merge_tables(tables, kind.schema, exact_schema=True)
+        table = parts.drop_duplicate_rows(table, kind.identity_columns)
+        found, _ = parts.find_distinct_rows(table, kind.identity_columns)
+        index_by_identity = {identity: index for index, identity in enumerate(found)}
+        return table.take([index_by_identity[identity] for identity in wanted])
 
-    def _read_file_batches(self, columns: Sequence[str]) -> Iterator[tuple[np.ndarray, pa.Table]]:
-        """Yield the indexed rows of each batch of each file. Files without any are not opened."""
-        for part_name, part_indices in self.row_indices_by_part.items():
-            if not (part_indices >= 0).any():
-                continue
-            start = 0
-            for table in self.run.iter_part_batches(part_name, columns, ROWS_PER_BATCH):
-                indices = part_indices[start : start + len(table)]
+    def _read_file_batches(
+        self, columns: Sequence[str], mask_N: np.ndarray | None
+    ) -> Iterator[tuple[np.ndarray, pa.Table]]:
+        """Yield the marked rows of each batch of each file. Files without any are not opened."""
+        # The last entry serves the index -1.
+        is_wanted = np.append(np.ones(len(self), bool) if mask_N is None else mask_N, False)
+        _, fingerprint_N = parts.dictionary_encode(self.rows["fingerprint"])
+        first_fingerprints = {
+            name: fingerprint_N[wanted_rows].min()
+            for name, indices in self.row_indices_by_part.items()
+            if len(wanted_rows := indices[is_wanted[indices]])
+        }
+
+        def read_file(name: str) -> list[tuple[np.ndarray, pa.Table]]:
+            batches, start = [], 0
+            for table in self.run.iter_part_batches(name, columns, ROWS_PER_BATCH):
+                indices = self.row_indices_by_part[name][start : start + len(table)]
                 start += len(table)
-                is_indexed = indices >= 0
-                if not is_indexed.any():
-                    continue
-                if not is_indexed.all():
-                    table = table.filter(pa.array(is_indexed))
-                yield indices[is_indexed], table
+                if (keep := is_wanted[indices]).any():
+                    batches.append((indices[keep], table if keep.all() else table.filter(keep)))
+            return batches
+
+        # Files of the same methods follow each other, so that a batch has few, large groups.
+        names = sorted(first_fingerprints, key=first_fingerprints.__getitem__)
+        for batches in map_ahead(read_file, names, min(MAX_THREADS, self.run.count_read_threads())):
+            yield from batches
 
 
-def _encode_strings(part_name: str, table: pa.Table) -> tuple[str, pa.Table]:
-    """Return the name of a file and its table with dictionary-encoded strings, to save memory."""
+def _encode_strings(table: pa.Table) -> pa.Table:
+    """Dictionary-encode the strings of a table, to save memory."""
     columns = [
         column.dictionary_encode() if pa.types.is_string(column.type) else column
         for column in table.columns
     ]
-    return part_name, pa.table(columns, table.column_names)
+    return pa.table(columns, table.column_names)
+
+
+def _number_images(rows: pa.Table) -> np.ndarray:
+    """Return a number for each row that sorts as the name of its image does."""
+    number_N = np.zeros(len(rows), np.int64)
+    for rank_N in (_rank_strings(rows[name]) for name in IMAGE_COLUMNS):
+        number_N = number_N * (rank_N.max(initial=0) + 1) + rank_N
+    return number_N
 
 
 def _rank_strings(column: pa.ChunkedArray) -> np.ndarray:

@@ -116,9 +116,12 @@ def compute_interactions(
 def split_step_gains(
     order: ArrayLike, objective: str, own_value_N: ArrayLike, interaction: ArrayLike
 ) -> StepGains:
-    """Convert the stored columns `order`, `own_value` and `interaction` to gains in one unit."""
+    """Convert the stored columns `order`, `own_value` and `interaction` to gains in one unit.
+
+    The arrays may have a first axis for several rows.
+    """
     own_N = np.asarray(own_value_N, dtype=np.float64)
     interaction_S = np.asarray(interaction, dtype=np.float64)
     if objective == "deletion":
-        interaction_S = -interaction_S * (len(own_N) - np.arange(len(interaction_S)))
-    return StepGains(own_N[np.asarray(order, dtype=np.int64)], interaction_S)
+        interaction_S = -interaction_S * (own_N.shape[-1] - np.arange(interaction_S.shape[-1]))
+    return StepGains(np.take_along_axis(own_N, np.asarray(order, np.int64), -1), interaction_S)

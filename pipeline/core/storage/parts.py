@@ -345,6 +345,12 @@ def find_distinct_rows(
     return list(zip(*(array.take(first_rows).to_pylist() for array in arrays), strict=True)), code_R
 
 
+def mark_value(column: pa.ChunkedArray, value: Any) -> np.ndarray:
+    """Return which entries of a column equal a value, without decoding a dictionary."""
+    values, value_R = dictionary_encode(column)
+    return value_R == pc.index(values, value).as_py()
+
+
 def _mark_matches(column: pa.ChunkedArray, value: Any) -> pa.ChunkedArray:
     """Return which entries of a column equal a value, or any value of a list."""
     return pc.is_in(column, pa.array(value)) if isinstance(value, list) else pc.equal(column, value)

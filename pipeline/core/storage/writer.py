@@ -22,7 +22,7 @@ from .replacement import REWRITE_PLAN_FILE, recover_rewrite
 from .staging import FencedError
 
 ROWS_PER_PART = 4096
-"""The rows for each provenance after which a writer seals. Every later reader pays for each file."""
+"""The rows for each provenance after which a writer seals. Every reader pays for each file."""
 MAX_STAGED_GROUPS = 2048
 MAX_STAGED_BYTES = 128 * 2**20
 """The staged rows also stay in memory."""

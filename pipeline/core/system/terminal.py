@@ -3,6 +3,7 @@
 import os
 import sys
 import threading
+import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -11,6 +12,7 @@ from typing import Any, TextIO
 from .credentials import redact_secrets
 
 SLOW_STEP_S = 3.0
+PROGRESS_INTERVAL_S = 10.0
 
 
 @contextmanager
@@ -23,6 +25,22 @@ def announce_if_slow(message: str) -> Iterator[None]:
     finally:
         timer.cancel()
         timer.join()
+
+
+class ProgressLines:
+    """Prints how far some consecutive steps have come, once they take longer than `SLOW_STEP_S`."""
+
+    def __init__(self) -> None:
+        self._due_at: float | None = None
+
+    def __call__(self, step: str, share: float) -> None:
+        """Take the name of the current step, and the share of it that is done."""
+        now = time.monotonic()
+        if self._due_at is None:
+            self._due_at = now + SLOW_STEP_S
+        if now >= self._due_at and share < 1:
+            print(f"{step}: {share:.0%} ...", file=sys.stderr, flush=True)
+            self._due_at = now + PROGRESS_INTERVAL_S
 
 
 def guard_output() -> None:

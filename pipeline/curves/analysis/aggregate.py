@@ -1,52 +1,68 @@
 """Compute all statistics of a run: means and mean curves per group, and comparisons of methods.
 
-A group is the set of rows with one fingerprint and one objective. All intervals come from a
-bootstrap over images, or over clusters of images.
+A group is the set of rows with one fingerprint and one objective. The tables of methods by metrics
+need only the rows' values, so they are complete before any curve is read.
 """
 
-import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from functools import cached_property
-
-import numpy as np
+from functools import cached_property, partial
+from itertools import chain
 
 from ...analysis.report import GroupName
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table
-from ...analysis.statistics import group_rows
-from ...analysis.statistics.attributes import read_attribute, read_units, select_subset
 from ...analysis.statistics.stored_rows import StoredRows
-from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.metrics.direction import get_direction_sign
 from ...core.storage import RunDir
 from ...core.storage.provenance import StoredSettings
-from ...core.system.name_hashes import hash_names
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import GroupKey, build_group_names
 from .best_method import BestMethod, find_best_methods
 from .cells import Cell, Ranking, collect_cells, rank_in_cells
 from .comparison_groups import ScoredRows, build_comparison_groups
-from .comparisons import Comparisons, compare_methods
-from .curve_sums import accumulate_sums
+from .comparisons import Comparisons, compare_methods, find_conclusions
+from .curve_sums import CurveReadings, read_curves
 from .edits import Edit, compare_with_previous_versions
 from .interactions import InteractionSummary, summarize_interactions
 from .maskings import MaskingComparison, compare_under_maskings
-from .metric_grid import GridCell, MetricGrid, build_metric_grids, find_weak_groups
+from .metric_grid import (
+    GridCell,
+    MetricGrid,
+    build_metric_grids,
+    complete_cell_summaries,
+    find_weak_groups,
+)
 from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
-from .questions import add_question_labels
-from .row_settings import RowSettings, read_row_settings
-from .seed_pools import find_seed_pools
+from .row_settings import RowSettings
+from .row_values import read_row_values
 from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
 from .summaries import GroupSummarizer, GroupSummary, Summary
 
 
 @dataclass(frozen=True, kw_only=True)
-class CurvesAggregate:
+class TableAggregate:
+    """The part of an aggregation that needs no curve.
+
+    Attributes:
+        metric_grids: The methods by metrics, for each model and dataset.
+        cells: The cells of a sweep, if the rows come from one.
+        edits: The differences of edited methods from their previous versions.
+        styles: The display name and the colour of each method.
+    """
+
+    metric_grids: list[MetricGrid]
+    cells: list[Cell]
+    edits: list[Edit]
+    styles: MethodStyles
+    confidence: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class CurvesAggregate(TableAggregate):
     """The result of one aggregation, with all its numbers and marks. Outputs only format it.
 
     Attributes:
@@ -57,19 +73,16 @@ class CurvesAggregate:
         subjects: The same for the rows of each measure.
         paper_tables: The tables that the setting `table` describes.
         pools: The pooled summary for each objective, by the fingerprints of the pooled seeds.
-        metric_grids: The methods by metrics, for each model and dataset.
         verdicts: The best method of each set of comparable methods.
         weak_groups: The fingerprint and objective of the groups that do not beat the controls.
         sufficiency: How many players are enough, for each set of comparable methods.
         interactions: The share of interactions, for each group that has them.
         pairs: The results of `banzhaf_pairs`, for each model and setting.
         masking_comparisons: The methods whose orders were scored under several maskings.
-        cells: The cells of a sweep, if the rows come from one.
         cell_rankings: The ranking of the methods in those cells, for each objective.
         model_comparisons: The cells that differ only in their model.
-        edits: The differences of edited methods from their previous versions.
-        styles: The display name and the colour of each method.
         quantity: The column of the summary by which the methods are compared.
+        failures: A line on the failed rows, which is empty if there are none.
     """
 
     groups: list[GroupSummary]
@@ -81,20 +94,16 @@ class CurvesAggregate:
     paper_tables: list[Table]
     pools: Mapping[tuple[str, ...], list[GroupSummary]]
     comparisons: Comparisons
-    metric_grids: list[MetricGrid]
     verdicts: list[BestMethod]
     weak_groups: set[tuple[str, str]]
     sufficiency: list[Sufficiency]
     interactions: list[InteractionSummary]
     pairs: list[PairSummary]
     masking_comparisons: list[MaskingComparison]
-    cells: list[Cell]
     cell_rankings: list[Ranking]
     model_comparisons: list[ModelComparison]
-    edits: list[Edit]
-    styles: MethodStyles
     quantity: str
-    confidence: float
+    failures: str
 
     @property
     def pooled_groups(self) -> list[GroupSummary]:
@@ -136,111 +145,111 @@ class CurvesAggregate:
         return get_direction_sign(summary["measure"], summary["objective"], directions, quantity)
 
 
-def aggregate_curves(run: RunDir, options: AggregationOptions) -> CurvesAggregate:
+def aggregate_curves(
+    run: RunDir,
+    options: AggregationOptions,
+    on_table: Callable[[TableAggregate], None] = lambda table: None,
+    report_progress: Callable[[str, float], None] = lambda step, share: None,
+) -> CurvesAggregate:
     """Group the rows of a run, summarise each group, and compare the methods.
+
+    `on_table` is called before the curves are read, unless the quantity is read off them.
 
     Raises:
         UsageError: If no rows match the options, or if an option names an unknown method.
     """
-    stored_rows = StoredRows.read(run)
-    in_subset_N = select_subset(run, stored_rows.rows, options.subset, options.plugins)
-    stored_rows = stored_rows.select(in_subset_N)
-    cluster_N, unit_N = _assign_clusters(stored_rows, options)
-    keys, group_N = _group_and_sort(stored_rows)
-    provenance = run.read_all_metadata()
-    labels = {key["fingerprint"]: key["judge"] for key in keys}
-    settings = read_row_settings(provenance, labels, options.plugins)
-    keys = [{**key, "judge": settings[key["fingerprint"]].metric.label} for key in keys]
-    keys = add_question_labels(keys, settings)
-    names = build_group_names(keys, provenance)
+    scored_rows, columns, facts, failures = read_row_values(run, options)
+    keys, confidence = scored_rows.keys, options.confidence
+    commands = list(map(StoredSettings.parse, run.read_all_metadata()))
+    entries = collect_published_entries(commands)
+    published = [
+        build_published_columns(entries.get(key["fingerprint"], {}), key["objective"])
+        for key in keys
+    ]
+    summarizer = GroupSummarizer(scored_rows, columns, published, options)
 
-    is_deletion_N = np.array([key["objective"] == "deletion" for key in keys])[group_N]
-    sums, quantity_N = accumulate_sums(stored_rows, group_N, unit_N, is_deletion_N, options)
-    summarizer = GroupSummarizer(stored_rows, keys, settings, group_N, unit_N, sums, options)
-    commands = list(map(StoredSettings.parse, provenance))
-    published_entries = collect_published_entries(commands)
-    groups: dict[tuple[str, str], GroupSummary] = {}
-    for index, key in enumerate(keys):
-        fingerprint, objective = key["fingerprint"], key["objective"]
-        published = build_published_columns(published_entries.get(fingerprint, {}), objective)
-        groups[fingerprint, objective] = summarizer.summarize_group(
-            index, names[fingerprint], published
-        )
-    for fingerprint in names:
-        summaries = [group.summary for (other, _), group in groups.items() if other == fingerprint]
-        _add_total_cost(summaries, settings[fingerprint].method)
+    def include_curves() -> CurveReadings:
+        curves = read_curves(scored_rows, options, partial(report_progress, "Averaging the curves"))
+        summarizer.add_curves(curves)
+        return curves
 
-    measures = [group.summary["measure"] for group in groups.values()]
-    scored_rows = ScoredRows(
-        stored_rows=stored_rows,
-        keys=keys,
-        names=names,
-        measures=measures,
-        group_N=group_N,
-        value_N=quantity_N,
-        cluster_N=cluster_N,
-        unit_N=unit_N,
-        pools=find_seed_pools(keys, names, settings),
-        quantity=options.quantity,
-        settings=settings,
-        plugins=options.plugins,
-    )
+    if options.quantity not in columns:
+        scored_rows = replace(scored_rows, value_N=include_curves().columns[options.quantity])
     comparison_groups = build_comparison_groups(scored_rows)
-    comparisons = compare_methods(scored_rows, comparison_groups, options)
+    conclusions = find_conclusions(comparison_groups, options)
+    table = TableAggregate(
+        metric_grids=build_metric_grids(
+            scored_rows,
+            comparison_groups,
+            [group.summary for group in summarizer.summarize_groups()],
+            [group.summary for pool in summarizer.summarize_pools().values() for group in pool],
+            conclusions,
+            facts,
+            options,
+        ),
+        cells=collect_cells(scored_rows, options.cells),
+        edits=compare_with_previous_versions(scored_rows, confidence),
+        styles=_load_styles(scored_rows, options),
+        confidence=confidence,
+    )
+    on_table(table)
+
+    comparisons = compare_methods(scored_rows, comparison_groups, conclusions, options)
+    curves = summarizer.curves or include_curves()
+    groups = {
+        (key["fingerprint"], key["objective"]): group
+        for key, group in zip(keys, summarizer.summarize_groups(), strict=True)
+    }
+    pools = summarizer.summarize_pools()
+    summaries = [group.summary for group in chain(groups.values(), *pools.values())]
+    complete_cell_summaries(table.metric_grids, summaries)
     mean_forwards = {
         fingerprint: group.summary["evaluations"]
         for (fingerprint, objective), group in groups.items()
         if objective == "insertion"
     }
-    methods = [
-        name.method for name in (*names.values(), *(pool.name for pool in scored_rows.pools))
-    ]
-    interactions = summarize_interactions(scored_rows, options)
-    pairs = summarize_pairs(scored_rows, options.confidence)
-    cells = collect_cells(scored_rows, options.cells)
-    pools = {pool.fingerprints: summarizer.summarize_pool(pool) for pool in scored_rows.pools}
-    metric_grids = build_metric_grids(
-        scored_rows,
-        comparison_groups,
-        [group.summary for group in groups.values()],
-        [group.summary for pool in pools.values() for group in pool],
-        comparisons,
-        options,
+    interactions = summarize_interactions(
+        scored_rows, curves.has_curve_N, options, partial(report_progress, "Measuring interactions")
     )
-    weak = find_weak_groups(metric_grids, scored_rows)
-    styles = MethodStyles.load(run, methods, options.display_names)
+    pairs = summarize_pairs(scored_rows, confidence)
+    weak = find_weak_groups(table.metric_grids, scored_rows)
     return CurvesAggregate(
+        **vars(table),
         groups=list(groups.values()),
-        names=names,
-        settings=settings,
-        subject=Subject.from_rows(scored_rows, names, options.subset),
-        subjects={
-            name: Subject.from_rows(
-                scored_rows,
-                [key["fingerprint"] for key, x in zip(keys, measures, strict=True) if x == name],
-                options.subset,
-            )
-            for name in set(measures)
-        },
-        stored_rows=stored_rows,
-        edits=compare_with_previous_versions(scored_rows, options.confidence),
+        names=scored_rows.names,
+        settings=scored_rows.settings,
+        subject=Subject.from_rows(scored_rows, scored_rows.names, options.subset),
+        subjects=_describe_measures(scored_rows, options.subset),
+        stored_rows=scored_rows.stored_rows,
         paper_tables=build_paper_tables(groups, commands),
         pools=pools,
-        metric_grids=metric_grids,
         comparisons=comparisons,
-        verdicts=find_best_methods(comparison_groups, comparisons, weak, options.confidence),
+        verdicts=find_best_methods(comparison_groups, comparisons, weak, confidence),
         weak_groups=weak,
         sufficiency=measure_sufficiency(scored_rows, mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,
         masking_comparisons=compare_under_maskings(scored_rows, comparison_groups, options),
-        cells=cells,
-        cell_rankings=rank_in_cells(cells, weak, options.confidence),
-        model_comparisons=compare_models(cells, interactions, pairs.row_shares, options.confidence),
-        styles=replace(styles, metric_names=_collect_metric_names(settings)),
+        cell_rankings=rank_in_cells(table.cells, weak, confidence),
+        model_comparisons=compare_models(table.cells, interactions, pairs.row_shares, confidence),
         quantity=options.quantity,
-        confidence=options.confidence,
+        failures=failures,
     )
+
+
+def _describe_measures(scored_rows: ScoredRows, subset: str) -> dict[str, Subject]:
+    """Return the subject of the rows of each measure."""
+    fingerprints: dict[str, list[str]] = {}
+    for key, measure in zip(scored_rows.keys, scored_rows.measures, strict=True):
+        fingerprints.setdefault(measure, []).append(key["fingerprint"])
+    return {name: Subject.from_rows(scored_rows, own, subset) for name, own in fingerprints.items()}
+
+
+def _load_styles(scored_rows: ScoredRows, options: AggregationOptions) -> MethodStyles:
+    names = (*scored_rows.names.values(), *(pool.name for pool in scored_rows.pools))
+    methods = [name.method for name in names]
+    styles = MethodStyles.load(scored_rows.stored_rows.run, methods, options.display_names)
+    return replace(styles, metric_names=_collect_metric_names(scored_rows.settings))
 
 
 def _collect_metric_names(settings: Mapping[str, RowSettings]) -> dict[str, str]:
@@ -248,57 +257,3 @@ def _collect_metric_names(settings: Mapping[str, RowSettings]) -> dict[str, str]
     names = {str(row.metric.label): row.metric.name for row in settings.values()}
     counts = Counter(names.values())
     return {label: name for label, name in names.items() if name and counts[name] == 1}
-
-
-def _add_total_cost(summaries: Sequence[Summary], method: Method | None) -> None:
-    """Add `evaluations_total`, the passes for all objectives together, to a method's summaries.
-
-    A plugin that does not declare `has_separate_orders` is taken to have them if its objectives
-    differ in their cost on equally many images.
-    """
-    costs = [summary["evaluations"] for summary in summaries if summary["n"]]
-    costs_differ = len({summary["n"] for summary in summaries}) == 1 and len(set(costs)) > 1
-    declared = MethodTraits(method).has_separate_orders
-    is_separate = costs_differ if declared is None else declared
-    total = (sum(costs) if is_separate else costs[0]) if costs else math.nan
-    for summary in summaries:
-        summary["evaluations_total"] = total
-
-
-def _group_and_sort(stored_rows: StoredRows) -> tuple[Sequence[GroupKey], np.ndarray]:
-    """Return the key of each group, sorted by labels, and the group index of each row."""
-    keys, group_N = group_rows(stored_rows.rows, "objective")
-    order = sorted(range(len(keys)), key=lambda index: tuple(map(str, keys[index].values())))
-    return [keys[index] for index in order], np.argsort(order)[group_N]
-
-
-def _assign_clusters(
-    stored_rows: StoredRows, options: AggregationOptions
-) -> tuple[np.ndarray, np.ndarray]:
-    """Return a cluster code and a bootstrap unit ID for each row. By default, units are clusters.
-
-    An image without a value of the attribute `options.cluster` is a cluster of its own. The unit ID
-    is a hash of the cluster's name, so it is the same in every run.
-    """
-    image_N = stored_rows.image_N
-    run, rows = stored_rows.run, stored_rows.rows
-    if options.cluster is None:
-        values = read_units(run, rows, options.plugins)
-    else:
-        values = read_attribute(run, rows, options.cluster, "cluster", options.plugins)
-    if values is None:
-        images, image_index_N = np.unique(image_N, return_inverse=True)
-        return image_N, hash_names(stored_rows.get_image_names(images))[image_index_N]
-
-    code_by_value = {
-        value: code for code, value in enumerate(dict.fromkeys(values)) if value is not None
-    }
-    code_N = np.array([code_by_value.get(value, -1) for value in values])
-    cluster_N = np.where(code_N < 0, code_N.max() + 1 + image_N, code_N)
-    _, first_rows, cluster_index_N = np.unique(cluster_N, return_index=True, return_inverse=True)
-    first_images = stored_rows.get_image_names(image_N[first_rows])
-    cluster_names = [
-        image if values[row] is None else (options.cluster, values[row])
-        for row, image in zip(first_rows.tolist(), first_images, strict=True)
-    ]
-    return cluster_N, hash_names(cluster_names)[cluster_index_N]

@@ -65,7 +65,9 @@ def _measure_scoring_agreement(first: ComparisonGroup, second: ComparisonGroup) 
     """
     second_labels = {member.label for member in second.members}
     labels = [member.label for member in first.members if member.label in second_labels]
-    images = np.intersect1d(first.image_n[first.complete_n], second.image_n[second.complete_n])
+    images = np.intersect1d(
+        first.image_n[first.complete_n], second.image_n[second.complete_n], assume_unique=True
+    )
     tau = alpha = math.nan
     if len(labels) > 1 and len(images) > 0:
         first_nM = _select_signed_values(first, images, labels)

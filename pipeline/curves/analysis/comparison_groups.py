@@ -13,6 +13,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ...analysis.report import GroupName
+from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.methods.controls import AlmostFlat, PixelNoise
@@ -68,7 +69,7 @@ class ScoredRows:
         group_N: The index in `keys` of each row.
         value_N: The value of each row, or NaN.
         cluster_N: A code for the cluster of each row. Without clusters, it is the image's number.
-        unit_N: The bootstrap unit of each row.
+        unit_C: The ID under which the bootstrap knows each cluster code.
         pools: The methods that ran with several seeds.
         quantity: The name of the column that `value_N` comes from.
         settings: What produced the rows of each fingerprint.
@@ -82,11 +83,26 @@ class ScoredRows:
     group_N: np.ndarray
     value_N: np.ndarray
     cluster_N: np.ndarray
-    unit_N: np.ndarray
+    unit_C: np.ndarray
     pools: Sequence[PooledSeeds]
     quantity: str
     settings: Mapping[str, RowSettings]
     plugins: Sequence[str]
+
+    @cached_property
+    def ok_rows(self) -> list[np.ndarray]:
+        """The ascending indices of the successful rows of each of `keys`."""
+        return split_by_group(np.where(self.stored_rows.ok_N, self.group_N, -1), len(self.keys))
+
+    def select_ok_rows(self, groups: Sequence[int]) -> np.ndarray:
+        """Return the indices of the successful rows of some groups, group after group."""
+        return np.concatenate([np.zeros(0, int), *(self.ok_rows[group] for group in groups)])
+
+    def mark_groups(self, groups: Sequence[int]) -> np.ndarray:
+        """Return whether each row belongs to one of some groups."""
+        is_marked = np.zeros(len(self.keys) + 1, bool)  # The last entry serves the group -1.
+        is_marked[list(groups)] = True
+        return is_marked[self.group_N]
 
     def find_groups(self, fingerprints: Container[str]) -> list[int]:
         """Return the indices of the `keys` that have one of some fingerprints."""
@@ -227,8 +243,10 @@ def _build_group(
     directions = scored_rows.settings[first_fingerprint].metric.directions
     keys_by_method = _drop_methods_without_values(scored_rows, keys_by_method)
     all_key_indices = [index for indices in keys_by_method.values() for index in indices]
-    in_group_N = np.isin(scored_rows.group_N, all_key_indices)
-    image_n, first_rows = np.unique(scored_rows.stored_rows.image_N[in_group_N], return_index=True)
+    rows = np.flatnonzero(scored_rows.mark_groups(all_key_indices))
+    image_N = scored_rows.stored_rows.image_N
+    first_rows = rows[np.diff(image_N[rows], prepend=-1) != 0]
+    image_n, cluster_n = image_N[first_rows], scored_rows.cluster_N[first_rows]
 
     members = []
     value_columns = []
@@ -238,17 +256,17 @@ def _build_group(
         members.append(_build_member(scored_rows, fingerprints, scored_rows.keys[key_indices[0]]))
         values_by_seed = [_get_image_values(scored_rows, index, image_n) for index in key_indices]
         value_columns.append(np.ma.masked_invalid(values_by_seed).mean(0).filled(np.nan))
-        is_own_N = np.isin(scored_rows.group_N, key_indices) & scored_rows.stored_rows.ok_N
-        means.append(scored_rows.value_N[is_own_N].mean() if is_own_N.any() else math.nan)
+        own_rows = scored_rows.select_ok_rows(key_indices)
+        means.append(scored_rows.value_N[own_rows].mean() if len(own_rows) else math.nan)
         seeds_sd.append(_compute_seed_deviation(values_by_seed))
     return ComparisonGroup(
         labels=labels,
         members=_make_labels_unique(members),
-        value_nM=np.stack(value_columns, 1),
+        value_nM=np.stack(value_columns).T,
         mean_M=np.array(means),
         image_n=image_n,
-        cluster_n=scored_rows.cluster_N[in_group_N][first_rows],
-        unit_n=scored_rows.unit_N[in_group_N][first_rows],
+        cluster_n=cluster_n,
+        unit_n=scored_rows.unit_C[cluster_n],
         seeds_sd=seeds_sd,
         sign=get_direction_sign(labels.measure, labels.objective, directions, scored_rows.quantity),
     )
@@ -258,12 +276,10 @@ def _drop_methods_without_values(
     scored_rows: ScoredRows, keys_by_method: _KeysByMethod
 ) -> _KeysByMethod:
     """Drop the methods that failed on every image, unless all methods did."""
-    has_value_N = scored_rows.stored_rows.ok_N & np.isfinite(scored_rows.value_N)
-    keys_with_values = set(scored_rows.group_N[has_value_N].tolist())
     remaining = {
         fingerprints: key_indices
         for fingerprints, key_indices in keys_by_method.items()
-        if not keys_with_values.isdisjoint(key_indices)
+        if np.isfinite(scored_rows.value_N[scored_rows.select_ok_rows(key_indices)]).any()
     }
     return remaining or keys_by_method
 
@@ -295,11 +311,10 @@ def _build_member(
 
 def _get_image_values(scored_rows: ScoredRows, key_index: int, image_n: np.ndarray) -> np.ndarray:
     """Return one group's value on each of these images, or NaN where it has no successful row."""
-    stored_rows = scored_rows.stored_rows
-    ok_N = (scored_rows.group_N == key_index) & stored_rows.ok_N
-    value_n = np.full(len(image_n), np.nan)
-    value_n[np.searchsorted(image_n, stored_rows.image_N[ok_N])] = scored_rows.value_N[ok_N]
-    return value_n
+    rows = scored_rows.ok_rows[key_index]
+    value_I = np.full(image_n[-1] + 1, np.nan)
+    value_I[scored_rows.stored_rows.image_N[rows]] = scored_rows.value_N[rows]
+    return value_I[image_n]
 
 
 def _compute_seed_deviation(values_by_seed: Sequence[np.ndarray]) -> float:

@@ -6,8 +6,11 @@ from itertools import combinations
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 
 from ...analysis.statistics.attributes import read_attribute
+from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.intervals import (
     Conclusion,
     Estimate,
@@ -35,6 +38,8 @@ from .comparison_groups import (
 from .marks import choose_reference
 
 Row = dict[str, Any]
+Conclusions = dict[tuple[int, int], Conclusion]
+"""The test of method i minus method j, by their indices in a comparison group."""
 
 PROFILE_THRESHOLDS = 41
 MIN_COMMON_IMAGES = 3
@@ -68,10 +73,10 @@ class Comparisons:
     by_attribute: list[Row] = field(default_factory=list)
 
 
-def compare_methods(
-    scored_rows: ScoredRows, groups: Sequence[ComparisonGroup], options: AggregationOptions
-) -> Comparisons:
-    """Compare the methods within every comparison group of a run.
+def find_conclusions(
+    groups: Sequence[ComparisonGroup], options: AggregationOptions
+) -> list[Conclusions]:
+    """Test all pairs of methods in each group, which is all that the marks of a table need.
 
     Raises:
         UsageError: If `against`, `cheap` or `exact` names a method that the run does not have.
@@ -79,9 +84,29 @@ def compare_methods(
     _check_method_exists("against", options.against, groups)
     _check_method_exists("cheap", options.cheap, groups)
     _check_method_exists("exact", options.exact, groups)
+    return [_test_all_pairs(group, choose_reference(group)[0], options) for group in groups]
+
+
+def list_beaten(group: ComparisonGroup, conclusions: Conclusions) -> list[int]:
+    """Return the members whose verdict against the best method is `worse`."""
+    best, _ = choose_reference(group)
+    return [
+        method
+        for (method, reference), conclusion in conclusions.items()
+        if reference == best and _format_verdict(conclusion, group, method, reference) == "worse"
+    ]
+
+
+def compare_methods(
+    scored_rows: ScoredRows,
+    groups: Sequence[ComparisonGroup],
+    conclusions: Sequence[Conclusions],
+    options: AggregationOptions,
+) -> Comparisons:
+    """Compare the methods within every comparison group of a run."""
     results = Comparisons()
-    for group in groups:
-        for name, rows in vars(compare_within_group(group, options)).items():
+    for group, of_group in zip(groups, conclusions, strict=True):
+        for name, rows in vars(compare_within_group(group, options, of_group)).items():
             getattr(results, name).extend(rows)
     results.agreement.extend(iter_agreement_rows(groups))
     if options.by is not None:
@@ -90,8 +115,10 @@ def compare_methods(
     return results
 
 
-def compare_within_group(group: ComparisonGroup, options: AggregationOptions) -> Comparisons:
-    """Rank the methods of one group, and test their differences.
+def compare_within_group(
+    group: ComparisonGroup, options: AggregationOptions, conclusions: Conclusions | None = None
+) -> Comparisons:
+    """Rank the methods of one group, and test their differences unless `conclusions` does.
 
     The fields `agreement` and `by_attribute` of the result stay empty.
     """
@@ -101,7 +128,7 @@ def compare_within_group(group: ComparisonGroup, options: AggregationOptions) ->
     if best is not None and conflict is None:
         _add_standings(results, labels, group, options)
 
-    conclusions = _test_all_pairs(group, best, options)
+    conclusions = conclusions or _test_all_pairs(group, best, options)
     for reference, is_best in ((best, True), (group.find_method(options.against), False)):
         for method in range(len(group.members)):
             if reference is None or (method, reference) not in conclusions:
@@ -131,7 +158,7 @@ def _check_method_exists(
 
 def _test_all_pairs(
     group: ComparisonGroup, best: int | None, options: AggregationOptions
-) -> dict[tuple[int, int], Conclusion]:
+) -> Conclusions:
     """Test method i minus method j, for every pair (i, j) with enough images in common.
 
     The result has both (i, j) and (j, i). `best` is the index of the leading method, or None.
@@ -352,16 +379,21 @@ def _iter_attribute_rows(
     """Yield the mean and interval of each group of rows for each value of an image attribute."""
     stored_rows = scored_rows.stored_rows
     values = read_attribute(stored_rows.run, stored_rows.rows, attribute, "by", scored_rows.plugins)
-    attribute_N = np.array([None if value is None else str(value) for value in values], object)
-    has_value_N = stored_rows.ok_N & np.isfinite(scored_rows.value_N)
+    texts = pa.array((None if value is None else str(value) for value in values), pa.string())
+    names = sorted(texts.unique().drop_null().to_pylist())
+    code_N = np.asarray(pc.index_in(texts, pa.array(names, pa.string())).fill_null(-1))
     for index, key in enumerate(scored_rows.keys):
-        in_group_N = (scored_rows.group_N == index) & has_value_N
-        for attribute_value in sorted(set(attribute_N[in_group_N]) - {None}):
-            selected_N = in_group_N & (attribute_N == attribute_value)
-            counts = stored_rows.rows["counts"].filter(selected_N)
+        rows = scored_rows.ok_rows[index]
+        rows = rows[np.isfinite(scored_rows.value_N[rows])]
+        for attribute_value, own in zip(
+            names, split_by_group(code_N[rows], len(names)), strict=True
+        ):
+            if not len(row_n := rows[own]):
+                continue
+            counts = stored_rows.rows["counts"].take(row_n)
             estimate = estimate_mean(
-                scored_rows.value_N[selected_N] if counts.null_count else linearise_ratios(counts),
-                scored_rows.cluster_N[selected_N],
+                scored_rows.value_N[row_n] if counts.null_count else linearise_ratios(counts),
+                scored_rows.cluster_N[row_n],
                 confidence=confidence,
                 within=get_value_range(scored_rows.measures[index], scored_rows.quantity),
             )

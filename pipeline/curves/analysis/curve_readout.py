@@ -47,12 +47,16 @@ class RaggedCurves:
         The grid runs from 0 to 1. Each column of y values gives an array (n, G), which is NaN in
         rows where the column is null.
         """
+        # Curves over equal patches share their x values, so that one search serves them all.
+        is_shared = self._have_equal_steps()
+        searched = slice(1 if is_shared else None)
+        length_n = self.length_n[searched]
         # Shifting each curve to its own range of x values lets one binary search serve all rows.
-        offset_n = 2.0 * np.arange(len(self.length_n))
-        shifted_x_P = self.x_P + np.repeat(offset_n, self.length_n)
-        last_n1 = self.end_n[:, None] - 1
+        offset_n = 2.0 * np.arange(len(length_n))
+        shifted_x_P = self.x_P[: length_n.sum()] + np.repeat(offset_n, length_n)
+        last_n1 = self.end_n[searched, None] - 1
         left_nG = np.searchsorted(shifted_x_P, grid_G + offset_n[:, None], side="right") - 1
-        left_nG = left_nG.clip(self.first_n[:, None], last_n1)
+        left_nG = left_nG.clip(self.first_n[searched, None], last_n1)
         right_nG = np.minimum(left_nG + 1, last_n1)
         width_nG = self.x_P[right_nG] - self.x_P[left_nG]
         distance_nG = np.clip(grid_G - self.x_P[left_nG], 0, width_nG)
@@ -62,10 +66,22 @@ class RaggedCurves:
         results = []
         for column in columns:
             y_P, has_values_n = self.flatten(column)
-            y_nG = y_P[left_nG] + weight_nG * (y_P[right_nG] - y_P[left_nG])
+            lines = y_P.reshape(len(self.length_n) if is_shared else 1, -1)
+            start_nG, y_nG = (
+                lines[:, x_nG].reshape(-1, len(grid_G)) for x_nG in (left_nG, right_nG)
+            )
+            y_nG -= start_nG
+            y_nG *= weight_nG
+            y_nG += start_nG
             y_nG[~has_values_n] = np.nan
             results.append(y_nG)
         return results
+
+    def _have_equal_steps(self) -> bool:
+        if not len(self.length_n) or np.ptp(self.length_n):
+            return False
+        x_np = self.x_P.reshape(len(self.length_n), -1)
+        return bool((x_np == x_np[0]).all())
 
     def flatten(self, column: pa.ChunkedArray) -> tuple[np.ndarray, np.ndarray]:
         """Concatenate the y values of a list column, aligned with `x_P`.

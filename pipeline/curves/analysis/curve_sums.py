@@ -1,26 +1,27 @@
-"""Accumulate bootstrap sums of all curves of a run, in constant memory.
+"""Read all curves of a run once, for their sums and for the values that are read off them.
 
 The rows are streamed in batches. Curves have different x values, so each is interpolated on a
-common grid of pixel fractions. Every row then becomes one vector of K values: `SCALAR_COLUMNS`,
-followed by each of `CURVE_COLUMNS` at every grid point.
+common grid of pixel fractions. Every row then becomes one vector of K values, which holds each of
+`CURVE_COLUMNS` at every grid point.
 """
 
-import math
-from collections import Counter
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from ...analysis.statistics.bootstrap import BootstrapSums, draw_unit_weights
-from ...analysis.statistics.pooled_ratios import pool_values
-from ...analysis.statistics.stored_rows import StoredRows
+from ...analysis.statistics.bootstrap import draw_unit_weights
+from ...analysis.statistics.means import CurveSums, suits_moments
+from ...analysis.statistics.moments import Moments
 from ...attribution.metrics.direction import ESTIMATE_PREFIX
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...core.storage.parts import to_float_array
 from ...studies.base import AggregationOptions
 from ..rows import hide_sampled_curves
+from .comparison_groups import ScoredRows
 from .curve_readout import (
     AREA_BUDGETS_PERCENT,
     SMALL_AREA_PERCENT,
@@ -42,160 +43,123 @@ MEAN_COLUMNS = ("flip", "evaluations", "seconds")
 REMOVAL_COLUMNS = ("least_removed", f"changed_{SMALL_AREA_PERCENT}")
 PARTIAL_COLUMNS = (NORMALISED_AUC, *REMOVAL_COLUMNS)
 """The values that are undefined for some images. Their means cover the other images."""
-STREAMED_COLUMNS = ("fraction", "stride", *CURVE_COLUMNS, *RESULT_COLUMNS, *MEAN_COLUMNS)
+STREAMED_COLUMNS = ("fraction", "stride", *CURVE_COLUMNS, DEFAULT_MEASURE, "flip", "seconds")
 
 MIN_PROBABILITY_RANGE = 0.01
 """The AUC is only normalised if the whole image exceeds the empty image by more than this."""
-MAX_SUMS_BYTES = 2**30
-"""The memory for the sums of one pass over the rows. More groups take more passes."""
 CORRECTNESS_NAMES = {0: "wrong", 1: "correct", -1: "unlabelled"}
 """The name of each value of `StoredRows.correct_N`."""
 
 
-@dataclass
-class GroupSums:
-    """The running sums of one group of rows.
+@dataclass(frozen=True)
+class CurveReadings:
+    """What the curves of a run add to the values of its N rows.
 
     Attributes:
-        by_correctness: The sums of the K values, for each key of `CORRECTNESS_NAMES` that occurs.
-        partial: The sums of each of `PARTIAL_COLUMNS`.
-        missed_B: For each area budget, the number of curves without a step inside it.
-        totals: The sum of each of `MEAN_COLUMNS`.
-        counts: The number of rows that have each of `MEAN_COLUMNS`.
+        columns: `flip`, `seconds`, `HIGHEST_COLUMNS` and `PARTIAL_COLUMNS` of each row, or NaN.
+        missed_NB: Whether each curve has no step inside each area budget.
+        sums: The sums of the K values, by group and by the keys of `CORRECTNESS_NAMES`.
     """
 
-    by_correctness: dict[int, BootstrapSums] = field(default_factory=dict)
-    partial: dict[str, BootstrapSums] = field(default_factory=dict)
-    all_have_curves: bool = True
-    missed_B: np.ndarray = field(default_factory=lambda: np.zeros(len(AREA_BUDGETS_PERCENT), int))
-    totals: Counter[str] = field(default_factory=Counter)
-    counts: Counter[str] = field(default_factory=Counter)
-
-    def compute_mean(self, column: str) -> float:
-        """Average one of `MEAN_COLUMNS` over the rows that have it, or return NaN if none has."""
-        return self.totals[column] / self.counts[column] if self.counts[column] else math.nan
+    columns: Mapping[str, np.ndarray]
+    has_curve_N: np.ndarray
+    missed_NB: np.ndarray
+    sums: dict[tuple[int, int], CurveSums]
 
 
-def accumulate_sums(
-    stored_rows: StoredRows,
-    group_N: np.ndarray,
-    unit_N: np.ndarray,
-    is_deletion_N: np.ndarray,
-    options: AggregationOptions,
-) -> tuple[dict[int, GroupSums], np.ndarray]:
-    """Stream the successful rows of a run, and add each row to the sums of its group.
+class CurveBlock(NamedTuple):
+    """The moments of some rows' curves, and the curves themselves if the bootstrap needs them."""
 
-    `unit_N` holds the bootstrap unit of each row, which is the ID of its image or cluster.
+    row_n: np.ndarray
+    moments: Moments
+    values_nK: np.ndarray | None
 
-    Returns:
-        The sums of each group, and the value of `options.quantity` for each row, with shape (N,).
-        That value is NaN if the row failed or does not have the quantity.
-    """
+
+def read_curves(
+    scored_rows: ScoredRows, options: AggregationOptions, report_progress: Callable[[float], None]
+) -> CurveReadings:
+    """Stream the successful rows of a run."""
+    stored_rows, n_rows = scored_rows.stored_rows, len(scored_rows.stored_rows)
+    columns = {name: np.full(n_rows, np.nan) for name in ("flip", "seconds", *PARTIAL_COLUMNS)}
+    columns |= {name: np.full(n_rows, np.nan, np.float32) for name in HIGHEST_COLUMNS}
+    missed_NB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), bool)
+    readings = CurveReadings(columns, np.zeros(n_rows, bool), missed_NB, {})
+    needs_bootstrap_N = _mark_bootstrapped_rows(scored_rows)
     grid_G = np.linspace(0, 1, options.grid)
-    groups = sorted(set(group_N.tolist()))
-    sums = {group: GroupSums() for group in groups}
-    quantity_N = np.full(len(stored_rows), np.nan)
-    pooled_N = pool_values(quantity_N, stored_rows.rows["counts"], group_N)
-
-    # A group typically has two float64 sums, one for correct and one for wrong predictions.
-    bytes_per_group = 2 * 8 * options.resamples * _count_values(options.grid)
-    groups_per_pass = max(1, MAX_SUMS_BYTES // bytes_per_group)
-    for start in range(0, len(groups), groups_per_pass):
-        in_pass_N = np.isin(group_N, groups[start : start + groups_per_pass]) & stored_rows.ok_N
-        pass_rows = np.flatnonzero(in_pass_N)
-        for indices, table in stored_rows.select(in_pass_N).read_batches(STREAMED_COLUMNS):
-            row_n = pass_rows[indices]
-            batch = _CurveBatch(
-                hide_sampled_curves(table), is_deletion_N[row_n], grid_G, pooled_N[row_n]
-            )
-            quantity_N[row_n] = batch.scalars[options.quantity]
-            unit_u, unit_index_n = np.unique(unit_N[row_n], return_inverse=True)
-            weights_uR = draw_unit_weights(unit_u, options.resamples, options.seed).T
-            weights_uR = np.ascontiguousarray(weights_uR, np.float32)  # The curves are float32 too.
-            for group in np.unique(group_N[row_n]).tolist():
-                selected = np.flatnonzero(group_N[row_n] == group)
-                correct_n = stored_rows.correct_N[row_n[selected]]
-                batch.add_to(sums[group], selected, correct_n, weights_uR[unit_index_n[selected]])
-    return sums, quantity_N
+    read_batch = partial(_read_batch, scored_rows, readings, needs_bootstrap_N, grid_G)
+    batches = stored_rows.map_batches(
+        STREAMED_COLUMNS, stored_rows.ok_N, read_batch, report_progress
+    )
+    for row, sums in iter_block_sums(scored_rows, batches, options):
+        key = int(scored_rows.group_N[row]), int(stored_rows.correct_N[row])
+        readings.sums[key] = readings.sums[key] + sums if key in readings.sums else sums
+    return readings
 
 
-def _count_values(grid_points: int) -> int:
-    """Return the number of values that represent one row: its scalars and its curve points."""
-    return len(SCALAR_COLUMNS) + len(CURVE_COLUMNS) * grid_points
+def iter_block_sums(
+    scored_rows: ScoredRows, batches: Iterable[Sequence[CurveBlock]], options: AggregationOptions
+) -> Iterator[tuple[int, CurveSums]]:
+    """Yield the first row and the sums of each block. A batch draws each unit's weights once."""
+    for blocks in batches:
+        clusters = [scored_rows.cluster_N[x.row_n] for x in blocks if x.values_nK is not None]
+        cluster_u = np.unique(np.concatenate([np.zeros(0, int), *clusters]))
+        weights_Ru = draw_unit_weights(
+            scored_rows.unit_C[cluster_u], options.resamples, options.seed
+        )
+        weights_uR = np.ascontiguousarray(weights_Ru.T, np.float32)  # The curves are float32 too.
+        for row_n, moments, values_nK in blocks:
+            sums = CurveSums(moments)
+            if values_nK is not None:
+                weights_nR = weights_uR[np.searchsorted(cluster_u, scored_rows.cluster_N[row_n])]
+                sums = sums.with_bootstrap(values_nK, weights_nR.T)
+            yield int(row_n[0]), sums
 
 
-class _CurveBatch:
-    """A batch of n rows of any groups, converted to the arrays that are summed.
+def _mark_bootstrapped_rows(scored_rows: ScoredRows) -> np.ndarray:
+    """Mark the rows that enter a mean curve for which the moments do not suffice."""
+    correct_N, cluster_N = scored_rows.stored_rows.correct_N, scored_rows.cluster_N
+    needs_bootstrap_N = np.zeros(len(cluster_N), bool)
+    for key, row_n in zip(scored_rows.keys, scored_rows.ok_rows, strict=True):
+        is_pooled = len(scored_rows.list_seeds(key["fingerprint"])) > 1
+        for rows in (row_n, *(row_n[correct_N[row_n] == value] for value in CORRECTNESS_NAMES)):
+            if is_pooled or not suits_moments(cluster_N[rows]):
+                needs_bootstrap_N[rows] = True
+    return needs_bootstrap_N
 
-    Attributes:
-        scalars: Each of `RESULT_COLUMNS`, `MEAN_COLUMNS` and `PARTIAL_COLUMNS`, with shape (n,).
-        values_nK: The vector of each row. Values that a row does not have are NaN.
-        missed_nB: Whether each curve has no step inside each area budget.
-    """
 
-    def __init__(
-        self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray, pooled_n: np.ndarray
-    ):
-        n_rows = len(table)
-        self.has_curve_n = np.asarray(table["fraction"].is_valid())
-        self.scalars = {name: to_float_array(table[name]) for name in (*AUC_COLUMNS, *MEAN_COLUMNS)}
-        value_n = to_float_array(pc.coalesce(table["value"], table[DEFAULT_MEASURE]))
-        self.scalars["value"] = np.where(np.isnan(pooled_n), value_n, pooled_n)
-        self.scalars |= {name: np.full(n_rows, np.nan) for name in PARTIAL_COLUMNS}
-        self.missed_nB = np.zeros((n_rows, len(AREA_BUDGETS_PERCENT)), dtype=bool)
-        self.values_nK = np.full((n_rows, _count_values(len(grid_G))), np.nan, np.float32)
-        for index, name in enumerate(RESULT_COLUMNS):
-            self.values_nK[:, index] = self.scalars[name]
-        if self.has_curve_n.any():
-            self._read_curves(table, is_deletion_n, grid_G)
+def _read_batch(
+    scored_rows: ScoredRows,
+    readings: CurveReadings,
+    needs_bootstrap_N: np.ndarray,
+    grid_G: np.ndarray,
+    row_n: np.ndarray,
+    table: pa.Table,
+) -> list[CurveBlock]:
+    """Enter the values of some rows in `readings`, and return a block for each of its sums."""
+    table = hide_sampled_curves(table).combine_chunks()
+    for name in ("flip", "seconds"):
+        readings.columns[name][row_n] = to_float_array(table[name])
+    readings.has_curve_N[row_n] = has_curve_n = np.asarray(table["fraction"].is_valid())
+    group_n, blocks = scored_rows.group_N[row_n], []
+    for group in np.unique(group_n[has_curve_n]):
+        positions = np.flatnonzero(has_curve_n & (group_n == group))
+        rows, own = row_n[positions], table.take(positions)
+        is_deletion_n = np.full(len(rows), scored_rows.keys[group]["objective"] == "deletion")
+        curves = RaggedCurves(own["fraction"])
+        highest_nB, readings.missed_NB[rows] = compute_highest_confidence(own)
+        normalised_n = _normalise_auc(own, curves, is_deletion_n)
+        scalars = (*highest_nB.T, normalised_n, *compute_least_removed(own, is_deletion_n))
+        for name, values_n in zip((*HIGHEST_COLUMNS, *PARTIAL_COLUMNS), scalars, strict=True):
+            readings.columns[name][rows] = values_n
 
-    def _read_curves(self, table: pa.Table, is_deletion_n: np.ndarray, grid_G: np.ndarray) -> None:
-        """Fill in the values that are derived from curves, for the rows that have a curve."""
-        has_curve_n = self.has_curve_n
-        if not has_curve_n.all():
-            table = table.filter(pa.array(has_curve_n))
-            is_deletion_n = is_deletion_n[has_curve_n]
-        curves = RaggedCurves(table["fraction"])
-
-        highest_nB, missed_nB = compute_highest_confidence(table)
-        interpolated = curves.interpolate(grid_G, [table[name] for name in CURVE_COLUMNS])
-        self.values_nK[has_curve_n, len(RESULT_COLUMNS) :] = np.hstack([highest_nB, *interpolated])
-        self.missed_nB[has_curve_n] = missed_nB
-
-        self.scalars[NORMALISED_AUC][has_curve_n] = _normalise_auc(table, curves, is_deletion_n)
-        removal_values = compute_least_removed(table, is_deletion_n)
-        for name, values in zip(REMOVAL_COLUMNS, removal_values, strict=True):
-            self.scalars[name][has_curve_n] = values
-
-    def add_to(
-        self, sums: GroupSums, selected: np.ndarray, correct_n: np.ndarray, weights_nR: np.ndarray
-    ) -> None:
-        """Add the `selected` rows of this batch to `sums`, which is changed in place.
-
-        `correct_n` and `weights_nR` hold the correctness and the bootstrap weights of these rows.
-        """
-        sums.all_have_curves &= bool(self.has_curve_n[selected].all())
-        sums.missed_B += self.missed_nB[selected].sum(0)
-        for name in MEAN_COLUMNS:
-            values_n = self.scalars[name][selected]
-            finite_values = values_n[np.isfinite(values_n)]
-            sums.totals[name] += finite_values.sum()
-            sums.counts[name] += len(finite_values)
-
-        values_nK = self.values_nK[selected]
-        resamples = weights_nR.shape[1]
-        for correctness in np.unique(correct_n).tolist():
-            if correctness not in sums.by_correctness:
-                empty_sums = BootstrapSums.build_empty(resamples, values_nK.shape[1])
-                sums.by_correctness[correctness] = empty_sums
-            mask_n = correct_n == correctness
-            sums.by_correctness[correctness].add(values_nK[mask_n], weights_nR[mask_n].T)
-
-        for name in PARTIAL_COLUMNS:
-            values_n = self.scalars[name][selected]
-            mask_n = np.isfinite(values_n)
-            partial_sums = sums.partial.setdefault(name, BootstrapSums.build_empty(resamples, 1))
-            partial_sums.add(values_n[mask_n, None], weights_nR[mask_n].T)
+        interpolated = curves.interpolate(grid_G, [own[name] for name in CURVE_COLUMNS])
+        values_nK = np.hstack(interpolated, dtype=np.float32)
+        correct_n = scored_rows.stored_rows.correct_N[rows]
+        for mask_n in (correct_n == value for value in np.unique(correct_n)):
+            block_nK = values_nK if mask_n.all() else values_nK[mask_n]
+            kept_nK = block_nK if needs_bootstrap_N[rows[mask_n][0]] else None
+            blocks.append(CurveBlock(rows[mask_n], Moments.measure(block_nK), kept_nK))
+    return blocks
 
 
 def _normalise_auc(rows: pa.Table, curves: RaggedCurves, is_deletion_n: np.ndarray) -> np.ndarray:

@@ -1,6 +1,6 @@
 """Compare each edited method with its previous version, image by image."""
 
-from functools import cache, partial
+from functools import lru_cache
 from typing import TypedDict
 
 import numpy as np
@@ -18,6 +18,7 @@ from .curve_sums import AUC_NAMES, DEFAULT_MEASURE
 
 HEADING = "Difference from the previous version"
 _ROW_COLUMNS = ["shard", "key", "objective"]
+_READ_COLUMNS = [*_ROW_COLUMNS, "content", "value", "counts", DEFAULT_MEASURE]
 
 
 class Edit(TypedDict):
@@ -43,7 +44,15 @@ def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -
     """
     stored_rows = scored_rows.stored_rows
     record = VersionRecord(stored_rows.run)
-    read_new_rows = cache(partial(_read_scored_rows, stored_rows.run))
+
+    @lru_cache(maxsize=1)  # The objectives of a fingerprint follow each other.
+    def read_versions(fingerprint: str, shelf: RunDir, previous: str) -> tuple[pa.Table, pa.Table]:
+        row_n = scored_rows.select_ok_rows(scored_rows.find_groups([fingerprint]))
+        new = stored_rows.read_columns(_READ_COLUMNS, row_n)
+        new = new.append_column("cluster", pa.array(scored_rows.cluster_N[row_n]))
+        old = shelf.read(_READ_COLUMNS, fingerprint=previous, status="ok")
+        return _keep_scored_rows(new), _keep_scored_rows(old)
+
     results = []
     for index, key in enumerate(scored_rows.keys):
         fingerprint, objective = key["fingerprint"], key["objective"]
@@ -55,19 +64,16 @@ def compare_with_previous_versions(scored_rows: ScoredRows, confidence: float) -
             continue
         if not (shelf := record.open_shelf(previous)).list_parts():
             continue
-        new, old = read_new_rows(fingerprint), _read_scored_rows(shelf, previous.fingerprint)
+        new, old = read_versions(fingerprint, shelf, previous.fingerprint)
+        new = new.filter(pc.equal(new["objective"], objective))
         pairs = _number_rows(new, "new").join(
             _number_rows(old, "old"), [*_ROW_COLUMNS, "content"], join_type="inner"
         )
-        in_group_N = scored_rows.group_N == index
-        group = stored_rows.rows.filter(pa.array(in_group_N))
-        columns = {name: group[name].cast(pa.string()) for name in _ROW_COLUMNS}
-        clusters = pa.table(columns | {"cluster": scored_rows.cluster_N[in_group_N]})
-        pairs = pairs.join(clusters, _ROW_COLUMNS, join_type="inner").sort_by("cluster")
+        pairs = pairs.sort_by("new")
         if not len(pairs):
             continue
         new_n, old_n = _read_values(new.take(pairs["new"])), _read_values(old.take(pairs["old"]))
-        cluster_n = np.asarray(pairs["cluster"])
+        cluster_n = np.asarray(new["cluster"].take(pairs["new"]))
         estimate = estimate_mean(new_n - old_n, cluster_n, confidence=confidence)
         low, high = estimate.compute_interval(confidence)
         measure = scored_rows.measures[index]
@@ -117,9 +123,7 @@ def format_edits(edits: list[Edit]) -> str:
     return "\n  ".join([HEADING, *describe_edits(edits)]) if edits else ""
 
 
-def _read_scored_rows(run: RunDir, fingerprint: str) -> pa.Table:
-    columns = [*_ROW_COLUMNS, "content", "value", "counts", DEFAULT_MEASURE]
-    rows = run.read(columns, fingerprint=fingerprint, status="ok")
+def _keep_scored_rows(rows: pa.Table) -> pa.Table:
     return rows.filter(pc.is_finite(pc.coalesce(rows["value"], rows[DEFAULT_MEASURE])))
 
 

@@ -11,9 +11,11 @@ are counted.
 
 import logging
 import math
-from collections.abc import Mapping
+from collections import defaultdict
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple
+from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -22,26 +24,21 @@ from scipy.special import expit
 
 from ...analysis.report import GroupName
 from ...analysis.statistics import Band
-from ...analysis.statistics.bootstrap import BootstrapSums, draw_unit_weights
 from ...analysis.statistics.intervals import estimate_mean, get_min_sample_size
+from ...analysis.statistics.means import CurveSums, count_distinct, suits_moments
+from ...analysis.statistics.moments import Moments
 from ...attribution.methods.interaction import split_step_gains
-from ...core.storage.parts import to_float_array
+from ...core.storage.parts import find_distinct_rows, to_float_array
 from ...core.system.counts import format_count
 from ...studies.base import AggregationOptions
 from .comparison_groups import ScoredRows
+from .curve_readout import RaggedCurves, flatten_lists
+from .curve_sums import CurveBlock, iter_block_sums
 
 logger = logging.getLogger(__name__)
 
-NEEDED_COLUMNS = (
-    "order",
-    "own_value",
-    "interaction",
-    "fraction",
-    "log_odds",
-    "flip",
-    "auc_top1",
-    "stride",
-)
+STEP_COLUMNS = ("order", "own_value", "interaction", "log_odds")
+NEEDED_COLUMNS = (*STEP_COLUMNS, "fraction", "flip", "auc_top1")
 CURVE_TOLERANCE = 1e-2
 """A curve that differs by more from the sum of the gains, in log-odds, follows another order."""
 N_EXAMPLES = 4
@@ -128,111 +125,132 @@ class InteractionSummary:
         return f"for {self.objective}, interactions carry {share} of the {change} in {quantity}"
 
 
-class _RowGains(NamedTuple):
-    """The gain of one row, its part from interactions, and its real and its additive curve."""
-
-    gain: float
-    interaction: float
-    curves_K: np.ndarray
-
-
 def summarize_interactions(
-    scored_rows: ScoredRows, options: AggregationOptions
+    scored_rows: ScoredRows,
+    has_curve_N: np.ndarray,
+    options: AggregationOptions,
+    report_progress: Callable[[float], None],
 ) -> list[InteractionSummary]:
     """Summarise every group of rows that has interactions, those for insertion first."""
-    stored_rows = scored_rows.stored_rows
-    grid_G = np.linspace(0, 1, options.grid)
-    own_masking = [key["masking"] == key["curve_masking"] for key in scored_rows.keys]
-    is_candidate_N = stored_rows.ok_N & np.array(own_masking, bool)[scored_rows.group_N]
-    candidates = np.flatnonzero(is_candidate_N)
-    gain_N, interaction_N = np.full((2, len(stored_rows)), np.nan)
-    sums: dict[int, BootstrapSums] = {}
-    quantities: dict[int, str] = {}
-    groups_with_player_steps: set[int] = set()
-    for indices, table in stored_rows.select(is_candidate_N).read_batches(NEEDED_COLUMNS):
-        is_usable_n = np.asarray(
-            pc.and_(table["own_value"].is_valid(), table["log_odds"].is_valid())
-        )
-        row_n, table = candidates[indices[is_usable_n]], table.filter(pa.array(is_usable_n))
-        curves_by_group: dict[int, dict[int, np.ndarray]] = {}
-        for index, row in zip(row_n.tolist(), table.to_pylist(), strict=True):
-            group = int(scored_rows.group_N[index])
-            if not _has_player_steps(row):
-                continue
-            groups_with_player_steps.add(group)
-            if gains := _measure_row(row, scored_rows.keys[group]["objective"], grid_G):
-                gain_N[index], interaction_N[index] = gains.gain, gains.interaction
-                curves_by_group.setdefault(group, {})[index] = gains.curves_K
-                quantities[group] = "output" if row["auc_top1"] is None else "probability"
-        for group, curves in curves_by_group.items():
-            unit_n = scored_rows.unit_N[list(curves)]
-            weights_Rn = draw_unit_weights(unit_n, options.resamples, options.seed)
-            sums.setdefault(group, BootstrapSums.build_empty(options.resamples, 2 * options.grid))
-            sums[group].add(np.stack(list(curves.values())), weights_Rn)
+    keys, cluster_N = scored_rows.keys, scored_rows.cluster_N
+    groups = [index for index, key in enumerate(keys) if key["masking"] == key["curve_masking"]]
+    measured = _MeasuredRows(scored_rows, options)
+    large = {group for group in groups if suits_moments(cluster_N[scored_rows.ok_rows[group]])}
+    sums = measured.read(scored_rows.mark_groups(groups) & has_curve_N, large, report_progress)
+    # Only now is it known how many rows of a group have interactions.
+    if few := [x for x in large & sums.keys() if not suits_moments(cluster_N[measured.select(x)])]:
+        sums |= measured.read(scored_rows.mark_groups(few) & has_curve_N, (), report_progress)
 
-    for key in (
-        scored_rows.keys[group] for group in sorted(groups_with_player_steps - sums.keys())
-    ):
+    for key in (keys[group] for group in sorted(measured.quantities.keys() - sums.keys())):
         logger.warning(
             "%s has no share of interactions for %s, because its curves do not have the values "
             "that it measured along its orders.",
             scored_rows.names[key["fingerprint"]].title,
             key["objective"],
         )
-    measured = _MeasuredRows(scored_rows, gain_N, interaction_N, options.confidence)
-    summaries = [
-        measured.summarize(group, sums[group], quantities[group]) for group in sorted(sums)
-    ]
+    summaries = [measured.summarize(group, sums[group]) for group in sorted(sums)]
     return sorted(summaries, key=lambda summary: summary.objective != "insertion")
 
 
-def _has_player_steps(row: Mapping[str, Any]) -> bool:
-    """Return whether a row's curve has a step for each player of its order."""
-    n_steps = len(row["order"])
-    return row["stride"] is None and len(row["log_odds"]) == 1 + n_steps + (
-        n_steps < len(row["own_value"])
+def _split_gains(
+    rows: pa.Table, objective: str, grid_G: np.ndarray
+) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
+    """Measure rows whose lists have equal lengths, and whose curves have a step for each player.
+
+    Returns:
+        The gain of each row, its part from interactions, and its real and its additive curve side
+        by side. The gain is NaN if the curve does not follow the order.
+    """
+    order_nS, own_nN, stored_nS, real_nP = (
+        flatten_lists(rows[name])[1].reshape(len(rows), -1) for name in STEP_COLUMNS
+    )
+    own_nS, interaction_nS = split_step_gains(order_nS, objective, own_nN, stored_nS)
+    n_steps = own_nS.shape[1]
+    sign = 1 if objective == "insertion" else -1
+    real_gain_nS = sign * np.diff(real_nP)[:, :n_steps]
+    if n_steps == own_nN.shape[1]:
+        # A search evaluates the end point again, in a batch that may round differently.
+        interaction_nS[:, -1] = real_gain_nS[:, -1] - own_nS[:, -1]
+    gain_nS = own_nS + interaction_nS
+    follows_order_n = np.isclose(real_gain_nS, gain_nS, atol=CURVE_TOLERANCE).all(1)
+    is_counted_nS = ~(np.arange(n_steps) >= to_float_array(rows["flip"])[:, None])
+
+    # After an incomplete order, the curve's last step takes all remaining players.
+    own_totals_nP = np.column_stack([np.zeros(len(rows)), own_nS.cumsum(1), own_nN.sum(1)])
+    curves_2nP = np.stack([real_nP, real_nP[:, :1] + sign * own_totals_nP[:, : real_nP.shape[1]]])
+    curves_2nP = np.where(
+        np.asarray(rows["auc_top1"].is_valid())[:, None], expit(curves_2nP), curves_2nP
+    )
+    lists = [pa.FixedSizeListArray.from_arrays(y_nP.ravel(), y_nP.shape[1]) for y_nP in curves_2nP]
+    return (
+        np.where(follows_order_n, gain_nS.sum(1, where=is_counted_nS), np.nan),
+        interaction_nS.sum(1, where=is_counted_nS),
+        np.hstack(RaggedCurves(rows["fraction"]).interpolate(grid_G, lists)),
     )
 
 
-def _measure_row(row: Mapping[str, Any], objective: str, grid_G: np.ndarray) -> _RowGains | None:
-    """Split the gain of one row, or return None if its curve does not follow its order."""
-    steps = split_step_gains(row["order"], objective, row["own_value"], row["interaction"])
-    real_P = np.array(row["log_odds"])
-    n_steps = len(steps.own)
-    sign = 1 if objective == "insertion" else -1
-    gain_S = sign * np.diff(real_P)[:n_steps]
-    if n_steps == len(row["own_value"]):
-        # A search evaluates the end point again, in a batch that may round differently.
-        last_interaction = gain_S[-1] - steps.own[-1]
-        steps = steps._replace(interaction=np.append(steps.interaction[:-1], last_interaction))
-    if not np.allclose(gain_S, steps.gain, atol=CURVE_TOLERANCE):
-        return None
-    # After an incomplete order, the curve's last step takes all remaining players.
-    own_totals = [0.0, *steps.own.cumsum(), sum(row["own_value"])][: len(real_P)]
-    curves_2P = np.stack([real_P, real_P[0] + sign * np.array(own_totals)])
-    if row["auc_top1"] is not None:
-        curves_2P = expit(curves_2P)
-    curves_K = np.concatenate([np.interp(grid_G, row["fraction"], y_P) for y_P in curves_2P])
-    counted = slice(row["flip"])
-    return _RowGains(steps.gain[counted].sum(), steps.interaction[counted].sum(), curves_K)
-
-
-@dataclass(frozen=True)
 class _MeasuredRows:
-    """The gain of each row and its part from interactions. They are NaN for unused rows."""
+    """The gain of each row, which is NaN for unused rows, and its part from interactions.
 
-    scored_rows: ScoredRows
-    gain_N: np.ndarray
-    interaction_N: np.ndarray
-    confidence: float
+    Attributes:
+        quantities: The y axis of each group whose curves have a step for each player.
+    """
 
-    def summarize(self, group: int, sums: BootstrapSums, quantity: str) -> InteractionSummary:
+    def __init__(self, scored_rows: ScoredRows, options: AggregationOptions):
+        self.scored_rows = scored_rows
+        self.options = options
+        self.confidence = options.confidence
+        self.gain_N, self.interaction_N = np.full((2, len(scored_rows.group_N)), np.nan)
+        self.quantities: dict[int, str] = {}
+
+    def read(
+        self, mask_N: np.ndarray, large: Container[int], report_progress: Callable[[float], None]
+    ) -> dict[int, CurveSums]:
+        """Measure some rows, and sum the curves by group. The `large` groups get no bootstrap."""
+        batches = self.scored_rows.stored_rows.map_batches(
+            NEEDED_COLUMNS, mask_N, partial(self._measure_batch, large), report_progress
+        )
+        totals: dict[int, CurveSums] = {}
+        for row, sums in iter_block_sums(self.scored_rows, batches, self.options):
+            group = int(self.scored_rows.group_N[row])
+            totals[group] = totals[group] + sums if group in totals else sums
+        return totals
+
+    def _measure_batch(
+        self, large: Container[int], row_n: np.ndarray, table: pa.Table
+    ) -> list[CurveBlock]:
+        lengths = {name: pc.list_value_length(table[name]) for name in STEP_COLUMNS}
+        shapes = pa.table({"group": self.scored_rows.group_N[row_n], **lengths})
+        distinct, shape_n = find_distinct_rows(shapes, shapes.column_names)
+        grid_G = np.linspace(0, 1, self.options.grid)
+        measured: dict[int, list[tuple[np.ndarray, np.ndarray]]] = defaultdict(list)
+        for index, (group, n_steps, n_players, _, n_points) in enumerate(distinct):
+            if None in distinct[index] or n_points != 1 + n_steps + (n_steps < n_players):
+                continue
+            rows, own = row_n[shape_n == index], table.filter(shape_n == index)
+            self.quantities[group] = "output" if own["auc_top1"].null_count else "probability"
+            objective = self.scored_rows.keys[group]["objective"]
+            gain_n, self.interaction_N[rows], curves_nK = _split_gains(own, objective, grid_G)
+            self.gain_N[rows] = gain_n
+            if (is_used_n := ~np.isnan(gain_n)).any():
+                measured[group].append((rows[is_used_n], curves_nK[is_used_n]))
+        blocks = []
+        for group, pieces in measured.items():
+            rows, curves_nK = map(np.concatenate, zip(*pieces, strict=True))
+            kept_nK = None if group in large else curves_nK
+            blocks.append(CurveBlock(rows, Moments.measure(curves_nK), kept_nK))
+        return blocks
+
+    def select(self, group: int) -> np.ndarray:
+        """Return the indices of a group's used rows."""
+        row_n = self.scored_rows.ok_rows[group]
+        return row_n[np.isfinite(self.gain_N[row_n])]
+
+    def summarize(self, group: int, sums: CurveSums) -> InteractionSummary:
         """Estimate the shares and the two mean curves of one group of rows."""
         scored_rows = self.scored_rows
-        key = scored_rows.keys[group]
-        is_member_N = (scored_rows.group_N == group) & scored_rows.stored_rows.ok_N
-        row_n = np.flatnonzero(is_member_N & np.isfinite(self.gain_N))
-        band = sums.compute_band(len(np.unique(scored_rows.unit_N[row_n])), self.confidence)
+        key, quantity, row_n = scored_rows.keys[group], self.quantities[group], self.select(group)
+        band = sums.compute_band(count_distinct(scored_rows.cluster_N[row_n]), self.confidence)
         if quantity == "probability":
             band = replace(band, low_G=band.low_G.clip(0, 1), high_G=band.high_G.clip(0, 1))
         real_curve, own_curve = (
@@ -253,7 +271,7 @@ class _MeasuredRows:
             real_curve=real_curve,
             own_curve=own_curve,
             examples=self._find_examples(row_n),
-            n_left_out=int(is_member_N.sum()) - len(row_n),
+            n_left_out=len(scored_rows.ok_rows[group]) - len(row_n),
         )
 
     def _estimate_share(self, row_n: np.ndarray) -> InteractionShare:

@@ -75,10 +75,10 @@ def check_lead(group: ComparisonGroup, index: int, rival: int) -> Conflict | Non
     if displayed < 0:
         return None
     labels = group.members[index].label, group.members[rival].label
-    value_n2 = group.value_nM[:, [index, rival]]
-    value_n2 = value_n2[np.isfinite(value_n2).all(1)]
-    if not len(value_n2):
+    pair = group.value_nM[:, index], group.value_nM[:, rival]
+    is_common_n = np.isfinite(pair[0]) & np.isfinite(pair[1])
+    if not is_common_n.any():
         return Conflict(*labels, 0)
-    means = value_n2.mean(0).tolist()
+    means = [float(value_n[is_common_n].mean()) for value_n in pair]
     is_borne_out = group.compare_means(*means) >= displayed
-    return None if is_borne_out else Conflict(*labels, len(value_n2), *means)
+    return None if is_borne_out else Conflict(*labels, int(is_common_n.sum()), *means)

@@ -5,19 +5,14 @@ datasets therefore has several grids. A method is recognised across metrics by i
 fingerprint, because one name may stand for different settings in different commands.
 """
 
-import json
 import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
-import numpy as np
-import pyarrow.compute as pc
-
 from ...attribution.methods.base import Method, MethodTraits, list_used_maskings
 from ...attribution.methods.controls import AlmostFlat
-from ...attribution.methods.heatmaps import EMPTY_HEATMAP
 from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
 from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
@@ -31,11 +26,12 @@ from .comparison_groups import (
     ScoredRows,
     format_labels,
 )
-from .comparisons import Comparisons
+from .comparisons import Conclusions, list_beaten
 from .control_tests import find_wins_over_controls
 from .curve_sums import DEFAULT_MEASURE
 from .marks import Conflict, Mark, check_lead, choose_reference, decide_marks
 from .row_settings import DEFAULT_METRIC, RowSettings, StoredMetric
+from .row_values import GroupFacts
 from .subject import Subject
 from .summaries import Summary
 
@@ -176,11 +172,14 @@ def build_metric_grids(
     groups: Sequence[ComparisonGroup],
     summaries: Sequence[Summary],
     pooled_summaries: Sequence[Summary],
-    comparisons: Comparisons,
+    conclusions: Sequence[Conclusions],
+    facts: Sequence[GroupFacts],
     options: AggregationOptions,
 ) -> list[MetricGrid]:
     """Build the grids from the summary of each of `scored_rows.keys`, and of each pool of seeds."""
-    builder = _GridBuilder(scored_rows, groups, summaries, pooled_summaries, comparisons, options)
+    builder = _GridBuilder(
+        scored_rows, groups, summaries, pooled_summaries, conclusions, facts, options
+    )
     columns = [builder.build_column(group) for group in groups]
     columns.sort(key=lambda column: column.labels.objective != "insertion")
     families = _group_related_columns(_join_objectives(columns))
@@ -188,6 +187,16 @@ def build_metric_grids(
     varying = [name for name in setups[0] if len({setup[name] for setup in setups}) > 1]
     labels = [format_labels({x: setup[x] for x in varying if setup[x]}) for setup in setups]
     return [builder.build_grid(*pair) for pair in zip(labels, families, strict=True)]
+
+
+def complete_cell_summaries(grids: Sequence[MetricGrid], summaries: Sequence[Summary]) -> None:
+    """Give each cell's summary the columns that the curves have added. Pools must come last."""
+    completed: dict[tuple[str, str], Summary] = {}
+    for summary in summaries:
+        completed.setdefault(_identify(summary), {}).update(summary)
+    for column in (column for grid in grids for column in grid.columns):
+        for cell in column.cells.values():
+            cell.summary.update(completed[_identify(cell.summary)] | cell.summary)
 
 
 def find_weak_groups(grids: Sequence[MetricGrid], scored_rows: ScoredRows) -> set[tuple[str, str]]:
@@ -206,15 +215,6 @@ def find_weak_groups(grids: Sequence[MetricGrid], scored_rows: ScoredRows) -> se
     }
 
 
-@dataclass
-class _RowFacts:
-    """What the rows of one fingerprint and objective record besides their values."""
-
-    order_fingerprint: str | None = None
-    n_empty: int = 0
-    errors: Counter[str] = field(default_factory=Counter)
-
-
 class _GridBuilder:
     """Looks up the results of a run by fingerprint and objective, and builds grids from them."""
 
@@ -224,7 +224,8 @@ class _GridBuilder:
         groups: Sequence[ComparisonGroup],
         summaries: Sequence[Summary],
         pooled_summaries: Sequence[Summary],
-        comparisons: Comparisons,
+        conclusions: Sequence[Conclusions],
+        facts: Sequence[GroupFacts],
         options: AggregationOptions,
     ):
         self._options = options
@@ -232,12 +233,8 @@ class _GridBuilder:
         self._rows = scored_rows
         self._summaries = {_identify(summary): summary for summary in summaries}
         self._pooled = {_identify(summary): summary for summary in pooled_summaries}
-        self._facts = dict(zip(self._summaries, _read_row_facts(scored_rows), strict=True))
-        self._beaten = {
-            _identify(row)
-            for row in comparisons.comparisons
-            if row["chosen"] and row["verdict"] == "worse"
-        }
+        self._facts = dict(zip(self._summaries, facts, strict=True))
+        self._conclusions = dict(zip(self._groups, conclusions, strict=True))
 
     def build_column(self, group: ComparisonGroup) -> GridColumn:
         """Build the unmarked column of some methods, including those that have always failed."""
@@ -352,9 +349,7 @@ class _GridBuilder:
         wins = find_wins_over_controls(group, self._options.confidence)
         marks = decide_marks(
             group,
-            beaten=[
-                i for i, x in enumerate(members) if (x.fingerprints[0], objective) in self._beaten
-            ],
+            beaten=list_beaten(group, self._conclusions[group.labels]),
             weak=[i for i, is_win in enumerate(wins) if has_controls and not is_win],
         )
         if any(cell.summary["objective"] != objective for cell in column.cells.values() if cell.n):
@@ -412,22 +407,6 @@ def _has_controls(methods: Sequence[Method | None]) -> bool:
 
 def _identify(row: Summary) -> tuple[str, str]:
     return row["fingerprint"], row["objective"]
-
-
-def _read_row_facts(scored_rows: ScoredRows) -> list[_RowFacts]:
-    """Return the facts of each of `scored_rows.keys`."""
-    facts = [_RowFacts() for _ in scored_rows.keys]
-    columns = ("order_fingerprint", "details", "error")
-    for row_n, table in scored_rows.stored_rows.read_batches(columns):
-        group_n = scored_rows.group_N[row_n]
-        is_empty = pc.equal(table["details"], json.dumps(EMPTY_HEATMAP))
-        is_empty_n = np.asarray(pc.fill_null(is_empty, False))
-        for group, first in zip(*np.unique(group_n, return_index=True), strict=True):
-            facts[group].order_fingerprint = table["order_fingerprint"][first].as_py()
-            facts[group].n_empty += int(is_empty_n[group_n == group].sum())
-        for index in np.flatnonzero(~scored_rows.stored_rows.ok_N[row_n]):
-            facts[group_n[index]].errors[table["error"][index].as_py() or ""] += 1
-    return facts
 
 
 def _join_objectives(columns: Sequence[GridColumn]) -> list[GridColumn]:

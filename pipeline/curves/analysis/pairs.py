@@ -58,16 +58,15 @@ class PairResults(NamedTuple):
 def summarize_pairs(scored_rows: ScoredRows, confidence: float) -> PairResults:
     """Summarise each set of pairs once, however many metrics and maskings scored its orders."""
     stored_rows = scored_rows.stored_rows
-    is_read_N = stored_rows.ok_N & np.isin(scored_rows.group_N, _find_pair_groups(scored_rows))
+    is_read_N = stored_rows.ok_N & scored_rows.mark_groups(_find_pair_groups(scored_rows))
     if not is_read_N.any():
         return PairResults([], {})
-    read_rows = np.flatnonzero(is_read_N)
     names = ("n_confirmed", *SHARES, *DISTANCE_BANDS)
     columns = {name: np.full(len(stored_rows), np.nan) for name in names}
     rows_by_order: dict[str, list[int]] = defaultdict(list)
     needed_columns = ("details", "order_model", "order_fingerprint")
-    for indices, table in stored_rows.select(is_read_N).read_batches(needed_columns):
-        for index, row in zip(read_rows[indices], table.to_pylist(), strict=True):
+    for indices, table in stored_rows.read_batches(needed_columns, is_read_N):
+        for index, row in zip(indices, table.to_pylist(), strict=True):
             if details := PairDetails.from_row(row):
                 rows_by_order[row["order_fingerprint"]].append(index)
                 columns["n_confirmed"][index] = len(details.confirmed_pairs)
@@ -98,7 +97,7 @@ def _summarize_group(
     scored_rows: ScoredRows, group: int, columns: Mapping[str, np.ndarray], confidence: float
 ) -> PairSummary:
     stored_rows = scored_rows.stored_rows
-    row_n = np.flatnonzero((scored_rows.group_N == group) & stored_rows.ok_N)
+    row_n = scored_rows.ok_rows[group]
 
     def estimate_column(name: str, within: Range = UNBOUNDED) -> Interval:
         known = row_n[np.isfinite(columns[name][row_n])]

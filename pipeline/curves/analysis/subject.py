@@ -4,8 +4,7 @@ import re
 from collections.abc import Container, Sequence
 from typing import NamedTuple, Self
 
-import numpy as np
-
+from ...analysis.statistics.means import count_distinct
 from ...core.storage.provenance import StoredSettings
 from ...core.storage.scope import list_join_gaps
 from ...core.system.counts import format_count
@@ -28,8 +27,8 @@ class Subject(NamedTuple):
         indices = scored_rows.find_groups(included)
         keys = [scored_rows.keys[index] for index in indices]
         fingerprints = [key["fingerprint"] for key in keys]
-        is_counted_N = np.isin(scored_rows.group_N, indices) & scored_rows.stored_rows.ok_N
-        n_images = len(np.unique(scored_rows.stored_rows.image_N[is_counted_N]))
+        is_counted_N = scored_rows.mark_groups(indices) & scored_rows.stored_rows.ok_N
+        n_images = count_distinct(scored_rows.stored_rows.image_N[is_counted_N])
         datasets = join_words([_name_dataset(str(key["dataset"])) for key in keys])
         images = f"{format_count(n_images, SUBSET_NOUNS.get(subset, 'images'))} of {datasets}"
         if list_join_gaps(scored_rows.stored_rows.run):

@@ -133,13 +133,16 @@ def measure_sufficiency(
         One result per comparison group whose curves insert one player per step, most important
         first. The group with the most methods comes first.
     """
-    flips = read_flips(scored_rows.stored_rows)
-    all_groups = build_comparison_groups(replace(scored_rows, value_N=flips.needed_N))
-    groups = [
-        group
-        for group in all_groups
-        if group.complete_n.any() and has_player_steps(scored_rows, group)
+    with_player_steps = [
+        index
+        for index, key in enumerate(scored_rows.keys)
+        if scored_rows.settings[key["fingerprint"]].metric.follows_order(
+            scored_rows.measures[index], "insertion"
+        )
     ]
+    flips = read_flips(scored_rows.stored_rows, scored_rows.mark_groups(with_player_steps))
+    all_groups = build_comparison_groups(replace(scored_rows, value_N=flips.needed_N))
+    groups = [group for group in all_groups if group.complete_n.any()]
     results = [
         _measure_group(scored_rows, group, flips, mean_forwards, labels)
         for group, labels in zip(groups, find_differing_labels(groups), strict=True)
@@ -147,18 +150,16 @@ def measure_sufficiency(
     return sorted(results, key=lambda result: -len(result.methods))
 
 
-def read_flips(stored_rows: StoredRows) -> Flips:
-    """Read the flips of the successful insertion rows that explain the predicted class."""
+def read_flips(stored_rows: StoredRows, mask_N: np.ndarray | bool = True) -> Flips:
+    """Read the flips of the marked, successful insertion rows that explain the predicted class."""
     rows = stored_rows.rows
     explains_other_class = pc.fill_null(pc.not_equal(rows["target"], rows["prediction"]), False)
     is_insertion = pc.equal(rows["objective"].cast(pa.string()), "insertion")
     is_suitable_N = stored_rows.ok_N & np.asarray(pc.and_not(is_insertion, explains_other_class))
-    suitable_rows = np.flatnonzero(is_suitable_N)
 
     flips = Flips(*np.full((len(Flips._fields), len(stored_rows)), np.nan))
     columns = ("flip", "n_players", "order", "probability")
-    for indices, table in stored_rows.select(is_suitable_N).read_batches(columns):
-        batch_rows = suitable_rows[indices]
+    for batch_rows, table in stored_rows.read_batches(columns, is_suitable_N & mask_N):
         flip_n = to_float_array(table["flip"])
         n_players_n = to_float_array(table["n_players"])
         # After an incomplete order, the curve's last step inserts all remaining players at once.
@@ -207,7 +208,7 @@ def _measure_group(
 
     needed_n = group.value_nM[:, best_index]
     needed_n = np.sort(needed_n[needed_n > 0])
-    is_best_N = np.isin(scored_rows.group_N, scored_rows.find_groups(best.fingerprints))
+    is_best_N = scored_rows.mark_groups(scored_rows.find_groups(best.fingerprints))
     is_counted_N = is_best_N & (flips.needed_N > 0)
     explains_answers = scored_rows.settings[best.fingerprints[0]].stored.answer
     is_grid = str(group.labels.players).startswith(("grid", "patch"))

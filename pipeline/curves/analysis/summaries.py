@@ -1,38 +1,40 @@
-"""Summarise each group of rows by its means and mean curves, with bootstrap intervals."""
+"""Summarise each group of rows by its means and mean curves, with intervals."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from typing import Any
 
 import numpy as np
-import pyarrow as pa
 
 from ...analysis.report import GroupName
 from ...analysis.report.tables import Record
 from ...analysis.statistics import Band
-from ...analysis.statistics.bootstrap import BootstrapSums
-from ...analysis.statistics.stored_rows import StoredRows
+from ...analysis.statistics.intervals import Interval
+from ...analysis.statistics.means import Sample, count_distinct, estimate_means
 from ...analysis.statistics.value_ranges import get_value_range
+from ...attribution.methods.base import Method, MethodTraits
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...studies.base import AggregationOptions
-from ...studies.base.titles import GroupKey
+from .comparison_groups import ScoredRows
 from .curve_sums import (
     CORRECTNESS_NAMES,
     CURVE_COLUMNS,
-    DEFAULT_MEASURE,
     HIGHEST_COLUMNS,
     MEAN_COLUMNS,
+    PARTIAL_COLUMNS,
     REMOVAL_COLUMNS,
     RESULT_COLUMNS,
     SCALAR_COLUMNS,
-    GroupSums,
+    CurveReadings,
 )
-from .row_settings import RowSettings
 from .seed_pools import PooledSeeds
 
 Summary = dict[str, Any]
 """One row of summary.parquet, whose columns depend on the objective and on the metric."""
+Groups = tuple[int, ...]
+"""The index of one group, or the indices of the groups of pooled seeds."""
 UNIT_RANGE_COLUMNS = {*AUC_COLUMNS, *HIGHEST_COLUMNS, *REMOVAL_COLUMNS, "probability", "top1"}
 """The quantities that lie between 0 and 1. Their intervals are clipped to that range."""
 ANY_CORRECTNESS = tuple(CORRECTNESS_NAMES)
@@ -71,222 +73,226 @@ class GroupSummary:
     counts: Mapping[str, int] = field(default_factory=dict)
 
 
-@dataclass(frozen=True)
 class GroupSummarizer:
-    """Turns the accumulated sums of groups into means with intervals.
+    """Turns the rows of groups, and of pools of seeds, into means with intervals.
 
-    Attributes:
-        keys: The labels, objective and fingerprint of each group.
-        group_N: The group index of each row.
-        unit_N: The bootstrap unit of each row.
-        sums: The accumulated sums, by group index.
+    Until `add_curves` is called, the summaries have only the columns that need no curve.
+
+    Args:
+        scored_rows: The rows of the run.
+        columns: `RESULT_COLUMNS` and `evaluations` for each row, or NaN.
+        extra_columns: Further entries for the summary of each group.
+        options: The settings of the intervals.
     """
 
-    stored_rows: StoredRows
-    keys: Sequence[GroupKey]
-    settings: Mapping[str, RowSettings]
-    group_N: np.ndarray
-    unit_N: np.ndarray
-    sums: Mapping[int, GroupSums]
-    options: AggregationOptions
+    def __init__(
+        self,
+        scored_rows: ScoredRows,
+        columns: Mapping[str, np.ndarray],
+        extra_columns: Sequence[Record],
+        options: AggregationOptions,
+    ):
+        self._rows = scored_rows
+        self._columns = dict(columns)
+        self._extra_columns = extra_columns
+        self._options = options
+        self._n_rows = np.bincount(scored_rows.group_N)
+        self._pools = list(_iter_pooled_groups(scored_rows))
+        self._means: dict[tuple[Groups, str], Interval] = {}
+        self.curves: CurveReadings | None = None
+        self._estimate_means(RESULT_COLUMNS)
 
-    def summarize_group(self, group: int, name: GroupName, extra_columns: Record) -> GroupSummary:
-        """Compute the summary row and the mean curves of one group.
+    def add_curves(self, curves: CurveReadings) -> None:
+        """Include the mean curves, and the values that were read off the curves."""
+        self.curves = curves
+        self._columns |= curves.columns
+        self._estimate_means([*HIGHEST_COLUMNS, *PARTIAL_COLUMNS])
 
-        The means are NaN if all its rows failed.
-        """
-        key = self.keys[group]
-        sums = self.sums[group]
-        ok_N = self._select_ok_rows([group])
+    def summarize_groups(self) -> list[GroupSummary]:
+        """Summarise each group. Its means are NaN if all its rows failed."""
+        groups = [self._summarize_group(group) for group in range(len(self._rows.keys))]
+        for fingerprint in self._rows.names:
+            summaries = [groups[group].summary for group in self._rows.find_groups([fingerprint])]
+            _add_total_cost(summaries, self._rows.settings[fingerprint].method)
+        return groups
+
+    def summarize_pools(self) -> dict[tuple[str, ...], list[GroupSummary]]:
+        """Average the groups of each method that ran with several seeds, for each objective."""
+        pools: dict[tuple[str, ...], list[GroupSummary]] = {}
+        for pool, groups in self._pools:
+            row_n = self._rows.select_ok_rows(groups)
+            summary = {
+                "title": pool.name.title,
+                **self._rows.keys[groups[0]],
+                "method": pool.name.method,
+                "subset": self._options.subset,
+                "seeds": len(groups),
+                "n": count_distinct(self._rows.stored_rows.image_N[row_n]),
+                **self._collect_means(groups, RESULT_COLUMNS),
+            }
+            pools.setdefault(pool.fingerprints, []).append(
+                self._attach_curves(summary, pool.name, groups)
+            )
+        return pools
+
+    def _summarize_group(self, group: int) -> GroupSummary:
+        key, row_n = self._rows.keys[group], self._rows.ok_rows[group]
+        name = self._rows.names[key["fingerprint"]]
         summary = {
             "title": name.title,
             **key,
-            "subset": self.options.subset,
-            "n": int(ok_N.sum()),
-            "failed": int((self.group_N == group).sum() - ok_N.sum()),
-            "measure": self._find_measure(group),
+            "subset": self._options.subset,
+            "n": len(row_n),
+            "failed": int(self._n_rows[group]) - len(row_n),
+            "measure": self._rows.measures[group],
         }
-        if key["objective"] == "insertion" and sums.all_have_curves:
-            summary |= dict(zip(MISSED_COLUMNS, sums.missed_B.tolist(), strict=True))
-            summary |= self._compute_means([group], SCALAR_COLUMNS)
+        if self.curves and self._has_highest_columns((group,)):
+            missed_B = self.curves.missed_NB[row_n].sum(0)
+            summary |= dict(zip(MISSED_COLUMNS, missed_B.tolist(), strict=True))
+            summary |= self._collect_means((group,), SCALAR_COLUMNS)
         else:
-            summary |= self._compute_means([group], RESULT_COLUMNS)
-        summary |= {column: sums.compute_mean(column) for column in MEAN_COLUMNS}
+            summary |= self._collect_means((group,), RESULT_COLUMNS)
+        for column in filter(self._columns.__contains__, MEAN_COLUMNS):
+            values_n = self._columns[column][row_n]
+            summary[column] = _average(values_n[np.isfinite(values_n)])
         lowest, highest = get_value_range(summary["measure"])
         summary["value_low"] = max(summary["value_low"], lowest)
         summary["value_high"] = min(summary["value_high"], highest)
-        summary["accuracy"] = self._compute_accuracy(ok_N)
-        summary |= extra_columns
+        correct_n = self._rows.stored_rows.correct_N[row_n]
+        summary["accuracy"] = _average(correct_n[correct_n >= 0])
+        summary |= self._extra_columns[group]
         players = "patches" if str(key["players"]).startswith("grid") else "regions"
-        is_over_players = self.settings[key["fingerprint"]].metric.is_over_players
+        is_over_players = self._rows.settings[key["fingerprint"]].metric.is_over_players
         summary["scored_over"] = players if is_over_players else None
-        return self._add_curves(summary, name, [group])
+        return self._attach_curves(summary, name, (group,))
 
-    def summarize_pool(self, pool: PooledSeeds) -> list[GroupSummary]:
-        """Average the groups of a method that ran with several seeds, for each objective."""
-        summaries = []
-        for objective in dict.fromkeys(key["objective"] for key in self.keys):
-            groups = [
-                index
-                for index, key in enumerate(self.keys)
-                if key["objective"] == objective and key["fingerprint"] in pool.fingerprints
+    def _has_highest_columns(self, groups: Groups) -> bool:
+        """Check for a single group whose rows all have an insertion curve."""
+        if not self.curves or len(groups) > 1:
+            return False
+        is_insertion = self._rows.keys[groups[0]]["objective"] == "insertion"
+        return is_insertion and bool(self.curves.has_curve_N[self._rows.ok_rows[groups[0]]].all())
+
+    def _estimate_means(self, columns: Sequence[str]) -> None:
+        """Estimate some columns for all groups and pools together, which share their weights."""
+        singles = [(group,) for group in range(len(self._rows.keys))]
+        columns_by_groups = {
+            groups: [
+                x for x in columns if x not in HIGHEST_COLUMNS or self._has_highest_columns(groups)
             ]
-            if not groups:
-                continue
-            summary = {
-                "title": pool.name.title,
-                **self.keys[groups[0]],
-                "method": pool.name.method,
-                "subset": self.options.subset,
-                "seeds": len(groups),
-                "n": self._count_images(groups),
-                **self._compute_means(groups, RESULT_COLUMNS),
-            }
-            summaries.append(self._add_curves(summary, pool.name, groups))
-        return summaries
+            for groups in [*singles, *(groups for _, groups in self._pools)]
+        }
+        options = self._options
+        intervals = estimate_means(
+            (x for entry in columns_by_groups.items() for x in self._iter_samples(*entry)),
+            self._rows.unit_C,
+            resamples=options.resamples,
+            seed=options.seed,
+            confidence=options.confidence,
+        )
+        names = [(groups, column) for groups, own in columns_by_groups.items() for column in own]
+        self._means.update(zip(names, intervals, strict=True))
 
-    def _select_ok_rows(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> np.ndarray:
-        """Return a mask of the successful rows of these groups that have this correctness.
+    def _iter_samples(self, groups: Groups, columns: Sequence[str]) -> Iterator[Sample]:
+        row_n = self._rows.select_ok_rows(groups)
+        cluster_n = self._rows.cluster_N[row_n]
+        n_units = count_distinct(cluster_n)
+        for column in columns:
+            values_n = self._columns[column][row_n]
+            if column in PARTIAL_COLUMNS:
+                defined = np.flatnonzero(np.isfinite(values_n))
+                yield Sample(values_n[defined], cluster_n[defined], min(len(defined), n_units))
+            else:
+                yield Sample(values_n.astype(np.float32), cluster_n, n_units)
 
-        The correctness is 1 for a correct prediction, 0 for a wrong one, and -1 without a label.
-        """
-        in_groups_N = np.isin(self.group_N, groups) & self.stored_rows.ok_N
-        return in_groups_N & np.isin(self.stored_rows.correct_N, correctness)
-
-    def _count_images(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> int:
-        """Count the distinct images among the successful rows of these groups."""
-        return len(np.unique(self.stored_rows.image_N[self._select_ok_rows(groups, correctness)]))
-
-    def _count_units(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> int:
-        """Count the independent images or clusters among the successful rows of these groups."""
-        return len(np.unique(self.unit_N[self._select_ok_rows(groups, correctness)]))
-
-    def _find_measure(self, group: int) -> str:
-        """Return the name of the quantity that a group measures, such as `auc_probability`.
-
-        If all its rows failed, other rows of the same metric are used, and else `DEFAULT_MEASURE`.
-        """
-        metric = self.settings[self.keys[group]["fingerprint"]].metric
-        if metric.function_measure:
-            return metric.function_measure
-        siblings = [index for index, key in enumerate(self.keys) if key["judge"] == metric.label]
-        for groups in ([group], siblings):
-            ok_N = pa.array(self._select_ok_rows(groups))
-            if len(measures := self.stored_rows.rows["measure"].filter(ok_N).drop_null()):
-                return measures[0].as_py()
-        return DEFAULT_MEASURE
-
-    def _compute_accuracy(self, ok_N: np.ndarray) -> float:
-        """Return the model's top-1 accuracy on these rows, or NaN if they have no labels."""
-        correct = self.stored_rows.correct_N[ok_N]
-        labelled = correct[correct >= 0]
-        return float(labelled.mean()) if len(labelled) else math.nan
-
-    def _compute_band(
-        self, groups: Sequence[int], columns: slice, correctness: Sequence[int] = ANY_CORRECTNESS
-    ) -> Band | None:
-        """Return the means and intervals of some columns of the groups' sums.
-
-        The result is None if the groups have no successful row with this correctness.
-        """
-        all_sums = [
-            self.sums[group].by_correctness[value].select_columns(columns)
-            for group in groups
-            for value in correctness
-            if value in self.sums[group].by_correctness
-        ]
-        if not all_sums:
-            return None
-        n_units = self._count_units(groups, correctness)
-        return _add_sums(all_sums).compute_band(n_units, self.options.confidence)
-
-    def _compute_partial_band(self, groups: Sequence[int], column: str) -> tuple[Band, int]:
-        """Return the mean of a value that only some rows have, and the number of those rows.
-
-        Without such rows, the result is an empty band and 0.
-        """
-        candidates = [self.sums[group].partial.get(column) for group in groups]
-        all_sums = [sums for sums in candidates if sums is not None and sums.n]
-        if not all_sums:
-            return Band.build_empty(1), 0
-        total = _add_sums(all_sums)
-        n_units = min(total.n, self._count_units(groups))
-        return total.compute_band(n_units, self.options.confidence), total.n
-
-    def _compute_means(self, groups: Sequence[int], columns: Sequence[str]) -> dict[str, float]:
+    def _collect_means(self, groups: Groups, columns: Sequence[str]) -> dict[str, float]:
         """Return the summary columns with the means and interval bounds of these groups.
 
         They cover `columns`, the normalised AUC, and the `REMOVAL_COLUMNS` that any row has.
         """
         means: dict[str, float] = {}
-        n_scalars = len(SCALAR_COLUMNS)
-        band = self._compute_band(groups, slice(n_scalars)) or Band.build_empty(n_scalars)
         for column in columns:
-            means |= _get_mean_columns(column, band, SCALAR_COLUMNS.index(column))
-
-        band, n_rows = self._compute_partial_band(groups, NORMALISED_AUC)
-        means["n_normalised"] = n_rows
-        means |= _get_mean_columns(NORMALISED_AUC, band, 0)
-        for column in REMOVAL_COLUMNS:
-            band, n_rows = self._compute_partial_band(groups, column)
-            if n_rows:
-                means |= _get_mean_columns(column, band, 0)
-                means["n_removed"] = n_rows
+            means |= self._get_mean_columns(groups, column)
+        if not self.curves:
+            return means
+        row_n = self._rows.select_ok_rows(groups)
+        counts = {x: int(np.isfinite(self._columns[x][row_n]).sum()) for x in PARTIAL_COLUMNS}
+        means["n_normalised"] = counts[NORMALISED_AUC]
+        means |= self._get_mean_columns(groups, NORMALISED_AUC)
+        for column in filter(counts.get, REMOVAL_COLUMNS):
+            means |= self._get_mean_columns(groups, column)
+            means["n_removed"] = counts[column]
         return means
 
+    def _get_mean_columns(self, groups: Groups, column: str) -> dict[str, float]:
+        mean, low, high = self._means[groups, column]
+        if column in UNIT_RANGE_COLUMNS:
+            low, high = max(low, 0.0), min(high, 1.0)
+        return Interval(mean, low, high).to_columns(column)
+
     def _compute_curves(
-        self, groups: Sequence[int], correctness: Sequence[int] = ANY_CORRECTNESS
+        self, groups: Groups, row_n: np.ndarray, correctness: Sequence[int]
     ) -> dict[str, Band]:
-        """Return the mean curve of each of `CURVE_COLUMNS`, or no curves if there are no rows."""
-        band = self._compute_band(groups, slice(len(SCALAR_COLUMNS), None), correctness)
-        if band is None:
-            return {}
+        """Return the mean of each of `CURVE_COLUMNS`, which is NaN unless each row has a curve."""
+        if not (self.curves and len(row_n) and self.curves.has_curve_N[row_n].all()):
+            return dict.fromkeys(CURVE_COLUMNS, Band.build_empty(self._options.grid))
+        first, *others = filter(None, map(self.curves.sums.get, product(groups, correctness)))
+        n_units = count_distinct(self._rows.cluster_N[row_n])
+        band = sum(others, first).compute_band(n_units, self._options.confidence)
         curves = {}
         for index, column in enumerate(CURVE_COLUMNS):
-            start = index * self.options.grid
-            points = slice(start, start + self.options.grid)
+            start = index * self._options.grid
+            points = slice(start, start + self._options.grid)
             arrays = {name: values_K[points] for name, values_K in vars(band).items()}
             if column in UNIT_RANGE_COLUMNS:
                 arrays = {name: values_G.clip(0, 1) for name, values_G in arrays.items()}
             curves[column] = Band(**arrays)
         return curves
 
-    def _add_curves(self, summary: Summary, name: GroupName, groups: Sequence[int]) -> GroupSummary:
+    def _attach_curves(self, summary: Summary, name: GroupName, groups: Groups) -> GroupSummary:
         """Combine a summary row with the mean curves of all, correct and wrong predictions."""
+        stored_rows, row_n = self._rows.stored_rows, self._rows.select_ok_rows(groups)
         subsets = {}
         counts = {}
         for correctness in CORRECT_AND_WRONG:
             subset = CORRECTNESS_NAMES[correctness]
-            counts[subset] = self._count_images(groups, [correctness])
-            if subset_curves := self._compute_curves(groups, [correctness]):
-                subsets[subset] = subset_curves
-        empty_band = Band.build_empty(self.options.grid)
-        empty_curves: dict[str, Band] = dict.fromkeys(CURVE_COLUMNS, empty_band)
+            rows = row_n[stored_rows.correct_N[row_n] == correctness]
+            counts[subset] = count_distinct(stored_rows.image_N[rows])
+            if len(rows):
+                subsets[subset] = self._compute_curves(groups, rows, [correctness])
         return GroupSummary(
             summary=summary,
             name=name,
-            fraction_G=np.linspace(0, 1, self.options.grid),
-            curves=self._compute_curves(groups) or empty_curves,
+            fraction_G=np.linspace(0, 1, self._options.grid),
+            curves=self._compute_curves(groups, row_n, ANY_CORRECTNESS),
             subsets=subsets,
             counts=counts,
         )
 
 
-def _add_sums(all_sums: Sequence[BootstrapSums]) -> BootstrapSums:
-    """Return the total of one or more sums. A single sum is returned itself, not copied."""
-    return sum(all_sums[1:], all_sums[0])
+def _iter_pooled_groups(scored_rows: ScoredRows) -> Iterator[tuple[PooledSeeds, Groups]]:
+    """Yield each pool of seeds with its groups, once for each of its objectives."""
+    keys = scored_rows.keys
+    for pool, objective in product(scored_rows.pools, dict.fromkeys(x["objective"] for x in keys)):
+        seeds = scored_rows.find_groups(pool.fingerprints)
+        if groups := tuple(group for group in seeds if keys[group]["objective"] == objective):
+            yield pool, groups
 
 
-def _get_mean_columns(column: str, band: Band, index: int) -> dict[str, float]:
-    """Return one point of a band as the columns `<column>`, `<column>_low` and `<column>_high`."""
-    low = float(band.low_G[index])
-    high = float(band.high_G[index])
-    if column in UNIT_RANGE_COLUMNS:
-        low, high = max(low, 0.0), min(high, 1.0)
-    return {column: float(band.mean_G[index]), f"{column}_low": low, f"{column}_high": high}
+def _average(values_n: np.ndarray) -> float:
+    return float(values_n.mean()) if len(values_n) else math.nan
+
+
+def _add_total_cost(summaries: Sequence[Summary], method: Method | None) -> None:
+    """Add `evaluations_total`, the passes for all objectives together, to a method's summaries.
+
+    A plugin that does not declare `has_separate_orders` is taken to have them if its objectives
+    differ in their cost on equally many images.
+    """
+    costs = [summary["evaluations"] for summary in summaries if summary["n"]]
+    costs_differ = len({summary["n"] for summary in summaries}) == 1 and len(set(costs)) > 1
+    declared = MethodTraits(method).has_separate_orders
+    is_separate = costs_differ if declared is None else declared
+    total = (sum(costs) if is_separate else costs[0]) if costs else math.nan
+    for summary in summaries:
+        summary["evaluations_total"] = total

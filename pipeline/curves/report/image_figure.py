@@ -7,8 +7,6 @@ from textwrap import wrap
 from typing import Any
 
 import numpy as np
-import pyarrow as pa
-import pyarrow.compute as pc
 from matplotlib.figure import Figure, SubFigure
 from PIL import Image
 
@@ -18,8 +16,8 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.tables import Table
 from ...analysis.statistics import IMAGE_COLUMNS
+from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.interaction import StepGains, split_step_gains
-from ...core.storage import RunDir
 from ...errors import UsageError
 from ..rows import hide_sampled_curves
 from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
@@ -139,15 +137,15 @@ def build_gains_table(row: GalleryRow, styles: MethodStyles) -> Table:
 
 
 def build_tracker_samples(
-    run: RunDir, names: Mapping[str, GroupName], plugins: Sequence[str], limit: int
+    stored_rows: StoredRows, names: Mapping[str, GroupName], plugins: Sequence[str], limit: int
 ) -> Iterator[dict[str, np.ndarray | str | float | None]]:
     """Yield a thumbnail, the order and the results for each row of the first `limit` images.
 
     Only the fingerprints in `names` are included. An image that cannot be read is skipped, because
     the report gives the cause.
     """
-    drawer = ThumbnailDrawer(Gallery(run, names, plugins))
-    for row in _read_first_image_rows(run, limit):
+    drawer = ThumbnailDrawer(Gallery(stored_rows.run, names, plugins))
+    for row in _read_first_image_rows(stored_rows, limit):
         order = row["order"]
         if row["fingerprint"] not in names or not order:
             continue
@@ -291,28 +289,16 @@ def _format_gains_title(row: GalleryRow, styles: MethodStyles) -> str:
     )
 
 
-def _read_first_image_rows(run: RunDir, limit: int) -> list[GalleryRow]:
+def _read_first_image_rows(stored_rows: StoredRows, limit: int) -> list[GalleryRow]:
     """Read the successful rows of the first `limit` images, in the order of their names."""
-
-    def list_first_images(_: str, table: pa.Table) -> list[tuple[str, ...]]:
-        ok_rows = table.filter(pc.equal(table["status"], "ok")).to_pylist()
-        return sorted({_get_image_name(row) for row in ok_rows})[:limit]
-
-    candidates = run.map_part_tables((*IMAGE_COLUMNS, "status"), list_first_images)
-    images = set(sorted({image for first_images in candidates for image in first_images})[:limit])
-    keys = pa.array([key for *_, key in images], pa.string())
-
-    def select_rows(_: str, table: pa.Table) -> list[GalleryRow]:
-        mask = pc.and_(pc.equal(table["status"], "ok"), pc.is_in(table["key"], value_set=keys))
-        rows = hide_sampled_curves(table.filter(mask)).to_pylist()
-        return [row for row in rows if _get_image_name(row) in images]
-
+    row_n = np.flatnonzero(stored_rows.ok_N)
+    position_n = (np.diff(stored_rows.image_N[row_n], prepend=-1) != 0).cumsum()
     other_columns = ("status", "fingerprint", "method", "order", "regions", "stride")
     other_columns += ("order_fingerprint",)
     columns = list(dict.fromkeys((*IMAGE_COLUMNS, *TRACKED_COLUMNS, *other_columns)))
-    rows = [row for part_rows in run.map_part_tables(columns, select_rows) for row in part_rows]
+    rows = hide_sampled_curves(stored_rows.read_columns(columns, row_n[position_n <= limit]))
     sort_columns = (*IMAGE_COLUMNS, "method", "objective")
-    return sorted(rows, key=lambda row: [str(row[column]) for column in sort_columns])
+    return sorted(rows.to_pylist(), key=lambda row: [str(row[column]) for column in sort_columns])
 
 
 def _get_image_name(row: GalleryRow) -> tuple[str, ...]:

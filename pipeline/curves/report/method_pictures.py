@@ -40,14 +40,14 @@ def draw_images_by_methods(
     ]
     fingerprints = pa.array({fingerprint for ids in row_ids for fingerprint, _ in ids}, pa.string())
     is_own_N = np.asarray(pc.is_in(stored_rows.rows["fingerprint"], fingerprints))
-    own_rows = stored_rows.select(is_own_N & stored_rows.ok_N)
-    image_n = np.unique(own_rows.image_N)
+    image_n = np.unique(stored_rows.image_N[is_own_N & stored_rows.ok_N])
     if not (n_shown := min(limit, MAX_IMAGES, len(image_n))):
         return []
-    images = own_rows.get_image_names(image_n[np.arange(n_shown) * len(image_n) // n_shown])
+    images = stored_rows.get_image_names(image_n[np.arange(n_shown) * len(image_n) // n_shown])
     rows = {
         (*(row[column] for column in IMAGE_COLUMNS), row["fingerprint"], row["objective"]): row
-        for row in own_rows.read_full_rows(images).to_pylist()
+        for row in stored_rows.read_full_rows(images).to_pylist()
+        if row["status"] == "ok"
     }
     lines = []
     for image in images:

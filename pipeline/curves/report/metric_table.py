@@ -24,7 +24,7 @@ from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.stability import Stability
 from ...core.system.counts import format_count
 from ...core.system.error_messages import end_sentence
-from ..analysis.aggregate import CurvesAggregate
+from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.best_method import BestMethod
 from ..analysis.metric_grid import GridCell, GridMethod, MetricGrid
 from .cells import TEXT_WIDTH, format_wide_table, wrap_text
@@ -51,7 +51,7 @@ Intervals = Literal["brackets", "beside", "below", "footer"]
 class MetricTable:
     """A grid with the names and the confidence level of its run."""
 
-    aggregate: CurvesAggregate
+    aggregate: TableAggregate
     grid: MetricGrid
 
     @cached_property
@@ -285,7 +285,7 @@ class MetricTable:
         return self.aggregate.styles.format_title(method.title)
 
 
-def build_metric_tables(aggregate: CurvesAggregate) -> dict[str, MetricTable]:
+def build_metric_tables(aggregate: TableAggregate) -> dict[str, MetricTable]:
     """Return the table of each grid, by its file stem."""
     return {
         "results" if number == 1 else f"results_{number}": MetricTable(aggregate, grid)

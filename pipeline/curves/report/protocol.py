@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from ...analysis.statistics.moments import MIN_UNITS
 from ...attribution.methods.base import MethodTraits, uses_masking
 from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
 from ...attribution.methods.random import Random
@@ -75,7 +76,14 @@ def _describe_readings(grid: MetricGrid) -> Iterator[str]:
 
 
 def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
-    yield f"We report means with {100 * confidence:g}% bootstrap intervals."
+    if grid.n_images < MIN_UNITS:
+        yield f"We report means with {100 * confidence:g}% bootstrap intervals."
+    else:
+        yield (
+            f"We report means with {100 * confidence:g}% intervals, from a normal approximation "
+            "with a correction for skewness, or from a bootstrap for heavy tails and for fewer "
+            f"than {MIN_UNITS:,} independent images."
+        )
     if len(grid.listed_methods) > 1:
         yield (
             "For each metric, we compared the methods with the best one by paired tests on the "

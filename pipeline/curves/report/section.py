@@ -63,7 +63,7 @@ def build_section(
     """
     aggregate = views.aggregate
     stored_rows = aggregate.stored_rows
-    n_images = len(np.unique(stored_rows.image_N))
+    n_images = len(stored_rows.first_rows)
     examples = list_example_images(aggregate) if n_gallery_images else []
     first_images = stored_rows.get_first_images(n_gallery_images)
     images = list(dict.fromkeys([*first_images, *examples, *linked_images]))

@@ -4,7 +4,7 @@ The headings become the column names of CSV files, which users' scripts may read
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import accumulate
 
@@ -24,7 +24,7 @@ from ..analysis.edits import format_edits
 from ..analysis.metric_grid import GridCell
 from ..analysis.summaries import Summary
 from .cells import format_sweep, name_measure
-from .metric_table import ARROWS, PARTIAL_MEANS_NOTE
+from .metric_table import ARROWS, PARTIAL_MEANS_NOTE, MetricTable
 from .views import ResultViews
 
 _Line = dict[str | None, GridCell]
@@ -59,6 +59,17 @@ def group_by_measure(aggregate: CurvesAggregate) -> dict[str, list[Summary]]:
     return summaries_by_measure
 
 
+def list_leading_tables(tables: Collection[MetricTable]) -> list[str]:
+    """Return the first paragraphs of `format_terminal_text`, which need no curve."""
+    # A single table among several would pass for the whole result.
+    has_conflicts = any(table.list_conflicts() for table in tables)
+    return [
+        table.format_text()
+        for table in tables
+        if table.grid.has_several_metrics or table.grid.controls or has_conflicts
+    ]
+
+
 def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str:
     """Format the tables, the best methods and the sources of published numbers as paragraphs."""
     aggregate = views.aggregate
@@ -66,13 +77,7 @@ def format_terminal_text(views: ResultViews, tables: Mapping[str, Table]) -> str
         # Scripts may read the released text for `judge=`, which always has both objectives.
         by_measure = group_by_measure(aggregate)
         tables = {**tables, **{name: build_measure_table(x) for name, x in by_measure.items()}}
-    # A single table among several would pass for the whole result.
-    has_conflicts = any(table.list_conflicts() for table in views.metric_tables.values())
-    paragraphs = [
-        table.format_text()
-        for table in views.metric_tables.values()
-        if table.grid.has_several_metrics or table.grid.controls or has_conflicts
-    ]
+    paragraphs = list_leading_tables(views.metric_tables.values())
     paragraphs += format_sweep(views.sweeps.values())
     paragraphs += [table.to_text() for table in tables.values()]
     if aggregate.edits:

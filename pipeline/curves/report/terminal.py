@@ -3,44 +3,45 @@
 import sys
 
 from ...runtime.sweep.definition import get_group_name
-from ..analysis.aggregate import CurvesAggregate
+from ..analysis.aggregate import TableAggregate
 from ..analysis.edits import format_edits
 from .cells import format_sweep, format_wide_table
-from .metric_table import build_metric_tables
+from .metric_table import build_metric_tables, suggest_controls
 from .views import ResultViews
 
 ASCII_SIGNS = {"↑": "^", "↓": "v", "†": "!", "±": "+"}
 
 
-def format_main_result(views: ResultViews) -> str:
-    """Format the result of a run or a sweep. The report has the details.
-
-    The methods of all cells share one ranking only if the sweep changes nothing but the methods.
-    """
-    aggregate = views.aggregate
-    swept = {get_group_name(option) for cell in aggregate.cells for option in cell.options}
-    has_one_ranking = swept <= {"methods"}
+def format_main_tables(aggregate: TableAggregate) -> str:
+    """Format the beginning of the main result, which needs no curve."""
+    tables = build_metric_tables(aggregate).values()
     paragraphs = [
         table.format_text()
-        for table in views.metric_tables.values()
-        if has_one_ranking or table.grid.has_several_metrics or table.grid.controls
+        for table in tables
+        if _has_one_ranking(aggregate) or table.grid.has_several_metrics or table.grid.controls
     ]
-    paragraphs += [
-        views.suggestion,
-        format_edits(aggregate.edits),
-        *format_sweep(views.sweeps.values()),
-    ]
-    paragraphs += [_format_findings(views)] if has_one_ranking else []
+    return _join_paragraphs([*paragraphs, suggest_controls(tables), format_edits(aggregate.edits)])
+
+
+def format_main_result(views: ResultViews) -> str:
+    """Format the result of a run or a sweep. The report has the details."""
+    paragraphs = [format_main_tables(views.aggregate), *format_sweep(views.sweeps.values())]
+    paragraphs += [_format_findings(views)] if _has_one_ranking(views.aggregate) else []
     paragraphs += map(format_wide_table, views.masking_tables.values())
     paragraphs += views.leads
     paragraphs += map(format_wide_table, views.pair_tables.values())
     return _join_paragraphs(paragraphs)
 
 
-def format_metric_tables(aggregate: CurvesAggregate) -> str:
+def format_metric_tables(aggregate: TableAggregate) -> str:
     """Format only the tables of methods by metrics."""
     tables = build_metric_tables(aggregate).values()
     return _join_paragraphs([table.format_text() for table in tables])
+
+
+def _has_one_ranking(aggregate: TableAggregate) -> bool:
+    """Check whether all cells share one ranking, because a sweep changes only the methods."""
+    return all(get_group_name(x) == "methods" for cell in aggregate.cells for x in cell.options)
 
 
 def _join_paragraphs(paragraphs: list[str]) -> str:

@@ -22,11 +22,13 @@ from ...core.storage import RowKind, RowScope, RunDir, RunView, open_rows
 from ...core.storage.row_kind import STORED_STUDY_NAMES
 from ...errors import UsageError
 from .options import AggregationOptions
-from .summary import Conclusion, StudySummary
+from .summary import Conclusion, FirstText, StudySummary
 
 if TYPE_CHECKING:
     from ...models import Model
     from .work import Work
+
+OnTable = Callable[[FirstText], None]
 
 STUDY_PACKAGES = {
     "evaluate": "curves",
@@ -55,12 +57,17 @@ class Study:
             and method. A facet or method of None means all of them. The result is None if those
             rows do not all have the same direction.
         concluded_by: The module whose function `conclude` combines this study with others.
+        aggregate_table_first: Does the same as `aggregate`, and passes its table to a function
+            as soon as that is known.
     """
 
     kind: RowKind
     aggregate: Callable[[RunDir, AggregationOptions], StudySummary]
     is_more_better: Callable[[Mapping[str, Any], str, str | None, str | None], bool | None]
     concluded_by: str | None = None
+    aggregate_table_first: Callable[[RunDir, AggregationOptions, OnTable], StudySummary] | None = (
+        None
+    )
 
 
 def build_work(
@@ -119,7 +126,9 @@ def load_study(name: str) -> Study:
 
 
 def summarize_run(
-    settings: Mapping[str, Any], scopes: Mapping[str, RowScope | None] | None = None
+    settings: Mapping[str, Any],
+    scopes: Mapping[str, RowScope | None] | None = None,
+    on_table: OnTable | None = None,
 ) -> list[StudySummary]:
     """Aggregate the stored rows of the studies in a run directory. Nothing is written.
 
@@ -128,6 +137,7 @@ def summarize_run(
             fields of `AggregationOptions`.
         scopes: The rows to aggregate, by the name of their study. Other studies are left out. For a
             scope of None, and without this argument, the setting `rows` chooses the rows.
+        on_table: Gets the table early, if only one study has rows, and it can provide that.
 
     Returns:
         A summary for each study that has rows, in the order of `STUDY_NAMES`.
@@ -157,8 +167,12 @@ def summarize_run(
             check_stored_labels(
                 run, f"subset={options.subset}", settings.get("label_check", "stop")
             )
+    studies = [(load_study(run.kind.study), run) for run in runs if run.has_rows()]
     summaries = [
-        load_study(run.kind.study).aggregate(run, options) for run in runs if run.has_rows()
+        study.aggregate_table_first(run, options, on_table)
+        if on_table and study.aggregate_table_first and len(studies) == 1
+        else study.aggregate(run, options)
+        for study, run in studies
     ]
     if not summaries:
         commands = " or ".join(f"`{run.kind.job}`" for run in runs)

@@ -107,6 +107,7 @@ class StudySummary:
         named_numbers: The keys of `numbers` that hold the name of a class, a group or an image.
         results: The study's own form of its results, from which the verdict is built.
         subject: A sentence on the models and the data, for the caption of a sweep's table.
+        failures: The line on the failed rows, if the study has already read them.
     """
 
     run: RunDir
@@ -129,11 +130,19 @@ class StudySummary:
     results: Any = None
     named_numbers: Collection[str] = ()
     subject: str = ""
+    failures: str | None = None
 
     @property
     def anonymous_numbers(self) -> dict[str, float]:
         """The `numbers` that a private tracker may log."""
         return {name: x for name, x in self.numbers.items() if name not in self.named_numbers}
+
+
+class FirstText(NamedTuple):
+    """The beginnings of a `StudySummary`'s two texts, which are known early. They may be empty."""
+
+    terminal_text: str
+    main_result: str
 
 
 class Conclusion(NamedTuple):
