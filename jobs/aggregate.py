@@ -28,7 +28,11 @@ from pixel_quorum.runtime.config.job_schemas import AggregateConfig
 @entry_point("aggregate", AggregateConfig)
 def main(settings: dict[str, Any]) -> None:
     """Aggregate a run, and print its tables and the path of its report."""
-    from pixel_quorum.runtime.aggregation import aggregate_and_report, print_tracking_location
+    from pixel_quorum.runtime.aggregation import (
+        GrowingText,
+        aggregate_and_report,
+        print_tracking_location,
+    )
 
     if "*" in settings["out"] and not os.path.exists(settings["out"]):
         raise UsageError(
@@ -38,8 +42,11 @@ def main(settings: dict[str, Any]) -> None:
     is_unfinished = bool(settings.get("join")) and not _join_sources(settings)
     if is_unfinished:
         settings = settings | {"tracking": {**settings["tracking"], "mode": "disabled"}}
-    text, report_path, _ = aggregate_and_report(settings)
-    print(text)
+    output = GrowingText()
+    text, report_path, _ = aggregate_and_report(
+        settings, on_table=lambda first: output.print(first.terminal_text)
+    )
+    output.print(text)
     print_tracking_location(settings)
     print(f"report: {report_path}")
     if is_unfinished:

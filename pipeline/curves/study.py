@@ -101,7 +101,7 @@ def summarize_curves(
         main_result=format_main_result(views),
         tables=files,
         subject=subject,
-        failures=aggregate.failures,
+        failures=aggregate.failures.text,
         build_section=partial(build_section, run, views, options),
         build_samples=partial(
             build_tracker_samples, aggregate.stored_rows, aggregate.names, options.plugins

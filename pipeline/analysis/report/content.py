@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
+import pyarrow as pa
 from markupsafe import Markup
 
 from ...core.storage import RunDir
@@ -114,6 +115,7 @@ class Section:
         models: The models that the page's heading lists.
         datasets: The datasets that the page's heading lists.
         run: The section's rows. The page lists their failures and their provenance.
+        failed_rows: The image, `method` and `error` of those failures, if they are already read.
         curves: The lines of the interactive chart.
         methods: The `name` to display and the `colour` of each method, by its title.
         n_images: The number of images in the run, including images that the gallery omits.
@@ -134,3 +136,4 @@ class Section:
     gallery_entries: Iterable[GalleryEntry] = field(default=())
     image_groups: Mapping[str, Sequence[str]] = field(default_factory=dict)
     show_first: bool = False
+    failed_rows: pa.Table | None = None

@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow.compute as pc
 from markupsafe import Markup
 
-from ...core.storage import RunDir, Storage
+from ...core.storage import Storage
 from ...core.system.failures import group_failure_reasons
 from ..statistics import IMAGE_COLUMNS
 from . import figures
@@ -67,7 +67,7 @@ def write_report(
         has_labels=any(image["right"] is not None for image in index),
         n_images=n_images,
         has_rows=bool(row_sets),
-        failures=[group for rows in row_sets for group in group_failures(rows)],
+        failures=[group for section in sections for group in group_failures(section)],
         image_errors=[(image["id"], error) for image in index for error in image["errors"]],
         provenance=collect_provenance(run, row_sets),
         style=Markup(read_style_sheets()),
@@ -222,10 +222,13 @@ class FailedRows:
     examples: Sequence[tuple[str, str, str]]
 
 
-def group_failures(run: RunDir) -> Iterator[FailedRows]:
-    """Group the failed rows of a run by similar error messages, the largest group first."""
-    rows = run.read([*IMAGE_COLUMNS, "method", "status", "error"])
-    failed_rows = rows.filter(pc.not_equal(rows["status"], "ok"))
+def group_failures(section: Section) -> Iterator[FailedRows]:
+    """Group the failed rows of a section by similar error messages, the largest group first."""
+    if section.run is None:
+        return
+    if (failed_rows := section.failed_rows) is None:
+        rows = section.run.read([*IMAGE_COLUMNS, "method", "status", "error"])
+        failed_rows = rows.filter(pc.not_equal(rows["status"], "ok"))
     failed_rows = failed_rows.sort_by([(name, "ascending") for name in (*IMAGE_COLUMNS, "method")])
     failures_by_reason: dict[str, list[tuple[str, str, str]]] = {}
     for row in failed_rows.to_pylist():

@@ -6,6 +6,7 @@ import posixpath
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import Any, TypeVar, cast
@@ -14,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...errors import UsageError
-from ..compat.old_rows import MIGRATED_KEY
+from ..compat.old_rows import METADATA_KEY, MIGRATED_KEY
 from ..system.allocation import count_usable_cores
 from . import parts
 from .files import Storage
@@ -100,7 +101,11 @@ class RunDir(Storage):
         A part is one finished Parquet file of rows. `path` comes from `get_part_path`, and `where`
         holds column values that the rows must have, or lists of such values.
         """
-        return parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
+        table = parts.read_table(self.fs, path, columns, where, self.kind.detect_legacy_format)
+        if MIGRATED_KEY not in (metadata := table.schema.metadata):
+            with suppress(ValueError):  # Whoever needs the provenance reports its damage.
+                self._metadata_by_path[path] = parts.check_metadata(metadata[METADATA_KEY])
+        return table
 
     def read_rows(self, part: str, **where: Any) -> list[dict[str, Any]]:
         """Read some complete rows of one part (a Parquet file) as dictionaries.

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from ..system.retry import call_with_retries
 from .directory import RunDir
+from .parts import find_distinct_rows
 
 SCOPE_FOLDER = "scope"
 
@@ -38,10 +39,6 @@ class OutdatedRows:
         is_shard_removed = (dataset, shard) in self._removed_shards
         return is_shard_removed or key in self._keys.get((fingerprint, shard), ())
 
-    def includes_any(self, dataset: str, shard: str, fingerprint: str) -> bool:
-        """Check whether any row with a fingerprint is outdated in a shard."""
-        return (dataset, shard) in self._removed_shards or (fingerprint, shard) in self._keys
-
     def replace_keys(self, keys: Mapping[tuple[str, str], set[str]]) -> None:
         """Store the result of comparing some rows with their samples.
 
@@ -61,10 +58,16 @@ class OutdatedRows:
 
     def mark_rows(self, table: pa.Table) -> np.ndarray:
         """Return whether each row of a table is outdated."""
+        is_outdated_R = np.zeros(len(table), bool)
         if not self:
-            return np.zeros(len(table), bool)
-        columns = (table[name].to_pylist() for name in ("dataset", "shard", "key", "fingerprint"))
-        return np.fromiter(map(self.includes, *columns), bool)
+            return is_outdated_R
+        groups, group_R = find_distinct_rows(table, ["dataset", "shard", "fingerprint"])
+        keys, key_R = find_distinct_rows(table, ["key"])
+        for group, (dataset, shard, fingerprint) in enumerate(groups):
+            if (dataset, shard) in self._removed_shards or (fingerprint, shard) in self._keys:
+                has_key = np.array([self.includes(dataset, shard, x, fingerprint) for (x,) in keys])
+                is_outdated_R |= (group_R == group) & has_key[key_R]
+        return is_outdated_R
 
     def adopt_locations(self, other: "OutdatedRows") -> None:
         """Learn which shards another directory has seen, so that a run notices their removal."""

@@ -224,13 +224,13 @@ def read_encoded_metadata(
     """Read the provenance of one file as JSON in the current format, without reading its rows."""
     with open_part(fs, path) as parquet:
         schema = parquet.schema_arrow
-        encoded = _check_metadata(schema.metadata[METADATA_KEY])
+        encoded = check_metadata(schema.metadata[METADATA_KEY])
         migration = detect_legacy_format(schema)
         return encoded if migration is None else json.dumps(migration.metadata).encode()
 
 
 @lru_cache
-def _check_metadata(encoded: bytes) -> bytes:
+def check_metadata(encoded: bytes) -> bytes:
     """Return valid provenance as one object, which the many files that repeat it then share."""
     if not isinstance(json.loads(encoded), dict):
         raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.

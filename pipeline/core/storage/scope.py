@@ -175,7 +175,7 @@ class RunView(RunDir):
 
     def _drop_hidden_rows(self, table: pa.Table) -> pa.Table:
         if self.outdated and not self.is_restricted:
-            is_visible_R = ~_mark_outdated(table, self.outdated)
+            is_visible_R = ~self.outdated.mark_rows(table)
         else:
             is_visible_R = self._mark_requested(table)
         return table if is_visible_R.all() else table.filter(pa.array(is_visible_R))
@@ -296,15 +296,3 @@ def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) 
     if engine := stored.get("config", {}).get("engine"):  # It holds the choices that a run made.
         config["engine"] = engine
     return {**stored, **requested, "config": config}
-
-
-def _mark_outdated(table: pa.Table, outdated: OutdatedRows) -> np.ndarray:
-    """Return whether each row of a table is outdated."""
-    groups, group_R = parts.find_distinct_rows(table, ["dataset", "shard", "fingerprint"])
-    keys, key_R = parts.find_distinct_rows(table, ["key"])
-    is_outdated_R = np.zeros(len(table), bool)
-    for group, (dataset, shard, fingerprint) in enumerate(groups):
-        if outdated.includes_any(dataset, shard, fingerprint):
-            has_key = np.array([outdated.includes(dataset, shard, *x, fingerprint) for x in keys])
-            is_outdated_R |= (group_R == group) & has_key[key_R]
-    return is_outdated_R

@@ -37,7 +37,7 @@ from .model_differences import ModelComparison, compare_models
 from .pairs import PairSummary, summarize_pairs
 from .paper_tables import build_paper_tables, build_published_columns, collect_published_entries
 from .row_settings import RowSettings
-from .row_values import read_row_values
+from .row_values import Failures, read_row_values
 from .subject import Subject
 from .sufficiency import Sufficiency, measure_sufficiency
 from .summaries import GroupSummarizer, GroupSummary, Summary
@@ -82,7 +82,6 @@ class CurvesAggregate(TableAggregate):
         cell_rankings: The ranking of the methods in those cells, for each objective.
         model_comparisons: The cells that differ only in their model.
         quantity: The column of the summary by which the methods are compared.
-        failures: A line on the failed rows, which is empty if there are none.
     """
 
     groups: list[GroupSummary]
@@ -103,7 +102,7 @@ class CurvesAggregate(TableAggregate):
     cell_rankings: list[Ranking]
     model_comparisons: list[ModelComparison]
     quantity: str
-    failures: str
+    failures: Failures
 
     @property
     def pooled_groups(self) -> list[GroupSummary]:
@@ -226,7 +225,7 @@ def aggregate_curves(
         comparisons=comparisons,
         verdicts=find_best_methods(comparison_groups, comparisons, weak, confidence),
         weak_groups=weak,
-        sufficiency=measure_sufficiency(scored_rows, mean_forwards),
+        sufficiency=measure_sufficiency(scored_rows, curves.columns["flip"], mean_forwards),
         interactions=interactions,
         pairs=pairs.summaries,
         masking_comparisons=compare_under_maskings(scored_rows, comparison_groups, options),

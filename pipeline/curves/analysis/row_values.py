@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.statistics.attributes import read_attribute, read_units, select_subset
-from ...analysis.statistics.groups import LABEL_COLUMNS, find_groups
+from ...analysis.statistics.groups import IMAGE_COLUMNS, LABEL_COLUMNS, find_groups
 from ...analysis.statistics.pooled_ratios import pool_values
 from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.heatmaps import EMPTY_HEATMAP
@@ -43,6 +43,13 @@ class GroupFacts:
     errors: Counter[str] = field(default_factory=Counter)
 
 
+class Failures(NamedTuple):
+    """The image, method and error of the failed rows of all subsets, and a line about them."""
+
+    rows: pa.Table
+    text: str
+
+
 class RowValues(NamedTuple):
     """The rows of the requested subset.
 
@@ -50,13 +57,12 @@ class RowValues(NamedTuple):
         scored_rows: Their values are NaN if the quantity has to be read off the curves.
         columns: Each of `VALUE_COLUMNS` for each row, or NaN.
         facts: The facts of each of `scored_rows.keys`.
-        failures: A line on the failed rows of all subsets, which is empty if there are none.
     """
 
     scored_rows: ScoredRows
     columns: dict[str, np.ndarray]
     facts: list[GroupFacts]
-    failures: str
+    failures: Failures
 
 
 def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
@@ -71,8 +77,9 @@ def read_row_values(run: RunDir, options: AggregationOptions) -> RowValues:
     values = stored_rows.rows.select([*VALUE_COLUMNS, "is_empty"])
     stored_rows = replace(stored_rows, rows=stored_rows.rows.drop_columns(values.column_names))
     failed_rows = np.flatnonzero(~stored_rows.ok_N)
-    errors = stored_rows.read_columns(["error"], failed_rows)["error"].to_pylist()
-    failures = format_failure_summary(Counter(map(str, errors)), len(stored_rows))
+    failed = stored_rows.read_columns([*IMAGE_COLUMNS, "method", "error"], failed_rows)
+    errors = failed["error"].to_pylist()
+    failures = Failures(failed, format_failure_summary(Counter(map(str, errors)), len(stored_rows)))
 
     in_subset_N = select_subset(run, stored_rows.rows, options.subset, options.plugins)
     stored_rows = stored_rows.select(in_subset_N)

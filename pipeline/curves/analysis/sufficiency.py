@@ -122,7 +122,7 @@ class Flips(NamedTuple):
 
 
 def measure_sufficiency(
-    scored_rows: ScoredRows, mean_forwards: Mapping[str, float]
+    scored_rows: ScoredRows, flip_N: np.ndarray, mean_forwards: Mapping[str, float]
 ) -> list[Sufficiency]:
     """Measure how many players each method needs to reproduce the model's prediction.
 
@@ -136,7 +136,8 @@ def measure_sufficiency(
     with_player_steps = [
         index
         for index, key in enumerate(scored_rows.keys)
-        if scored_rows.settings[key["fingerprint"]].metric.follows_order(
+        if np.isfinite(flip_N[scored_rows.ok_rows[index]]).any()
+        and scored_rows.settings[key["fingerprint"]].metric.follows_order(
             scored_rows.measures[index], "insertion"
         )
     ]

@@ -81,6 +81,7 @@ def build_section(
         models=list(dict.fromkeys(group.name.model for group in aggregate.groups)),
         datasets=list(dict.fromkeys(str(group.summary["dataset"]) for group in aggregate.groups)),
         run=run,
+        failed_rows=aggregate.failures.rows,
         curves=[_name_metric(curve, aggregate.styles) for curve in collect_mean_curves(aggregate)],
         methods=_describe_method_styles(aggregate),
         n_images=n_images,
