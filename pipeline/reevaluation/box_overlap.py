@@ -6,27 +6,33 @@ metrics `pointing` and `energy`.
 """
 
 import json
-from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from functools import cached_property
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import torch
 from torch import Tensor
 
 from ..analysis.report.image_reader import RunImageReader
+from ..analysis.statistics.groups import split_by_group
+from ..analysis.statistics.stored_rows import StoredRows
 from ..attribution.methods import Attribution
 from ..attribution.metrics import compute_player_importance
 from ..core.storage import RunDir
+from ..core.storage.parts import find_distinct_rows
 from ..core.system.counts import format_count
 from ..data.members import read_sample_members
 from ..inference import players
 from ..inference.players.bounding_boxes import rasterise_boxes, read_labelled_boxes
 
-ROW_KEY_COLUMNS = ("shard", "key", "fingerprint", "objective")
-ATTRIBUTION_COLUMNS = ("n_players", "order", "scores", "heat", "regions")
+IMAGES_PER_READ = 2048
+"""The number of images whose heatmaps are in memory at once."""
+IMAGE_COLUMNS = ("shard", "key")
+ATTRIBUTION_COLUMNS = ("fingerprint", "n_players", "order", "scores", "heat", "regions")
 Row = dict[str, Any]
 ImageId = tuple[str, str]
 """The shard and key of an image."""
@@ -49,41 +55,43 @@ def add_box_overlap(
     `runs` has the baseline last. `field` names the boxes in a sample's JSON, and `form` is "xyxy"
     or "xywh". The result includes one note for each reason why images could not be measured.
     """
-    rows = drift.select([*ROW_KEY_COLUMNS, "against_fingerprint", "same_order"]).to_pylist()
-    rows_by_image = defaultdict[ImageId, list[Row]](list)
-    for row in rows:
-        rows_by_image[row["shard"], row["key"]].append(row)
-    meter = _OverlapMeter(runs[0], {row["fingerprint"] for row in rows}, plugins)
-    against_meter = _OverlapMeter(runs[1], {row["against_fingerprint"] for row in rows}, plugins)
-    open_errors = (meter.reader.open_error, against_meter.reader.open_error)
-    error_counts = Counter({error: len(rows_by_image) for error in open_errors if error})
+    images, image_P = find_distinct_rows(drift, IMAGE_COLUMNS)
+    meters = [
+        _OverlapMeter(run, drift.select([*IMAGE_COLUMNS, column, "objective"]), plugins)
+        for run, column in zip(runs, ("fingerprint", "against_fingerprint"), strict=True)
+    ]
+    error_counts = Counter({error: len(images) for x in meters if (error := x.reader.open_error)})
+    is_same = pc.and_(
+        pc.equal(drift["fingerprint"], drift["against_fingerprint"]), drift["same_order"]
+    )
+    is_same_P = np.asarray(is_same)
+    inside_2P, moved_P = np.full((2, len(drift)), np.nan), np.full(len(drift), np.nan)
 
-    for image, image_rows in sorted(rows_by_image.items()):
+    changed: list[tuple[ImageId, np.ndarray]] = []
+    for image, pairs in sorted(zip(images, split_by_group(image_P, len(images)), strict=True)):
         try:
-            if not meter.has_boxes(image, field):
-                continue
+            if meters[0].has_boxes(image, field):
+                moved_P[pairs[is_same_P[pairs]]] = 0.0
+                if not is_same_P[pairs].all():
+                    changed.append((image, pairs[~is_same_P[pairs]]))
         except (ValueError, OSError) as error:
             error_counts[f"The JSON file cannot be read ({type(error).__name__})."] += 1
-            continue
-        changed_rows = []
-        for row in image_rows:
-            row["moved"] = 0.0
-            if row["fingerprint"] != row["against_fingerprint"] or not row["same_order"]:
-                changed_rows.append(row)
-        if not changed_rows:
-            continue
-        try:
-            meter.load_image(image, field, form)
-            against_meter.load_image(image, field, form)
-            for row in changed_rows:
-                row.update(_measure_pair(row, meter, against_meter))
-        except (ValueError, OSError) as error:
-            error_counts[str(error)] += 1
-            for row in changed_rows:
-                row["moved"] = None
 
-    for name in ("inside", "against_inside", "moved"):
-        column = pa.array([row.get(name) for row in rows], pa.float64())
+    for start in range(0, len(changed), IMAGES_PER_READ):
+        portion = changed[start : start + IMAGES_PER_READ]
+        for meter in meters:
+            meter.read_attributions(np.concatenate([pairs for _, pairs in portion]))
+        for image, pairs in portion:
+            try:
+                inside_2P[:, pairs] = [meter.measure(image, pairs, field, form) for meter in meters]
+                moved_P[pairs] = inside_2P[1, pairs] - inside_2P[0, pairs]
+            except (ValueError, OSError) as error:
+                error_counts[str(error)] += 1
+
+    for name, values_P in zip(
+        ("inside", "against_inside", "moved"), (*inside_2P, moved_P), strict=True
+    ):
+        column = pa.array(values_P, mask=np.isnan(values_P))
         drift = drift.set_column(drift.schema.get_field_index(name), name, column)
     notes = [
         f"boxes: {format_count(count, 'images')} could not be measured: {error}"
@@ -93,13 +101,17 @@ def add_box_overlap(
 
 
 class _OverlapMeter:
-    """Measures the overlap of heatmaps and boxes for the rows of one run, one image at a time."""
+    """Measures the overlap of heatmaps and boxes for the rows of one run, one image at a time.
 
-    def __init__(self, run: RunDir, fingerprints: set[str], plugins: Sequence[str]):
+    `pairs` has the shard, key, fingerprint and objective of that run's row in each pair.
+    """
+
+    def __init__(self, run: RunDir, pairs: pa.Table, plugins: Sequence[str]):
         self._run = run
-        self._fingerprints = fingerprints
-        provenance = run.index_provenance()
-        self.reader = RunImageReader(min(fingerprints), provenance, plugins)
+        self._pairs = pairs.rename_columns(run.kind.identity_columns)
+        fingerprint = pc.min(self._pairs["fingerprint"]).as_py()
+        self.reader = RunImageReader(fingerprint, run.index_provenance(), plugins)
+        self._attributions: dict[int, Row] = {}
 
     def has_boxes(self, image: ImageId, field: str) -> bool:
         """Return whether the sample has a JSON file with a non-empty `field`."""
@@ -109,45 +121,64 @@ class _OverlapMeter:
         annotations = json.loads(read_sample_members(ref, ["json"])["json"])
         return isinstance(annotations, dict) and bool(annotations.get(field))
 
-    def load_image(self, image: ImageId, field: str, form: str) -> None:
-        """Read an image and its boxes. Raises `ValueError` or `OSError` if they are unreadable."""
+    def read_attributions(self, pairs: np.ndarray) -> None:
+        """Read the heatmaps of some pairs, in place of those that were read before."""
+        row_n = np.unique(self._source_P[pairs])
+        rows = self._stored_rows.read_columns(ATTRIBUTION_COLUMNS, row_n)
+        self._attributions = dict(zip(row_n.tolist(), rows.to_pylist(), strict=True))
+
+    def measure(self, image: ImageId, pairs: np.ndarray, field: str, form: str) -> list[float]:
+        """Return the fraction of each heatmap in the boxes, or NaN if no pixel is positive.
+
+        An unreadable image or box raises `ValueError` or `OSError`.
+        """
         self.reader.read(*image, members=("json",))
         view = self.reader.view
         assert view.sample is not None
         boxes = [box.corners for box in read_labelled_boxes(view.sample, field, form)]
-        self._image = image
-        self._inside_HW = rasterise_boxes(boxes, "xyxy", view.sample, view.preprocessing)
-        self._regions_by_fingerprint: dict[str, Tensor] = {}
-
-    def measure_fraction_inside(self, fingerprint: str, objective: str) -> float | None:
-        """Return the fraction of a row's heatmap in the boxes, or None if no pixel is positive."""
-        row = self._rows[(*self._image, fingerprint, objective)]
-        if fingerprint not in self._regions_by_fingerprint:
-            regions_HW = torch.from_numpy(self.reader.compute_regions(row))
-            self._regions_by_fingerprint[fingerprint] = regions_HW
-        heat_HW = build_heatmap(row, self._regions_by_fingerprint[fingerprint])
-        positive_heat_HW = heat_HW.double().clamp_min(0)
-        total = positive_heat_HW.sum()
-        return float(positive_heat_HW[self._inside_HW].sum() / total) if total else None
+        inside_HW = rasterise_boxes(boxes, "xyxy", view.sample, view.preprocessing).numpy()
+        sources = self._source_P[pairs].tolist()
+        fractions: dict[int, float] = {}
+        previous, fraction = None, np.nan
+        for source in sorted(set(sources)):
+            # The rows of a method's two objectives are mostly equal, and follow each other.
+            if (row := self._attributions[source]) != previous:
+                regions_HW = torch.from_numpy(self.reader.compute_regions(row))
+                heat_HW = np.maximum(build_heatmap(row, regions_HW).numpy(), 0, dtype=float)
+                fraction = heat_HW[inside_HW].sum() / (heat_HW.sum() or np.nan)
+            previous, fractions[source] = row, fraction
+        return [fractions[source] for source in sources]
 
     @cached_property
-    def _rows(self) -> Mapping[tuple[str, ...], Row]:
-        """The compared rows of the run by their `ROW_KEY_COLUMNS`, read on first use."""
-        rows = self._run.read([*ROW_KEY_COLUMNS, *ATTRIBUTION_COLUMNS])
-        is_compared = pc.is_in(rows["fingerprint"], value_set=pa.array(sorted(self._fingerprints)))
-        return {
-            tuple(row[column] for column in ROW_KEY_COLUMNS): row
-            for row in rows.filter(is_compared).to_pylist()
-        }
+    def _stored_rows(self) -> StoredRows:
+        return StoredRows.read(self._run, ["order_fingerprint"])
+
+    @cached_property
+    def _source_P(self) -> np.ndarray:
+        """For each pair, one of the paired rows that hold its attribution for their metrics."""
+        rows = self._stored_rows.rows
+        image_N, image_P = _number_alike(rows, self._pairs, IMAGE_COLUMNS)
+        type_N, type_P = _number_alike(rows, self._pairs, ["fingerprint", "objective"])
+        row_IT = np.zeros((image_N.max() + 1, type_N.max() + 1), np.int64)
+        row_IT[image_N, type_N] = np.arange(len(rows))
+        row_P = row_IT[image_P, type_P]
+
+        found, index_N = find_distinct_rows(rows, ["order_fingerprint", "fingerprint", "objective"])
+        orders = [(order or fingerprint, objective) for order, fingerprint, objective in found]
+        order_P = np.array(list(map(orders.index, orders)))[index_N[row_P]]
+        # Choosing the same metric for all images leaves the other metrics' files unread.
+        type_IO = np.full((len(row_IT), len(orders)), type_N.max())
+        np.minimum.at(type_IO, (image_P, order_P), type_P)
+        return row_IT[image_P, type_IO[image_P, order_P]]
 
 
-def _measure_pair(row: Row, meter: _OverlapMeter, against_meter: _OverlapMeter) -> Row:
-    """Return the three overlap columns of a drift row, whose image both meters have loaded."""
-    objective = row["objective"]
-    inside = meter.measure_fraction_inside(row["fingerprint"], objective)
-    against_inside = against_meter.measure_fraction_inside(row["against_fingerprint"], objective)
-    moved = None if inside is None or against_inside is None else against_inside - inside
-    return {"inside": inside, "against_inside": against_inside, "moved": moved}
+def _number_alike(
+    rows: pa.Table, subset: pa.Table, columns: Sequence[str]
+) -> tuple[np.ndarray, np.ndarray]:
+    """Give equal numbers to the rows of two tables that agree in some columns."""
+    (distinct, code_N), (own, index_P) = (find_distinct_rows(x, columns) for x in (rows, subset))
+    codes = {values: code for code, values in enumerate(distinct)}
+    return code_N, np.array([codes[values] for values in own], code_N.dtype)[index_P]
 
 
 def build_heatmap(row: Row, regions_HW: Tensor) -> Tensor:

@@ -7,7 +7,6 @@ from functools import partial
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ..compat.old_rows import METADATA_KEY
 from ..system.retry import call_with_retries
@@ -27,22 +26,27 @@ def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir
     for fingerprint in fingerprints:
         number, method = latest[fingerprint]
         methods_by_number[number][method] = fingerprint
-    for path in map(source.get_part_path, source.list_parts()):
+
+    def copy_part(path: str) -> None:
         rows = source.read_part(path, where={"fingerprint": list(fingerprints)})
+        present = set(rows["fingerprint"].unique().to_pylist())
         for number, methods in methods_by_number.items():
-            if len(selected := select_methods(rows, provenances[number], methods)):
+            if present.intersection(methods.values()):
+                selected = select_methods(rows, provenances[number], methods)
                 content = parts.serialize_table(selected)
                 name = f"copy-{number:06}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
                 call_with_retries(
                     partial(destination.write, destination.get_part_path(name), content)
                 )
 
+    source.map_part_paths(copy_part, source.list_parts())
+
 
 def select_methods(
     rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
 ) -> pa.Table:
     """Keep the rows of some methods, which are given with their fingerprints."""
-    selected = rows.filter(pc.field("fingerprint").isin(list(fingerprints.values())))
+    selected = parts.keep_matches(rows, "fingerprint", list(fingerprints.values()))
     return describe_rows(selected, metadata, fingerprints)
 
 

@@ -158,7 +158,7 @@ def _read_matching_rows(
         portion = groups[start : start + GROUPS_PER_READ]
         table = parquet.read_row_groups(portion, needed_columns, use_threads=False)
         for column, value in where.items():
-            table = table.filter(_mark_matches(table[column], value))
+            table = keep_matches(table, column, value)
         batches += table.select(columns).to_batches()
     schema = parquet.read_row_groups([], columns, use_threads=False).schema
     return pa.Table.from_batches(batches, schema).combine_chunks()
@@ -318,7 +318,7 @@ def dictionary_encode(column: pa.ChunkedArray | pa.Array) -> tuple[pa.Array, np.
         the last value.
     """
     if isinstance(column, pa.ChunkedArray):
-        column = column.combine_chunks()
+        column = column.chunk(0) if column.num_chunks == 1 else column.combine_chunks()
     if not pa.types.is_dictionary(column.type):
         column = column.dictionary_encode()
     values = column.dictionary
@@ -335,11 +335,14 @@ def find_distinct_rows(
     """
     present = table.column_names
     arrays = [table[x] if x in present else pa.nulls(len(table), pa.string()) for x in columns]
-    code_R = np.zeros(len(table), np.int64)
+    code_R, n_codes = np.zeros(len(table), np.int64), 1
     for values, value_R in map(dictionary_encode, arrays):
-        _, code_R = dictionary_encode(
-            pa.array(code_R.astype(np.int64) * (len(values) + 1) + value_R)
-        )
+        if n_codes * (len(values) + 1) >= 2**63:
+            code_R, n_codes = dictionary_encode(pa.array(code_R))[1].astype(np.int64), len(table)
+        code_R *= len(values) + 1
+        code_R += value_R
+        n_codes *= len(values) + 1
+    _, code_R = dictionary_encode(pa.array(code_R))
     # The codes are numbered in the order of their first rows.
     first_rows = pa.array(np.flatnonzero(np.diff(np.maximum.accumulate(code_R), prepend=-1)))
     return list(zip(*(array.take(first_rows).to_pylist() for array in arrays), strict=True)), code_R
@@ -351,6 +354,10 @@ def mark_value(column: pa.ChunkedArray, value: Any) -> np.ndarray:
     return value_R == pc.index(values, value).as_py()
 
 
-def _mark_matches(column: pa.ChunkedArray, value: Any) -> pa.ChunkedArray:
-    """Return which entries of a column equal a value, or any value of a list."""
-    return pc.is_in(column, pa.array(value)) if isinstance(value, list) else pc.equal(column, value)
+def keep_matches(table: pa.Table, name: str, value: Any) -> pa.Table:
+    """Keep the rows in which a column equals a value, or any value of a list."""
+    column = table[name]
+    matches = (
+        pc.is_in(column, pa.array(value)) if isinstance(value, list) else pc.equal(column, value)
+    )
+    return table if pc.all(matches, skip_nulls=False).as_py() else table.filter(matches)

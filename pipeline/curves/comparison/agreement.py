@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...analysis.report.tables import Record, Table, format_number
+from ...analysis.statistics.groups import split_by_group
 from ...analysis.statistics.intervals import compute_difference_interval
 from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
 from ...core.storage import Storage, parts
@@ -87,13 +88,12 @@ def summarize_agreement(drift: pa.Table, *, confidence: float) -> list[Agreement
 
 def iter_groups(drift: pa.Table, columns: Sequence[str]) -> Iterator[tuple[GroupKey, pa.Table]]:
     """Yield each combination of values in `columns` with its rows. Null counts as a value."""
-    groups = drift.select(list(columns)).group_by(list(columns), use_threads=False).aggregate([])
-    for group in groups.to_pylist():
-        rows = drift
-        for column, value in group.items():
-            matches = pc.is_null(rows[column]) if value is None else pc.equal(rows[column], value)
-            rows = rows.filter(matches)
-        yield group, rows
+    groups, group_R = parts.find_distinct_rows(drift, columns)
+    for index, rows in enumerate(split_by_group(group_R, len(groups))):
+        span = slice(rows[0], rows[-1] + 1)  # Most groups are contiguous, and then need no copy.
+        is_own = group_R[span] == index
+        group = dict(zip(columns, groups[index], strict=True))
+        yield group, drift[span] if is_own.all() else drift[span].filter(is_own)
 
 
 def _summarize_group(group: GroupKey, rows: pa.Table, confidence: float) -> Agreement:

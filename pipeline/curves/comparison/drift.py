@@ -4,25 +4,33 @@
 the same number with its sign chosen so that larger is worse. See docs/reference/files.md.
 """
 
-from collections import defaultdict
-from typing import Any, TypedDict
+from collections.abc import Callable
+from functools import cache
+from itertools import pairwise
+from typing import Any, NamedTuple, TypedDict
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from ...analysis.report.tables import Record
-from ...analysis.statistics.pooled_ratios import linearise_ratios
+from ...analysis.statistics.pooled_ratios import pool_values
+from ...analysis.statistics.stored_rows import MAX_THREADS
 from ...attribution.metrics.direction import get_direction_sign
-from ..analysis.row_settings import read_row_settings
+from ...core.storage.parts import dictionary_encode, find_distinct_rows, to_float_array
+from ...core.system.allocation import count_usable_cores
+from ...core.system.threads import map_ahead
+from ..analysis.curve_sums import DEFAULT_MEASURE
+from ..analysis.row_settings import RowSettings, read_row_settings
 from ..class_orders import map_classes
-from ..rows import hide_sampled_curves
 from .matching import (
     COLUMNS_BY_ACROSS_OPTION,
     GAME_COLUMNS,
+    IMAGE_COLUMNS,
     MatchedRows,
     RunRows,
+    find_distinct_pairs,
 )
-from .order_similarity import compare_orders, compute_iou
+from .order_similarity import Orders, compare_orders, compute_iou
 
 VARIABLE_COLUMNS = tuple(
     dict.fromkeys(column for columns in COLUMNS_BY_ACROSS_OPTION.values() for column in columns)
@@ -50,8 +58,10 @@ DRIFT_SCHEMA = pa.schema(
     ]
 )
 """The columns of `drift.parquet`. Only a re-evaluation with boxes fills the last three."""
-ROWS_PER_BATCH = 10_000
-"""The number of drift rows that are held as Python objects before they become a table."""
+PLAYERS_PER_BLOCK = 2**19
+"""The number of players in all orders that are compared at once."""
+TYPE_COLUMNS = ("fingerprint", "objective", "measure", "n_players")
+"""The columns in which the rows of a block agree."""
 COPIED_COLUMNS = (
     *(*GAME_COLUMNS, "method", "objective", "shard", "key"),
     *("fingerprint", "label", "prediction", "target"),
@@ -87,18 +97,26 @@ def compute_drift(pairs: MatchedRows, top: float) -> pa.Table:
 
     The result has `DRIFT_SCHEMA`. `top` is the fraction of the players that `overlap` considers.
     """
-    columns, against_columns = map(
-        _RunColumns, pairs.sides, (pairs.indices_P, pairs.against_indices_P)
-    )
-    index_pairs = list(zip(pairs.indices_P.tolist(), pairs.against_indices_P.tolist(), strict=True))
-    tables = [DRIFT_SCHEMA.empty_table()]
-    for start in range(0, len(index_pairs), ROWS_PER_BATCH):
-        rows = [
-            _compare_pair(columns, index, against_columns, against_index, top)
-            for index, against_index in index_pairs[start : start + ROWS_PER_BATCH]
+    indices = pairs.indices_P, pairs.against_indices_P
+    run, against = map(_PairedSide, pairs.sides, indices)
+    types, type_P = find_distinct_pairs(pairs.sides, indices, TYPE_COLUMNS)
+    blocks = []
+    for start, end in pairwise(np.flatnonzero(np.diff(type_P, prepend=-1, append=-1))):
+        (*_, n_players), _ = types[type_P[start]]
+        size = max(1, PLAYERS_PER_BLOCK // (n_players or 1))
+        blocks += [slice(first, min(first + size, end)) for first in range(start, end, size)]
+    repeat = cache(lambda text, n_rows: pa.repeat(pa.scalar(text, pa.string()), n_rows))
+
+    def build_rows(block: slice) -> pa.Table:
+        columns = _compare_blocks(run.select(block), against.select(block), top)
+        missing = pa.nulls(block.stop - block.start)
+        arrays = [
+            _convert_column(columns.get(name, missing), repeat) for name in DRIFT_SCHEMA.names
         ]
-        tables.append(pa.Table.from_pylist(rows, schema=DRIFT_SCHEMA))
-    return pa.concat_tables(tables)
+        return pa.table(arrays, schema=DRIFT_SCHEMA)
+
+    tables = map_ahead(build_rows, blocks, min(MAX_THREADS, count_usable_cores()))
+    return pa.concat_tables([DRIFT_SCHEMA.empty_table(), *tables])
 
 
 def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
@@ -107,141 +125,122 @@ def find_most_drifted_images(drift: pa.Table, limit: int) -> list[DriftedImage]:
     A larger metric difference ranks first. Ties are broken by the smaller IoU of the players up to
     the flip, and then by the smaller fraction of equal picks.
     """
-    rows_by_image: dict[tuple[str, str], list[DisplayedDrift]] = {}
-    for row in drift.select(list(DisplayedDrift.__annotations__)).to_pylist():
-        rows_by_image.setdefault((row["shard"], row["key"]), []).append(row)
-    magnitudes = {}
-    for image, rows in sorted(rows_by_image.items()):
-        rows.sort(key=_get_drift_magnitude, reverse=True)
-        magnitude = _get_drift_magnitude(rows[0])
-        if any(magnitude) or rows[0]["flipped"]:
-            magnitudes[image] = magnitude
-    ranked_images = sorted(magnitudes, key=magnitudes.__getitem__, reverse=True)
-    return [(image, rows_by_image[image]) for image in ranked_images[:limit]]
+    images, image_R, ranked = _rank_changed_images(drift)
+    rows_by_image: dict[Any, list[DisplayedDrift]] = {images[x]: [] for x in ranked[:limit]}
+    rows = drift.select(list(DisplayedDrift.__annotations__))
+    rows = rows.filter(np.isin(image_R, ranked[:limit]))
+    for row in rows.take(np.lexsort(-_measure_drift(rows)[::-1])).to_pylist():
+        rows_by_image[row["shard"], row["key"]].append(row)
+    return list(rows_by_image.items())
 
 
-def _get_drift_magnitude(row: DisplayedDrift) -> tuple[float, float, float]:
-    """Return a sort key that grows with a row's drift and is all zeros for an unchanged row."""
-    iou = row["iou"] if row["iou"] is not None else 1.0
-    return abs(row["difference"] or 0.0), 1 - iou, 1 - row["same_picks"]
+def count_changed_images(drift: pa.Table) -> int:
+    """Count the images that `find_most_drifted_images` would list without a limit."""
+    return len(_rank_changed_images(drift)[2])
 
 
-class _RunColumns:
-    """Fast access to single values of a run's rows. All orders share one flat array."""
+def _rank_changed_images(drift: pa.Table) -> tuple[list[tuple[Any, ...]], np.ndarray, list[int]]:
+    """Return all images, the index of each row's image, and those of changed images by rank."""
+    images, image_R = find_distinct_rows(drift, IMAGE_COLUMNS)
+    largest_3I = np.zeros((3, len(images)))
+    rows = np.arange(len(drift))
+    for largest_I, size_R in zip(largest_3I, _measure_drift(drift), strict=True):
+        np.maximum.at(largest_I, image_R[rows], size_R[rows])
+        rows = rows[size_R[rows] == largest_I[image_R[rows]]]
+    is_changed_I = largest_3I.any(0)
+    is_changed_I[image_R[np.asarray(drift["flipped"].fill_null(False))]] = True
+    sort_keys = list(zip((-largest_3I.T).tolist(), images, strict=True))
+    return images, image_R, sorted(np.flatnonzero(is_changed_I).tolist(), key=sort_keys.__getitem__)
+
+
+def _measure_drift(drift: pa.Table) -> np.ndarray:
+    """Return three sort keys (3, R) that grow with a row's drift, and are 0 without a change."""
+    difference_R, iou_R, picks_R = (
+        to_float_array(drift[x]) for x in ("difference", "iou", "same_picks")
+    )
+    return np.nan_to_num([np.abs(difference_R), 1 - iou_R, 1 - picks_R])
+
+
+class _Block(NamedTuple):
+    """The rows of one run in some pairs. They agree in `TYPE_COLUMNS`."""
+
+    rows: pa.Table
+    value_n: np.ndarray
+    settings: RowSettings
+    objective: str
+    measure: str | None
+    orders: Orders
+
+    def mark_decisive_rows(self) -> np.ndarray:
+        """Mark the rows whose curve takes one step per player, the most important first."""
+        follows_order = self.settings.metric.follows_order(self.measure, self.objective)
+        return np.asarray(self.rows["has_curve"]) & follows_order
+
+    def mark_players_until_flip(self) -> np.ndarray:
+        """Mark each order up to the step at which the prediction flips, or else all of it."""
+        return self.orders.mark_first(to_float_array(self.rows["flip"]))
+
+
+class _PairedSide:
+    """The paired rows of one run, with their settings and their metric's values."""
 
     def __init__(self, side: RunRows, paired_P: np.ndarray):
-        rows = hide_sampled_curves(side.rows)
-        self._values = {
-            name: rows[name].to_pylist()
-            for name in rows.column_names
-            if name not in ("order", "fraction", "content", "counts")
-        }
-        self._pool_ratios(rows["counts"], paired_P)
-        orders = rows["order"].combine_chunks()
-        order_lengths = np.asarray(orders.value_lengths().fill_null(0)).astype(np.int64)
-        self._flat_orders = orders.flatten().to_numpy(zero_copy_only=False)
-        self._order_offsets = np.concatenate([[0], np.cumsum(order_lengths)])
-        self._has_curve = np.asarray(rows["fraction"].is_valid())
-        labels = dict(zip(self["fingerprint"], self["judge"], strict=True))
-        self.settings = read_row_settings(side.run.read_all_metadata(), labels)
-        self._class_maps: dict[tuple[str, str], dict[int, int]] = {}
+        self._rows, self._paired_P = side.rows, paired_P
+        groups, group_R = find_distinct_rows(side.rows, ["fingerprint", "objective", "judge"])
+        labels = {fingerprint: judge for fingerprint, _, judge in groups}
+        self._settings = read_row_settings(side.run.read_all_metadata(), labels)
+        value_R, auc_R = (to_float_array(side.rows[name]) for name in ("value", DEFAULT_MEASURE))
+        value_P = np.where(np.isnan(value_R), auc_R, value_R)[paired_P]  # Older rows lack `value`.
+        self._value_P = pool_values(value_P, side.rows["counts"].take(paired_P), group_R[paired_P])
 
-    def __getitem__(self, column: str) -> list[Any]:
-        return self._values[column]
-
-    def _pool_ratios(self, counts: pa.ChunkedArray, paired_P: np.ndarray) -> None:
-        """Give the paired rows of a pooled metric values whose mean is that of the table."""
-        groups = defaultdict[tuple[str, str], list[int]](list)
-        for index in paired_P[np.asarray(counts.is_valid())[paired_P]].tolist():
-            groups[self["fingerprint"][index], self["objective"][index]].append(index)
-        for indices in groups.values():
-            for index, value in zip(indices, linearise_ratios(counts.take(indices)), strict=True):
-                self["value"][index] = float(value)
-
-    def translate_prediction(
-        self, index: int, other: "_RunColumns", other_index: int
-    ) -> int | None:
-        """Return a row's prediction as the model of another run's row numbers that class."""
-        pair = self["fingerprint"][index], other["fingerprint"][other_index]
-        if pair not in self._class_maps:
-            self._class_maps[pair] = map_classes(
-                self.settings[pair[0]].stored, other.settings[pair[1]].stored
-            )
-        prediction = self["prediction"][index]
-        return self._class_maps[pair].get(prediction, prediction)
-
-    def get_order(self, index: int) -> np.ndarray:
-        """Return the order of a row, as a view that must not be written to."""
-        return self._flat_orders[self._order_offsets[index] : self._order_offsets[index + 1]]
-
-    def get_metric(self, index: int) -> tuple[str | None, float | None]:
-        """Return the name and value of a row's metric. Each is None if the row lacks it.
-
-        Older rows have no `value`, so their `auc_probability` is used.
-        """
-        value = _nan_to_none(self["value"][index])
-        if value is None:
-            value = _nan_to_none(self["auc_probability"][index])
-        default_name = None if value is None else "auc_probability"
-        return self["measure"][index] or default_name, value
-
-    def get_players_until_flip(self, index: int) -> np.ndarray | None:
-        """Return a row's order up to the step at which the prediction flips, or else all of it.
-
-        The result is None unless the curve takes one step per player, most important player first.
-        Otherwise it is a view of the shared array of orders, so do not write to it.
-        """
-        metric = self.settings[self["fingerprint"][index]].metric
-        follows_order = metric.follows_order(self["measure"][index], self["objective"][index])
-        if not (self._has_curve[index] and follows_order):
-            return None
-        return self.get_order(index)[: self["flip"][index]]
+    def select(self, pairs: slice) -> _Block:
+        """Return the rows of some pairs."""
+        rows = self._rows.take(self._paired_P[pairs])
+        fingerprint, objective, measure, n_players = (rows[x][0].as_py() for x in TYPE_COLUMNS)
+        orders = Orders.from_lists(rows["order"].combine_chunks(), n_players or 0)
+        settings = self._settings[fingerprint]
+        return _Block(rows, self._value_P[pairs], settings, objective, measure, orders)
 
 
-def _compare_pair(
-    run: _RunColumns, index: int, against: _RunColumns, against_index: int, top: float
-) -> Record:
-    """Build the drift row of one pair. Columns that cannot be computed stay null."""
-    row = {name: run[name][index] for name in COPIED_COLUMNS}
-    row |= {f"against_{name}": against[name][against_index] for name in COPIED_AGAINST_COLUMNS}
+def _compare_blocks(run: _Block, against: _Block, top: float) -> dict[str, Any]:
+    """Return the drift's columns for some pairs. What cannot be computed is null or NaN."""
+    columns = {name: run.rows[name] for name in COPIED_COLUMNS}
+    columns |= {f"against_{name}": against.rows[name] for name in COPIED_AGAINST_COLUMNS}
 
-    prediction = run.translate_prediction(index, against, against_index)
-    same_prediction = _compare_if_known(prediction, row["against_prediction"])
-    row["flipped"] = None if same_prediction is None else not same_prediction
-    row["correct"] = _compare_if_known(row["prediction"], row["label"])
-    against_label = against["label"][against_index]
-    row["against_correct"] = _compare_if_known(row["against_prediction"], against_label)
+    prediction = run.rows["prediction"]
+    if class_map := map_classes(run.settings.stored, against.settings.stored):
+        prediction = pa.array([class_map.get(x, x) for x in prediction.to_pylist()], pa.int32())
+    columns["flipped"] = pc.not_equal(prediction, against.rows["prediction"])
+    columns["correct"] = pc.equal(run.rows["prediction"], run.rows["label"])
+    columns["against_correct"] = pc.equal(against.rows["prediction"], against.rows["label"])
 
-    against_order = against.get_order(against_index)
-    row |= vars(compare_orders(run.get_order(index), against_order, row["n_players"], top))
-    players = run.get_players_until_flip(index)
-    against_players = against.get_players_until_flip(against_index)
-    if players is not None and against_players is not None:
-        row["iou"] = compute_iou(players, against_players)
+    columns |= compare_orders(run.orders, against.orders, top)._asdict()
+    if (is_decisive_n := run.mark_decisive_rows() & against.mark_decisive_rows()).any():
+        iou_n = compute_iou(run.mark_players_until_flip(), against.mark_players_until_flip())
+        columns["iou"] = np.where(is_decisive_n, iou_n, np.nan)
 
-    measure, value = run.get_metric(index)
-    against_measure, against_value = against.get_metric(against_index)
-    row |= {"measure": measure, "value": value, "against_value": against_value}
-    if measure == against_measure and value is not None and against_value is not None:
-        row["difference"] = value - against_value
-        metric = run.settings[row["fingerprint"]].metric
-        declared_measure = metric.function_measure or str(measure)
-        sign = get_direction_sign(declared_measure, row["objective"], metric.directions)
-        row["loss"] = 0.0 - sign * row["difference"]  # Subtracting from 0.0 avoids -0.0.
+    measure, has_value_n = run.measure or DEFAULT_MEASURE, ~np.isnan(run.value_n)
+    columns |= {"value": run.value_n, "against_value": against.value_n}
+    columns["measure"] = (
+        run.rows["measure"] if run.measure else pc.if_else(has_value_n, measure, None)
+    )
+    if measure == (against.measure or DEFAULT_MEASURE) and has_value_n.any():
+        columns["difference"] = run.value_n - against.value_n
+        metric = run.settings.metric
+        sign = get_direction_sign(
+            metric.function_measure or measure, run.objective, metric.directions
+        )
+        columns["loss"] = 0.0 - sign * columns["difference"]  # Subtracting from 0.0 avoids -0.0.
 
-    for auc_column, difference_column in AUC_DIFFERENCE_COLUMNS.items():
-        auc = _nan_to_none(run[auc_column][index])
-        against_auc = _nan_to_none(against[auc_column][against_index])
-        if auc is not None and against_auc is not None:
-            row[difference_column] = auc - against_auc
-    return row
+    for auc, difference in AUC_DIFFERENCE_COLUMNS.items():
+        columns[difference] = to_float_array(run.rows[auc]) - to_float_array(against.rows[auc])
+    return columns
 
 
-def _nan_to_none(value: float | None) -> float | None:
-    """Return None for NaN, and any other value unchanged."""
-    return None if value is None or np.isnan(value) else value
-
-
-def _compare_if_known(value: int | None, other_value: int | None) -> bool | None:
-    """Return whether two values are equal, or None if either value is missing."""
-    return None if value is None or other_value is None else value == other_value
+def _convert_column(column: Any, repeat: Callable[[str | None, int], pa.Array]) -> Any:
+    """Turn NaN into null, and let all blocks share the memory of a text that fills a column."""
+    if isinstance(column, np.ndarray):
+        return pa.array(column, mask=np.isnan(column))
+    if pa.types.is_dictionary(column.type) and not np.ptp(dictionary_encode(column)[1]):
+        return repeat(column[0].as_py(), len(column))
+    return column

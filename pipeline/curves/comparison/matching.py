@@ -7,14 +7,16 @@ distinguishes them. Rows without a partner are counted.
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ...analysis.statistics.stored_rows import StoredRows
 from ...core.components import suggest_names
 from ...core.storage import RunDir
+from ...core.storage.parts import find_distinct_rows, mark_value
 from ...core.system.counts import format_count, format_subject
 from ...data.content import (
     HEATMAP_INPUT_PREFIX,
@@ -24,6 +26,7 @@ from ...data.content import (
 )
 from ...errors import UsageError
 from ..analysis.row_settings import read_row_settings
+from ..rows import hide_sampled_curves
 
 GAME_COLUMNS = (
     *("dataset", "model", "weights", "players", "masking", "curve_masking", "judge"),
@@ -48,8 +51,6 @@ REQUIRED_COLUMNS = (
 )
 MAX_LISTED_VALUES = 3
 
-MatchKey = tuple[str | int | None, ...]
-"""A row's values in the columns that must be equal in both runs. The image comes first."""
 RowFilter = Mapping[str, str | int | Sequence[str | int]]
 """The value, or the list of values, that some columns must have."""
 
@@ -67,15 +68,14 @@ class RunRows:
     """The rows that one run contributes to a comparison.
 
     Attributes:
-        rows: The selected rows that were computed successfully.
-        index_by_key: The index in `rows` for each match key.
+        rows: The selected rows that were computed successfully. Their strings are
+            dictionary-encoded, and `has_curve` stands for their `fraction`.
         n_failed: The number of selected rows that failed.
         methods: The method and objective of all selected rows, including those that failed.
     """
 
     run: RunDir
     rows: pa.Table
-    index_by_key: Mapping[MatchKey, int]
     n_failed: int
     methods: Collection[RowType] = ()
 
@@ -140,24 +140,32 @@ class MatchedRows:
 
     def _count_reused_heatmaps(self) -> Counter[str]:
         """Count, by method, the images whose heatmap file is the same for other weights."""
-        columns = ["method", *IMAGE_COLUMNS, "weights", "content"]
-        rows, against_rows = (
-            side.rows.select(columns).take(indices_P)
-            for side, indices_P in zip(
-                self.sides, (self.indices_P, self.against_indices_P), strict=True
-            )
-        )
-        is_candidate_P = pc.and_(
-            pc.not_equal(rows["weights"], against_rows["weights"]),
-            pc.match_substring(rows["content"], HEATMAP_INPUT_PREFIX),
-        )
-        contents = against_rows["content"].filter(is_candidate_P).to_pylist()
+        contents, content_R = find_distinct_rows(self.sides[0].rows, ["content"])
+        has_heatmaps = np.array([HEATMAP_INPUT_PREFIX in (text or "") for (text,) in contents])
+        is_candidate_P = has_heatmaps[content_R[self.indices_P]]
+        columns = ["weights", "content", "method", *IMAGE_COLUMNS]
+        indices = self.indices_P[is_candidate_P], self.against_indices_P[is_candidate_P]
+        pairs, _ = find_distinct_pairs(self.sides, indices, columns)
         reused = {
-            (row["method"], row["shard"], row["key"])
-            for row, content in zip(rows.filter(is_candidate_P).to_pylist(), contents, strict=True)
-            if list_heatmap_hashes(row["content"]) == list_heatmap_hashes(content)
+            tuple(identity)
+            for (weights, content, *identity), (against_weights, against_content, *_) in pairs
+            if weights != against_weights and None not in (weights, against_weights)
+            if list_heatmap_hashes(content) == list_heatmap_hashes(against_content)
         }
         return Counter(method for method, _, _ in reused)
+
+
+def find_distinct_pairs(
+    sides: Sequence[RunRows], indices: Sequence[np.ndarray], columns: Sequence[str]
+) -> tuple[list[tuple[tuple[Any, ...], tuple[Any, ...]]], np.ndarray]:
+    """Do the same as `find_distinct_rows` for the values that pairs have on their two sides."""
+    (first, first_P), (second, second_P) = (
+        find_distinct_rows(side.rows.select(columns).take(indices_P), columns)
+        for side, indices_P in zip(sides, indices, strict=True)
+    )
+    codes = pa.table({"first": first_P, "second": second_P})
+    distinct, pair_P = find_distinct_rows(codes, codes.column_names)
+    return [(first[i], second[j]) for i, j in distinct], pair_P
 
 
 def match_rows(
@@ -179,28 +187,31 @@ def match_rows(
     key_columns = _select_key_columns(across)
     runs, options = (run, against_run), ("where", "against_where")
     tables = [
-        filter_rows(source.read(list(REQUIRED_COLUMNS)), wanted, f"{option} of {source.out}")
+        filter_rows(
+            StoredRows.read(source, REQUIRED_COLUMNS, _drop_curves).rows,
+            wanted,
+            f"{option} of {source.out}",
+        )
         for source, wanted, option in zip(runs, where, options, strict=True)
     ]
-    side, against_side = (
-        _index_side(source, rows, key_columns, option)
-        for source, rows, option in zip(runs, _label_metrics(runs, tables), options, strict=True)
+    side, against_side = sides = tuple(
+        map(_keep_successful_rows, runs, _label_metrics(runs, tables))
     )
-    shared_keys = side.index_by_key.keys() & against_side.index_by_key.keys()
-    if not shared_keys:
+    codes = _number_keys(sides, key_columns)
+    for arguments in zip(sides, codes, options, strict=True):
+        _check_single_candidates(*arguments)
+    _, indices_P, against_indices_P = np.intersect1d(
+        codes[0], codes[1], assume_unique=True, return_indices=True
+    )
+    if not len(indices_P):
         raise UsageError(
             f"The runs {run.out} and {against_run.out} have no row in common: "
             f"{_explain_mismatch(side, against_side, key_columns)}"
         )
-    sorted_keys = sorted(shared_keys, key=_get_sort_key)
-    indices_P = np.array([side.index_by_key[key] for key in sorted_keys])
-    against_indices_P = np.array([against_side.index_by_key[key] for key in sorted_keys])
-
-    content = side.rows["content"].take(pa.array(indices_P))
-    against_content = against_side.rows["content"].take(pa.array(against_indices_P))
+    contents, content_P = find_distinct_pairs(sides, (indices_P, against_indices_P), ["content"])
     # A row without a content hash counts as unchanged.
-    inputs = (keep_data_inputs(text or "") for text in content.to_pylist())
-    changed_P = np.fromiter(map(have_different_inputs, inputs, against_content.to_pylist()), bool)
+    is_changed = [have_different_inputs(keep_data_inputs(a or ""), b) for (a,), (b,) in contents]
+    changed_P = np.array(is_changed)[content_P]
     if changed_P.all():
         raise UsageError(
             f"The runs {run.out} and {against_run.out} have the same keys, but the bytes or the "
@@ -211,8 +222,8 @@ def match_rows(
         indices_P=indices_P[~changed_P],
         against_indices_P=against_indices_P[~changed_P],
         unmatched=(
-            _count_unmatched(side, against_side, key_columns),
-            _count_unmatched(against_side, side, key_columns),
+            _count_unmatched(side, indices_P, against_side, key_columns),
+            _count_unmatched(against_side, against_indices_P, side, key_columns),
         ),
         n_changed_pairs=int(changed_P.sum()),
     )
@@ -233,6 +244,8 @@ def filter_rows(rows: pa.Table, where: RowFilter, option: str) -> pa.Table:
             raise UsageError(f"{option}: There is no column {column}. Use one of {available}.")
         values = value if isinstance(value, list | tuple) else [value]
         column_type = rows.schema.field(column).type
+        if pa.types.is_dictionary(column_type):
+            column_type = column_type.value_type
         try:
             value_set = pa.array(values, column_type)
         except (pa.ArrowException, TypeError, ValueError):
@@ -240,14 +253,14 @@ def filter_rows(rows: pa.Table, where: RowFilter, option: str) -> pa.Table:
                 f"{option}: {column}={value} has the wrong type. Give a value of type "
                 f"{column_type}."
             ) from None
-        remaining_rows = rows.filter(pc.is_in(rows[column], value_set=value_set))
-        if not len(remaining_rows):
+        is_kept_R = np.asarray(pc.is_in(rows[column], value_set=value_set))
+        if not is_kept_R.any():
             existing = sorted(set(map(str, pc.unique(rows[column]).to_pylist())))
             raise UsageError(
                 f"{option}: No row has {column}={value}. Use an existing value "
                 f"({format_first_values(existing)})."
             )
-        rows = remaining_rows
+        rows = rows if is_kept_R.all() else rows.filter(is_kept_R)
     return rows
 
 
@@ -258,7 +271,21 @@ def format_first_values(values: Sequence[str]) -> str:
 
 
 def _count_methods(rows: pa.Table) -> Counter[RowType]:
-    return Counter(map(RowType, *(rows[column].to_pylist() for column in RowType._fields)))
+    return Counter({RowType(*x): n for x, n in _count_distinct(rows, RowType._fields).items()})
+
+
+def _count_distinct(rows: pa.Table, columns: Sequence[str]) -> dict[tuple[Any, ...], int]:
+    distinct, index_R = find_distinct_rows(rows, columns)
+    return dict(zip(distinct, np.bincount(index_R).tolist(), strict=True))
+
+
+def _list_values(side: RunRows, column: str) -> set[Any]:
+    return {value for (value,) in find_distinct_rows(side.rows, [column])[0]}
+
+
+def _drop_curves(rows: pa.Table) -> pa.Table:
+    rows = hide_sampled_curves(rows)
+    return rows.append_column("has_curve", rows["fraction"].is_valid()).drop_columns("fraction")
 
 
 def _select_key_columns(across: Sequence[str]) -> list[str]:
@@ -272,11 +299,17 @@ def _select_key_columns(across: Sequence[str]) -> list[str]:
     return [column for column in all_columns if column not in free_columns]
 
 
-def _get_sort_key(key: MatchKey) -> tuple[str, ...]:
-    """Return a key that sorts by game, method and objective first, and by image last."""
-    image = key[: len(IMAGE_COLUMNS)]
-    group = key[len(IMAGE_COLUMNS) :]
-    return tuple(map(str, (*group, *image)))
+def _number_keys(sides: Sequence[RunRows], key_columns: Sequence[str]) -> list[np.ndarray]:
+    """Number the rows of both runs alike, by game, method and objective, and then by image."""
+    codes = [np.zeros(len(side.rows), np.int64) for side in sides]
+    for columns in (key_columns[len(IMAGE_COLUMNS) :], IMAGE_COLUMNS):
+        found = [find_distinct_rows(side.rows, columns) for side in sides]
+        keys = sorted({x for distinct, _ in found for x in distinct}, key=lambda x: [*map(str, x)])
+        ranks = {key: rank for rank, key in enumerate(keys)}
+        for code_R, (distinct, index_R) in zip(codes, found, strict=True):
+            code_R *= len(keys)
+            code_R += np.array([ranks[key] for key in distinct], np.int64)[index_R]
+    return codes
 
 
 def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
@@ -285,10 +318,8 @@ def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequen
     If only the runs differ in a metric's settings, the stored names still pair their rows, so that
     a folder of masks may have moved.
     """
-    sides = [
-        dict(zip(rows["fingerprint"].to_pylist(), rows["judge"].to_pylist(), strict=True))
-        for rows in tables
-    ]
+    found = [find_distinct_rows(rows, ["fingerprint", "judge", "measure"]) for rows in tables]
+    sides = [{fingerprint: judge for fingerprint, judge, _ in distinct} for distinct, _ in found]
     provenance = [metadata for run in runs for metadata in run.read_all_metadata()]
     stored = sides[0] | sides[1]
     metrics = {name: row.metric for name, row in read_row_settings(provenance, stored).items()}
@@ -299,42 +330,35 @@ def _label_metrics(runs: Sequence[RunDir], tables: Sequence[pa.Table]) -> Sequen
 
     if is_ambiguous(stored) and not any(map(is_ambiguous, sides)):
         return tables
-    columns = {
-        "judge": pa.array([metric.label for metric in metrics.values()], pa.string()),
-        "measure": pa.array([metric.function_measure for metric in metrics.values()], pa.string()),
-    }
     labelled = []
-    for rows in tables:
-        indices = pc.index_in(rows["fingerprint"], value_set=pa.array(metrics.keys()))
+    for rows, (distinct, index_R) in zip(tables, found, strict=True):
+        columns = {
+            "judge": [metrics[name].label or judge for name, judge, _ in distinct],
+            "measure": [metrics[name].function_measure or measure for name, _, measure in distinct],
+        }
         for name, values in columns.items():
-            column = pc.coalesce(values.take(indices), rows[name])
+            column = pa.array(values, pa.string()).dictionary_encode().take(index_R)
             rows = rows.set_column(rows.column_names.index(name), name, column)
         labelled.append(rows)
     return labelled
 
 
-def _index_side(run: RunDir, rows: pa.Table, key_columns: Sequence[str], option: str) -> RunRows:
-    """Index the successful rows of a run by `key_columns`, and count the failed rows.
-
-    Raises:
-        UsageError: If a key has two fingerprints.
-    """
-    ok_rows = rows.filter(pc.equal(rows["status"], "ok"))
-    fingerprints = ok_rows["fingerprint"].to_pylist()
-    keys = zip(*(ok_rows[column].to_pylist() for column in key_columns), strict=True)
-    index_by_key: dict[MatchKey, int] = {}
-    for index, key in enumerate(keys):
-        first_index = index_by_key.setdefault(key, index)
-        if fingerprints[first_index] != fingerprints[index]:
-            raise UsageError(_format_ambiguity(run, ok_rows, [first_index, index], option))
-    n_failed = len(rows) - len(ok_rows)
+def _keep_successful_rows(run: RunDir, rows: pa.Table) -> RunRows:
+    is_ok_R = mark_value(rows["status"], "ok")
     return RunRows(
         run=run,
-        rows=ok_rows,
-        index_by_key=index_by_key,
-        n_failed=n_failed,
+        rows=rows if is_ok_R.all() else rows.filter(is_ok_R),
+        n_failed=int((~is_ok_R).sum()),
         methods=set(_count_methods(rows)),
     )
+
+
+def _check_single_candidates(side: RunRows, code_R: np.ndarray, option: str) -> None:
+    """Raise UsageError if two rows of a run, which have two fingerprints, share their number."""
+    sorted_R = np.sort(code_R)
+    if len(repeated := sorted_R[1:][np.diff(sorted_R) == 0]):
+        indices = np.flatnonzero(code_R == repeated[0])[:2].tolist()
+        raise UsageError(_format_ambiguity(side.run, side.rows, indices, option))
 
 
 def _format_ambiguity(run: RunDir, rows: pa.Table, indices: list[int], option: str) -> str:
@@ -351,24 +375,22 @@ def _format_ambiguity(run: RunDir, rows: pa.Table, indices: list[int], option: s
 
 
 def _count_unmatched(
-    side: RunRows, other_side: RunRows, key_columns: Sequence[str]
+    side: RunRows, paired_P: np.ndarray, other_side: RunRows, key_columns: Sequence[str]
 ) -> Counter[str]:
     """Count the rows without a partner, by method and by game settings that the other run lacks."""
-    other_values = {
-        position: {key[position] for key in other_side.index_by_key}
-        for position, column in enumerate(key_columns)
-        if column in GAME_COLUMNS
-    }
-    methods = side.rows["method"].to_pylist()
     counts: Counter[str] = Counter()
-    for key in side.index_by_key.keys() - other_side.index_by_key.keys():
-        method = methods[side.index_by_key[key]]
+    if len(paired_P) == len(side.rows):
+        return counts
+    other_values = {x: _list_values(other_side, x) for x in key_columns if x in GAME_COLUMNS}
+    columns = ["method", *other_values]
+    rows = side.rows.select(columns).take(np.delete(np.arange(len(side.rows)), paired_P))
+    for (method, *values), n_rows in _count_distinct(rows, columns).items():
         differences = [
-            f"{key_columns[position]} {key[position]}"
-            for position, values in other_values.items()
-            if key[position] not in values
+            f"{column} {value}"
+            for column, value in zip(other_values, values, strict=True)
+            if value not in other_values[column]
         ]
-        counts[f"{method} with {', '.join(differences)}" if differences else method] += 1
+        counts[f"{method} with {', '.join(differences)}" if differences else method] += n_rows
     return counts
 
 
@@ -379,9 +401,8 @@ def _explain_mismatch(side: RunRows, against_side: RunRows, key_columns: Sequenc
     """
     differences = []
     options = []
-    for position, column in enumerate(key_columns):
-        values = {key[position] for key in side.index_by_key}
-        against_values = {key[position] for key in against_side.index_by_key}
+    for column in key_columns:
+        values, against_values = _list_values(side, column), _list_values(against_side, column)
         if not values or not against_values or values & against_values:
             continue
         listed = format_first_values(sorted(map(str, values)))

@@ -1,12 +1,13 @@
 """Test how the rows of two runs are paired, how their drift is measured, and what is written."""
 
-from itertools import permutations
+from itertools import product, zip_longest
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from PIL import Image
-from scipy.stats import spearmanr
+from scipy.stats import kendalltau, spearmanr
 
 from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.curves.comparison.agreement import (
@@ -16,7 +17,7 @@ from pipeline.curves.comparison.agreement import (
 )
 from pipeline.curves.comparison.drift import DRIFT_SCHEMA, compute_drift, find_most_drifted_images
 from pipeline.curves.comparison.matching import match_rows
-from pipeline.curves.comparison.order_similarity import compare_orders, compute_iou, compute_ranks
+from pipeline.curves.comparison.order_similarity import Orders, compare_orders, compute_iou
 from pipeline.errors import UsageError
 from tests.support.commands import run_job_inline
 from tests.support.files import encode, write_tar
@@ -244,25 +245,44 @@ def test_direction_depends_on_measure_and_objective(measure, insertion, deletion
     assert get_direction_sign(measure, "deletion") == deletion
 
 
-def test_rank_correlation_matches_scipy_and_is_lowest_for_a_reversed_order():
-    for order in permutations(range(4)):
-        similarity = compare_orders([0, 1, 2, 3], list(order), 4, 0.5)
-        ranks = np.argsort(order)
-        assert similarity.spearman == pytest.approx(spearmanr(range(4), ranks).statistic)
-        assert similarity.overlap == len({0, 1} & set(order[:2])) / 2
-    reversal = compare_orders([0, 1, 2, 3], [3, 2, 1, 0], 4, 0.5)
-    assert reversal.spearman == reversal.kendall == pytest.approx(-1)
-    assert (reversal.overlap, reversal.same_picks, reversal.parting) == (0, 0, 0)
+def compare_plainly(first: list[int], second: list[int], n_players: int) -> list[float]:
+    if first == second:
+        return [1] * 6
+    is_same = [a == b for a, b in zip_longest(first, second)]
+    ranks = [
+        [order.index(x) if x in order else n_players for x in range(n_players)]
+        for order in (first, second)
+    ]
+    n_top = n_players // 2
+    return [
+        *(0, np.mean(is_same), is_same.index(False) / len(is_same)),
+        len({*first[:n_top]} & {*second[:n_top]}) / min(n_top, len(is_same)),
+        *(
+            test(*ranks).statistic if first and second else np.nan
+            for test in (spearmanr, kendalltau)
+        ),
+    ]
 
 
-def test_unranked_players_share_the_last_ranks():
-    assert compute_ranks(np.array([2, 0]), 5).tolist() == [1, 3, 0, 3, 3]
-    similarity = compare_orders([2, 0], [2, 0, 1], 5, 0.4)
-    assert similarity.overlap == 1
-    assert similarity.same_picks == pytest.approx(2 / 3)
-    assert not similarity.same_order
-    assert compare_orders([], [0, 1], 2, 0.5).spearman is None
-    assert compute_iou([], []) == 1 and compute_iou([1], []) == 0
+@pytest.mark.parametrize("n_players", [4, 256, 514])
+def test_similarities_of_whole_and_partial_orders_match_a_plain_loop(n_players):
+    rng = np.random.default_rng(0)
+    orders = [
+        order[:length].tolist()
+        for order in (rng.permutation(n_players) for _ in range(2))
+        for length in (0, 1, n_players - 2, n_players)
+    ]
+    pairs = list(product(orders, repeat=2))
+    sides = (Orders.from_lists(pa.array(side), n_players) for side in zip(*pairs, strict=True))
+    np.testing.assert_allclose(
+        np.transpose(compare_orders(*sides, 0.5)),
+        [compare_plainly(*pair, n_players) for pair in pairs],
+        atol=1e-12,
+    )
+
+
+def test_two_empty_sets_of_players_agree():
+    assert compute_iou(np.array([[False], [True]]), np.zeros((2, 1), bool)).tolist() == [1, 0]
 
 
 def test_only_exceeded_thresholds_are_listed(tmp_path):
