@@ -64,6 +64,7 @@ def main(settings: dict[str, Any]) -> None:
     images = format_count(len(refs), "images")
     print(f"{dataset_name}: {images}. The times are for one {device} of this machine.")
     _print_cost_table(costs)
+    _print_disk_space(costs, len(refs))
     _print_caveats(costs)
     for line in work.metric_list.describe_gaps() if work.metric_list else ():
         print(line)
@@ -85,6 +86,14 @@ def _print_cost_table(costs: Sequence["MethodCost"]) -> None:
     total_forwards = sum(cost.forwards for cost in costs)
     total_hours = sum(cost.device_hours for cost in costs)
     print(f"{'total':18} {total_forwards:16,} {total_hours:13.3f}")
+
+
+def _print_disk_space(costs: Sequence["MethodCost"], n_images: int) -> None:
+    """Print the size of all rows, and of the rows of one image."""
+    n_bytes = sum(cost.bytes for cost in costs)
+    image_kb = n_bytes / n_images / 1e3
+    total = f"{n_bytes / 1e9:,.1f} GB" if n_bytes >= 1e9 else f"{n_bytes / 1e6:.2f} MB"
+    print(f"The rows need about {total} of disk space, or {image_kb:,.1f} kB per image.")
 
 
 def _print_caveats(costs: Sequence["MethodCost"]) -> None:

@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from torch import Tensor
 
 from ..core.components import get_component_name
 from ..core.counters import Counters
@@ -32,6 +31,7 @@ from ..inference.game import Coalitions, Query
 from ..inference.game.session import EngineCoroutine
 from ..inference.masking import Masking
 from ..models.questions import Question
+from .disk_space import ScoredOrder, estimate_stored_bytes, guess_row_bytes
 from .dry_run import RandomOutputs
 from .work import CurvesWork, PreparedImage
 
@@ -44,11 +44,6 @@ TIMED_COALITIONS = 32
 MAX_IN_FLIGHT = 8
 """The number of images that are rehearsed at the same time."""
 
-ROW_OVERHEAD_BYTES = 200
-"""The approximate size of the names and scalar values in a result row."""
-BYTES_PER_LIST_VALUE = 4
-LIST_COLUMNS_PER_ROW = 6
-"""The approximate number of columns in a result row that have a value for each player."""
 SECONDS_PER_HOUR = 3600
 
 
@@ -59,7 +54,7 @@ class MethodCost:
     Attributes:
         method: The name of the method, or "(end points)" for the work that all methods share.
         device_hours: The time on one device like the device that was timed.
-        bytes: The size of the result rows before compression.
+        bytes: The disk space of the result rows.
         peak_bytes: The most memory that one batch needed in addition to the model. See
             `pipeline.inference.engine.memory.PeakMemory`.
         failures: For each error message, the number of timed images that failed with it. In a run,
@@ -221,7 +216,7 @@ class _RehearsalTotals:
     metric_coalitions: Counter[float] = field(default_factory=Counter)
     seconds: float = 0.0
     method_seconds: float = 0.0
-    row_bytes: int = 0
+    rows_by_image: list[list[ScoredOrder]] = field(default_factory=list)
     failures: Counter[str] = field(default_factory=Counter)
 
 
@@ -400,7 +395,7 @@ def _estimate_method_cost(
             # The engine cannot tell the method's own passes from those of the metric.
             most_forwards = len(timing_set.images) * work.estimate_metric_forwards(name)
             forwards = min(forwards - totals.method_coalitions.total(), most_forwards)
-        row_bytes = totals.row_bytes
+        row_bytes = estimate_stored_bytes(totals.rows_by_image)
     else:
         scale = timing_set.n_explainable_images
         forwards, seconds, row_bytes = _bound_image_cost(
@@ -446,8 +441,7 @@ def _bound_image_cost(
         seconds = method_forwards * method_timing.max_seconds_per_forward
     seconds += metric_forwards * metric_timing.max_seconds_per_forward
     n_rows = sum(method == name for method, _ in work.expected_rows)
-    list_bytes = LIST_COLUMNS_PER_ROW * BYTES_PER_LIST_VALUE * work.n_players
-    return method_forwards + metric_forwards, seconds, n_rows * (ROW_OVERHEAD_BYTES + list_bytes)
+    return method_forwards + metric_forwards, seconds, n_rows * guess_row_bytes(work.n_players)
 
 
 def _rehearse_or_record_failure(
@@ -477,18 +471,12 @@ def _rehearse(
     totals.method_seconds += cost.seconds
 
     session.program_factory = partial(random_outputs, visible_fractions=totals.metric_coalitions)
+    rows: list[ScoredOrder] = []
     for objective, attribution in explanation.items():
         # The metric can reuse the outputs along a search only if both use the same masking.
         path = attribution.path if work.masking == work.curve_masking else None
         metric = work.judge.judge(replace(attribution, path=path, method=method), objective, game)
         columns, cost = yield from session.play(metric, work.masking)
         totals.seconds += cost.seconds
-        totals.row_bytes += _estimate_row_bytes(
-            columns | vars(attribution) | {"full_heat_HW": None}
-        )
-
-
-def _estimate_row_bytes(columns: Mapping[str, object]) -> int:
-    """Return the approximate uncompressed size of a result row with these values."""
-    lists = [value for value in columns.values() if isinstance(value, list | np.ndarray | Tensor)]
-    return ROW_OVERHEAD_BYTES + BYTES_PER_LIST_VALUE * sum(map(len, lists))
+        rows.append((replace(attribution, full_heat_HW=None), columns))
+    totals.rows_by_image.append(rows)

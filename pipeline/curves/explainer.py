@@ -193,7 +193,7 @@ class Explainer:
         orders = {}
         for objective, attribution in explanation.items():
             own_forwards = 0 if is_prior else attribution.evaluations
-            columns = _encode_attribution(attribution) | {
+            columns = encode_attribution(attribution) | {
                 "n_players": game.n_players,
                 "evaluations": own_forwards + prior_forwards,
                 "tokens": cost.tokens,
@@ -316,7 +316,7 @@ def restore_order(row: Row) -> OrderResult:
     return OrderResult(attribution, {name: row[name] for name in ORDER_COLUMNS})
 
 
-def _encode_attribution(attribution: Attribution) -> Row:
+def encode_attribution(attribution: Attribution) -> Row:
     """Convert an attribution to the types in which a row stores it.
 
     Missing values are None.

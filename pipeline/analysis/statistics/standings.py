@@ -86,7 +86,7 @@ def compute_standings(
     differences = (first_u - second_u for first_u, second_u in combinations(deviation_Mu, 2))
     if has_many_units(size_u) and all(map(is_nearly_normal, differences)):
         # Unlike a root of the covariance matrix, this factor keeps equal methods tied.
-        root_MM = np.linalg.qr(deviation_Mu.T, mode="r") / len(values_nM)
+        root_MM = np.asarray(np.linalg.qr(deviation_Mu.T, mode="r")) / len(values_nM)
         error_RM = np.random.default_rng(seed).standard_normal((resamples, len(mean_M))) @ root_MM
     else:
         sums = sum_under_weights(values_nM, unit_n, resamples, seed)

@@ -175,16 +175,20 @@ class CommittedIndex:
         n_failed_nW = np.zeros(shape, np.int32)
         order_part_nW = np.full(shape, no_part, np.int32)
         incomplete_part_nW = np.full(shape, -1, np.int32)
-        for chunk in chunks:
-            sample_K = np.asarray(pc.fill_null(pc.index_in(chunk.keys, value_set=key_array), -1))
+        part_numbers = {part: np.int32(number) for number, part in enumerate(part_refs)}
+        # One lookup serves all chunks, because each lookup hashes all keys of the shard.
+        all_keys = pa.chunked_array([chunk.keys for chunk in chunks], pa.string())
+        samples = np.asarray(pc.fill_null(pc.index_in(all_keys, value_set=key_array), -1), np.int64)
+        ends = np.cumsum([len(chunk.keys) for chunk in chunks], dtype=int)
+        for chunk, sample_K in zip(chunks, np.split(samples, ends)[:-1], strict=True):
             sample_R = sample_K[chunk.key_R]
             _add_row_counts(chunk, sample_R, n_ok_nW, n_failed_nW)
             has_order_R = (sample_R >= 0) & (chunk.order_for_R >= 0)
-            cells = (sample_R[has_order_R], chunk.order_for_R[has_order_R])
-            np.minimum.at(order_part_nW, cells, part_refs.index(chunk.part))
+            positions = (sample_R * self.n_wanted + chunk.order_for_R)[has_order_R]
+            np.minimum.at(order_part_nW.ravel(), positions, part_numbers[chunk.part])
             is_incomplete_R = (sample_R >= 0) & chunk.is_incomplete_R
             cells = (sample_R[is_incomplete_R], chunk.wanted_R[is_incomplete_R])
-            incomplete_part_nW[cells] = part_refs.index(chunk.part)
+            incomplete_part_nW[cells] = part_numbers[chunk.part]
         if self.order_source_W:
             order_part_nW = order_part_nW[:, self.order_source_W]
         row_counts_nW = n_ok_nW + n_failed_nW
@@ -263,4 +267,6 @@ def _add_row_counts(
         rows = np.flatnonzero(is_wanted_R & has_status_R)
         if chunk.is_legacy:  # A legacy row gives way to a successful row that is already counted.
             rows = rows[n_ok_nW[sample_R[rows], chunk.wanted_R[rows]] == 0]
-        np.add.at(counts_nW, (sample_R[rows], chunk.wanted_R[rows]), 1)
+        # NumPy's quick path needs one axis and equal types.
+        positions = sample_R[rows] * counts_nW.shape[1] + chunk.wanted_R[rows]
+        np.add.at(counts_nW.ravel(), positions, np.int32(1))

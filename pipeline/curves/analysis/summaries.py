@@ -168,7 +168,7 @@ class GroupSummarizer:
 
     def _has_highest_columns(self, groups: Groups) -> bool:
         """Check for a single group whose rows all have an insertion curve."""
-        if not self.curves or len(groups) > 1:
+        if not self.curves or len(groups) != 1:
             return False
         is_insertion = self._rows.keys[groups[0]]["objective"] == "insertion"
         return is_insertion and bool(self.curves.has_curve_N[self._rows.ok_rows[groups[0]]].all())

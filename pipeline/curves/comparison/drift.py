@@ -147,7 +147,7 @@ def _rank_changed_images(drift: pa.Table) -> tuple[list[tuple[Any, ...]], np.nda
     for largest_I, size_R in zip(largest_3I, _measure_drift(drift), strict=True):
         np.maximum.at(largest_I, image_R[rows], size_R[rows])
         rows = rows[size_R[rows] == largest_I[image_R[rows]]]
-    is_changed_I = largest_3I.any(0)
+    is_changed_I = largest_3I.max(0) > 0
     is_changed_I[image_R[np.asarray(drift["flipped"].fill_null(False))]] = True
     sort_keys = list(zip((-largest_3I.T).tolist(), images, strict=True))
     return images, image_R, sorted(np.flatnonzero(is_changed_I).tolist(), key=sort_keys.__getitem__)

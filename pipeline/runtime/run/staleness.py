@@ -9,6 +9,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
@@ -18,6 +19,7 @@ import pyarrow.compute as pc
 from ...core.components import compute_fingerprint
 from ...core.components.options import Settings
 from ...core.storage import OutdatedRows, RunDir
+from ...core.storage.parts import find_distinct_rows
 from ...data import Sample
 from ...data.classes.class_matching import remap_sample_label
 from ...data.content import (
@@ -51,13 +53,18 @@ class _StoredRow(NamedTuple):
     """The columns of a row that the comparison needs. A column that its kind lacks is None."""
 
     shard: str
-    key: str
     fingerprint: str
     order_fingerprint: str | None
+    key: str
     dataset: str | None
     content: str | None
     label: int | None
     prediction: int | None
+
+
+_AlikeRows = dict[_StoredRow, list[str]]
+"""Rows that stand for others with the same outcome, each with the fingerprints of all of these."""
+_TYPE_COLUMNS, _SAMPLE_COLUMNS = _StoredRow._fields[:3], _StoredRow._fields[3:]
 
 
 class _CurrentSample(NamedTuple):
@@ -75,25 +82,14 @@ def compare_with_samples(
 ) -> "SampleComparison":
     """Read the samples of the rows with some fingerprints and shards, and compare the two."""
     columns = [name for name in _StoredRow._fields if name in run.kind.schema.names]
-    fingerprints = pa.array({fingerprint for fingerprint, _ in groups})
-    shards = pa.array({shard for _, shard in groups})
-
-    def select_rows(_: str, table: pa.Table) -> list[_StoredRow]:
-        table = table.filter(pc.field("fingerprint").isin(fingerprints))
-        return [
-            _StoredRow._make(map(row.get, _StoredRow._fields))
-            for row in table.filter(pc.field("shard").isin(shards)).to_pylist()
-            if (row["fingerprint"], row["shard"]) in groups
-        ]
-
-    rows_by_shard: dict[str, list[_StoredRow]] = defaultdict(list)
-    for rows in run.map_part_tables(columns, select_rows):
-        for row in rows:
-            rows_by_shard[row.shard].append(row)
     comparison = SampleComparison(work, ShardStamps(run))
+    rows_by_shard: dict[str, _AlikeRows] = defaultdict(lambda: defaultdict(list))
+    for rows in run.map_part_tables(columns, lambda _, table: comparison.condense(table, groups)):
+        for row, fingerprints in rows:
+            rows_by_shard[row.shard][row] += fingerprints
     with ThreadPoolExecutor(READER_THREADS) as pool:
         for index in indexes:
-            comparison.compare_shard(index, rows_by_shard.pop(index.shard, []), pool)
+            comparison.compare_shard(index, rows_by_shard.pop(index.shard, {}), pool)
     return comparison
 
 
@@ -169,29 +165,56 @@ class SampleComparison:
         self.outdated_keys: dict[tuple[str, str], set[str]] = {}
         self.changed_shards: set[str] = set()
         self.messages: list[str] = []
+        self._types_by_role: dict[tuple[object, ...], tuple[str, str, str | None]] = {}
 
-    def compare_shard(
-        self, index: ShardIndex, rows: Sequence[_StoredRow], pool: ThreadPoolExecutor
-    ) -> None:
+    def condense(
+        self, table: pa.Table, groups: Collection[tuple[str, str]]
+    ) -> list[tuple[_StoredRow, list[str]]]:
+        """Return the entries of `_AlikeRows` for the rows with some fingerprints and shards."""
+        types, type_R = find_distinct_rows(table, _TYPE_COLUMNS)
+        is_wanted = np.array([(name, shard) in groups for shard, name, _ in types], bool)
+        if not is_wanted.any():
+            return []
+        table, type_R = table.filter(is_wanted[type_R]), type_R[is_wanted[type_R]]
+        chosen = [self._choose_alike_type(*row_type) for row_type in types]
+        role_R = np.array(list(map(chosen.index, chosen)))[type_R]
+        table = table.append_column("role", pa.array(role_R))
+        distinct, index_R = find_distinct_rows(table, ["role", *_SAMPLE_COLUMNS])
+        entries: list[tuple[_StoredRow, list[str]]] = [
+            (_StoredRow(*chosen[role], *sample), []) for role, *sample in distinct
+        ]
+        for index, row_type in zip(index_R.tolist(), type_R.tolist(), strict=True):
+            entries[index][1].append(types[row_type][1])
+        return entries
+
+    def _choose_alike_type(
+        self, shard: str, fingerprint: str, order: str | None
+    ) -> tuple[str, str, str | None]:
+        """Return the same values for all rows whose fingerprints the comparison treats alike."""
+        is_own = fingerprint in self.work.fingerprints.values()
+        has_stamp = self.stamps.get_row_stamp(fingerprint, shard) is not None
+        role = shard, is_own, _is_used_by(self.work, fingerprint, order), has_stamp
+        return self._types_by_role.setdefault(role, (shard, fingerprint, order))
+
+    def compare_shard(self, index: ShardIndex, rows: _AlikeRows, pool: ThreadPoolExecutor) -> None:
         """Read the samples of some rows of a shard, and sort the rows into the attributes."""
         if self.stamps.has_changed(index):
             self.changed_shards.add(index.shard)
         samples = self._read_samples(index, rows, pool)
         causes: dict[str, str] = {}
-        for row in rows:
-            outdated_keys = self.outdated_keys.setdefault((row.fingerprint, row.shard), set())
+        for fingerprint in set(chain.from_iterable(rows.values())):
+            self.outdated_keys.setdefault((fingerprint, index.shard), set())
+        for row, fingerprints in rows.items():
             current = samples.get(row.key)
-            if current is None:
-                outdated_keys.add(row.key)
-                continue
-            if _is_used_by(self.work, row.fingerprint, row.order_fingerprint):
+            if current and _is_used_by(self.work, row.fingerprint, row.order_fingerprint):
                 cause = self._find_change(row, current.of_work)
                 if cause is not None:
-                    self.stale_rows[row.shard, row.key, row.fingerprint] += 1
+                    self.stale_rows.update((row.shard, row.key, name) for name in fingerprints)
                     causes[row.key] = causes.get(row.key) or cause
                     continue
-            if not self._is_own(row) and not _is_confirmed(row, current):
-                outdated_keys.add(row.key)
+            if current is None or not (self._is_own(row) or _is_confirmed(row, current)):
+                for fingerprint in fingerprints:
+                    self.outdated_keys[fingerprint, row.shard].add(row.key)
         self._describe_changes(index, Counter(causes.values()))
 
     def describe(self) -> str:
@@ -242,7 +265,7 @@ class SampleComparison:
         return None
 
     def _read_samples(
-        self, index: ShardIndex, rows: Sequence[_StoredRow], pool: ThreadPoolExecutor
+        self, index: ShardIndex, rows: Collection[_StoredRow], pool: ThreadPoolExecutor
     ) -> dict[str, _CurrentSample]:
         """Read those samples of the rows that the shard still has, and return them by key."""
         other_rows = [row for row in rows if not self._is_own(row)]

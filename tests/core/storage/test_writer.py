@@ -9,6 +9,7 @@ import pytest
 
 from pipeline.core.storage import METADATA_KEY, RunDir, Storage, Writer, parts, staging, writer
 from pipeline.core.storage.staging import FencedError
+from pipeline.core.storage.versions import RowVersion, VersionRecord
 from pipeline.core.storage.writer import (
     recover_staging,
     register_writer,
@@ -247,3 +248,31 @@ def test_reading_a_claim_waits_for_its_content(tmp_path, monkeypatch):
     path.touch()
     monkeypatch.setattr(retry.time, "sleep", lambda pause: path.write_bytes(b'{"closed": true}'))
     assert staging.read_claim(run, "w", 1) == {"closed": True}
+
+
+@pytest.mark.parametrize("ending", ["sealed", "taken over", "killed while sealing"])
+def test_a_users_method_has_its_own_parts_which_an_edit_only_moves(run, monkeypatch, ending):
+    provenance = make_provenance("f")
+    provenance["fingerprints"]["mine"] = "g"
+    provenance["config"]["methods"]["mine"] = {"_target_": "my_package.Mine"}
+    worker = Writer(run, register_writer(run), provenance)
+    keys = list("abcdefghijklmnopqrst")
+    for key in keys:
+        worker.stage([make_curve_row(key, "f"), make_curve_row(key, "g", "mine")])
+    with monkeypatch.context() as patch, suppress(Killed):
+        if ending == "killed while sealing":
+            patch.setattr(staging, "write_part", Mock(side_effect=Killed))
+        if ending != "taken over":
+            worker.close()
+    recover_staging(run)
+    shared, own = sorted(run.list_parts(), key=len)
+    assert read_keys(run) == sorted(2 * keys)
+    assert list(run.read_settings("f")["methods"]) == ["moxi"]
+
+    record = VersionRecord(run)
+    version = RowVersion(fingerprint="g", lineage="g", order_code={"mine": "1"}, metric_code={})
+    record.shelve(version)
+    assert (run.list_parts(), record.open_shelf(version).list_parts()) == ([shared], [own])
+    assert run.read(["method"])["method"].to_pylist() == ["moxi"] * len(keys)
+    record.restore(version)
+    assert read_keys(run) == sorted(2 * keys)
