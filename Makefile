@@ -56,7 +56,8 @@ test-all: setup $(QUICK) ## all tests but those that are slow or need a GPU or a
 	$(PYTEST) -m '$(if $(QUICK),thorough and )$(PLAIN)'
 
 test-slow: setup ## everything that .ci/run leaves out and that needs no GPU; takes hours
-# Where hosts cannot be simulated, their tests are skipped with the reason.
+# These two lines install Slurm and the other servers. Where that fails, tests are skipped with the reason.
+	-$(BIN)/python -m tests.support.servers
 	-$(BIN)/python -m tests.support.hosts
 	WORKER_HOSTS=4 $(PYTEST) -rsfE -m 'slow and not gpu and not browser'
 	.ci/wheel test_every_job
@@ -72,8 +73,9 @@ hosts: setup ## test faults of simulated hosts, their network and their object s
 	WORKER_HOSTS=4 $(BIN)/python -m pytest -m '' -n 3 -rPsf tests/runtime/run/test_hosts.py
 	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_*_on_hosts.py
 
-cluster: setup ## submit jobs to a Ray head on this machine, and to Slurm where it is installed
-	$(BIN)/python -m pytest -m slow tests/runtime/submission/test_ray_jobs.py tests/runtime/submission/test_slurm.py
+cluster: setup ## install Slurm, S3 and Kubernetes' API server, and submit jobs to them and to Ray; needs root
+	-$(BIN)/python -m tests.support.servers
+	$(BIN)/python -m pytest -m slow -rsfE tests/runtime/submission --ignore-glob='*_on_hosts.py'
 
 lint: setup ## ruff, pyright, import-linter
 	$(BIN)/ruff check .

@@ -6,6 +6,7 @@ submission instead. The exit status is that of the job.
 
     pixel-quorum submit submit=ray --follow -- pixel-quorum run dataset=imagenet out=s3://...
     pixel-quorum submit submit=slurm --no-wait -- pixel-quorum run ...
+    pixel-quorum submit submit=slurm submit.tasks=8 -- pixel-quorum run ...   # a job array
     pixel-quorum submit submit=slurm --status -- pixel-quorum run ...   # or id=<id>
     pixel-quorum submit submit=slurm --stop id=run-0123456789ab
     pixel-quorum submit submit=kuberay --dry-run -- pixel-quorum run ...
@@ -209,6 +210,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
         overrides=[*overrides, *_attach_functions(overrides, cells[0])],
         settings=cells[0],
         further_cells=cells[1:],
+        strategy=sweep.strategy,
         metadata=describe_revision(Path.cwd()) | {"settings": compute_fingerprint(cells[0])},
         code=hash_code(cells),
         has_unknown_inputs=len(combinations) == MAX_INSPECTED_CELLS,

@@ -54,8 +54,8 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update && apt-get install -y --no-install-recommends iproute2
-      - uses: mamba-org/setup-micromamba@v2 # The tests install their object store with it.
+      - run: apt-get update && apt-get install -y --no-install-recommends iproute2 munge slurmctld slurmd slurm-client
+      - uses: mamba-org/setup-micromamba@v2 # The tests install their object store and Kubernetes' API server with it.
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none

@@ -7,15 +7,13 @@ from functools import partial, reduce
 
 from ..core.components import build_component
 from ..core.storage import RowScope, Storage
-from ..core.system.error_messages import format_one_line
 from ..errors import UnusableMethodError
 from ..runtime.completion import compute_sweep, print_failed_rows
 from ..runtime.run.outcome import Outcome
 from ..runtime.run.session import RunSession
 from ..runtime.sweep import Combination, Sweep, load_cell_records
-from ..runtime.sweep.definition import format_value
 from ..runtime.sweep.grid import run_in_turn
-from ..runtime.sweep.results import CellResult
+from ..runtime.sweep.results import CellResult, SweepResult
 from ..runtime.verification.default_directory import check_run_directory
 from .rows import CURVES
 from .run import (
@@ -32,19 +30,9 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
     if not sweep.axes:
         run_in_turn(sweep, partial(run_main_job, optional_methods=optional_methods))
         return 0
-    results = compute_sweep(
-        "evaluate",
-        CURVES,
-        sweep,
-        prepare_evaluation,
-        partial(_complete_cell, sweep, optional_methods),
-    )
+    results = compute_cells(sweep, optional_methods)
     print_failed_rows(results.total)
-    failures = [
-        f"The cell {format_value(result.cell.name)} has failed. {format_one_line(result.failure)}"
-        for result in results.cells
-        if result.failure is not None
-    ]
+    failures = results.describe_failures()
     results_by_out: dict[str, list[CellResult]] = {}
     for result in results.cells:
         if result.has_successful_rows:
@@ -56,6 +44,12 @@ def sweep_main_job(sweep: Sweep, optional_methods: Container[str] = ()) -> int:
         for failure in failures:
             print(f"error: {failure}", file=sys.stderr)
     return results.exit_status
+
+
+def compute_cells(sweep: Sweep, optional_methods: Container[str]) -> SweepResult:
+    """Compute the missing rows of all cells, without a report."""
+    complete = partial(_complete_cell, sweep, optional_methods)
+    return compute_sweep("evaluate", CURVES, sweep, prepare_evaluation, complete)
 
 
 def _complete_cell(

@@ -11,7 +11,11 @@ class ClusterLostError(RunError):
     """Ray has died during the run, so an orderly shutdown of Ray would hang."""
 
 
-class RunInterruptedError(RunError):
+class RunStoppedError(RunError):
+    """A signal or the time limit has stopped the run, and its finished images are saved."""
+
+
+class RunInterruptedError(RunStoppedError):
     """Ctrl-C has stopped the run, and its finished images are saved."""
 
 

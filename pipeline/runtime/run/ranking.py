@@ -142,6 +142,8 @@ def _is_run_worth_a_fast_copy(work: "Work", n_images: int) -> bool:
     """Return whether a run computes enough to repay converting its model to int8 or 16 bits."""
     if not work.compares_many_candidates:
         return False
+    if work.data.slice is not None and not n_images:  # All slices must make the same choice.
+        n_images = work.data.count_selected()
     n_counted = 0
     for _, positions in work.data.select_samples():
         n_counted += len(positions)

@@ -12,7 +12,7 @@ from typing import Any
 
 from ...errors import RunError
 from .child_signals import give_children_handlers
-from .errors import RunInterruptedError
+from .errors import RunInterruptedError, RunStoppedError
 from .settings import ClusterSettings
 
 DUPLICATE_SIGTERM_S = 2.0
@@ -47,7 +47,7 @@ class StopSignal:
 
     def build_error(self, message: str) -> RunError:
         """Return the error with which a stopped run ends."""
-        return (RunInterruptedError if self._signal_name == "Ctrl-C" else RunError)(message)
+        return (RunInterruptedError if self._signal_name == "Ctrl-C" else RunStoppedError)(message)
 
     def raise_before_work(self) -> None:
         """Raise `RunError` if a stop was requested before the workers have begun."""

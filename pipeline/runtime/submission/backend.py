@@ -26,9 +26,11 @@ class Job:
         settings: The complete, validated settings that those arguments produce.
         metadata: Labels that are stored with the submission, such as the git revision.
         further_cells: The settings of a sweep's other valid cells.
+        strategy: The `sweep` settings of a sweep.
         code: The hash of the code that the job runs.
         has_unknown_inputs: Whether an input may have changed without changing `inputs`.
         has_lost_results: Whether `out` is missing, or was last written by other code.
+        continues: The ID of an unsuccessful submission of the same work, whose tasks still count.
     """
 
     name: str
@@ -36,16 +38,22 @@ class Job:
     settings: Mapping[str, Any]
     metadata: Mapping[str, str]
     further_cells: Sequence[Mapping[str, Any]] = ()
+    strategy: Mapping[str, Any] | None = None
     code: str = ""
     has_unknown_inputs: bool = False
     has_lost_results: bool = False
+    continues: str | None = None
 
     @property
     def id(self) -> str:
         """The ID of the job: a valid Kubernetes name that depends on the settings and the code."""
-        # The packed files also hold comments, and functions that this job does not call.
-        words = [word for word in self.overrides if not word.startswith(FUNCTIONS_FLAG)]
-        return f"{self.name}-{compute_fingerprint([words, self.cells, self.code])[:12]}"
+        identity = [self.typed_overrides, self.cells, self.code]
+        return f"{self.name}-{compute_fingerprint(identity)[:12]}"
+
+    @property
+    def typed_overrides(self) -> list[str]:
+        """The arguments without the packed files, which also hold code that is never called."""
+        return [word for word in self.overrides if not word.startswith(FUNCTIONS_FLAG)]
 
     @property
     def cells(self) -> list[Mapping[str, Any]]:
@@ -77,12 +85,14 @@ class State:
         code: The exit code of the job's process, if known. A negative code is a signal.
         message: Details from the backend.
         inputs: The `Job.inputs` with which it was submitted, if they were recorded.
+        has_missing_parts: Whether a part has ended without success, although others may still run.
     """
 
     phase: str
     code: int | None = None
     message: str = ""
     inputs: str | None = field(default=None, compare=False)
+    has_missing_parts: bool = False
 
     @property
     def is_over(self) -> bool:
@@ -154,6 +164,10 @@ class Backend(Protocol):
     def read_log(self, id: str) -> str:
         """Return what the job has printed so far."""
         ...
+
+    def read_logs(self, id: str) -> dict[str, str]:
+        """Return the output of each part of the job, by the prefix that its lines should get."""
+        return {"": self.read_log(id)}
 
     def stop(self, id: str) -> None:
         """Request that a submission stops, without waiting. `get_state` shows when it has ended."""

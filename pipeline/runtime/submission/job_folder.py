@@ -32,6 +32,15 @@ class SubmissionFolder:
         """The directory's path. It is absolute, because the job may change its directory."""
         return Path(self.parent).absolute() / self.id
 
+    @property
+    def job_name(self) -> str:
+        """The name of the job in a scheduler's queue."""
+        return self.id.replace("/", "-")
+
+    def get_child(self, name: str) -> "SubmissionFolder":
+        """Return the directory of a part of this submission."""
+        return replace(self, id=f"{self.id}/{name}")
+
     def create(self, files: Mapping[str, str]) -> None:
         """Create the directory, which claims the ID, and write its first files.
 

@@ -61,16 +61,14 @@ def inspect_inputs(job: Job, backend: Backend, *, is_offline: bool = False) -> J
     for path in dict.fromkeys([*inputs, *list_files_in_code(job.cells)]):
         stamps.append(path and _try(partial(_stamp_files, path, outputs)))
     directories = {locate(path.path) for path in paths if path.setting == "out"}
+    results = [_try(partial(_has_results, job, out)) for out in directories if out]
+    is_known = job.name in SELF_CONTAINED_JOBS and None not in (*stamps, *results)
     digest = compute_fingerprint([job.id, backend.runtime, stamps])  # `id=` may replace the ID.
     return replace(
         job,
         metadata={**job.metadata, INPUTS_KEY: digest},
-        has_unknown_inputs=(
-            job.has_unknown_inputs or job.name not in SELF_CONTAINED_JOBS or None in stamps
-        ),
-        has_lost_results=not all(
-            _try(partial(_has_results, job, out)) for out in directories if out
-        ),
+        has_unknown_inputs=job.has_unknown_inputs or not is_known,
+        has_lost_results=False in results,
     )
 
 

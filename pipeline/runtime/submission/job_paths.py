@@ -15,9 +15,9 @@ PATH_SETTING_PATTERN = re.compile(
 """Matches the settings that hold a path even if their value is a plain word."""
 TEXT_SETTING_PATTERN = re.compile(
     r"(cluster|tracking|published|table|display_names|where|keys?)(\..*)?|dataset\.(name|image)|"
-    r"source\..*|.*\b(_target_|function|member|extension|label|identity|text)"
+    r".*\b(_target_|function|member|extension|label|identity|text)"
 )
-"""Matches the settings that may look like a path, but are none or lie below another path."""
+"""Matches the settings that may look like a path, but are none."""
 PATH_VALUE_PATTERN = re.compile(
     r"(\.{0,2}/|~/|[\w:]+://).*|"
     r".*\.(pth?2?|safetensors|bin|ckpt|onnx|np[yz]|[ct]sv|txt|jsonl?|ya?ml|parquet|tar|png|jpe?g)",
@@ -74,6 +74,8 @@ def _iter_paths(job_name: str, settings: Mapping[str, Any]) -> Iterator[JobPath]
 def _is_input_path(key: str, text: str) -> bool:
     if text == "none" or TEXT_SETTING_PATTERN.fullmatch(key):
         return False
+    if key.startswith("source."):  # Relative paths lie below `images`.
+        return key != "source.root" and os.path.isabs(text)
     return bool(
         PATH_SETTING_PATTERN.fullmatch(key)
         or PATH_VALUE_PATTERN.fullmatch(text)

@@ -4,9 +4,11 @@ An ID can be used only once. Further submissions of the same job get the IDs `<i
 so on.
 """
 
+import textwrap
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import TypeVar
 
 from ...core.system.retry import call_with_retries
@@ -48,6 +50,9 @@ def submit_job(backend: Backend, job: Job, id: str, *, again: bool, log: Log) ->
     if state and not state.is_over and state.inputs not in (None, job.inputs):
         raise OutdatedSubmissionError(latest_id, state)
     if state is None or backend.recurring or _should_resubmit(job, state, again=again):
+        if state and state.phase != "succeeded" and state.inputs == job.inputs:
+            starts_afresh = state.is_over and (again or job.has_lost_results)
+            job = job if starts_afresh else replace(job, continues=latest_id)
         _start_job(backend, job, free_id, log)
         return free_id
     status = "has already succeeded" if state.is_over else f"is already {state.phase}"
@@ -108,7 +113,7 @@ def wait_for_job(
     """
     previous_phase = ""
     seen_lines: set[str] = set()
-    shown_output = ""
+    shown_outputs: dict[str, str] = {}
     while True:
         state = _query_patiently(lambda: backend.get_state(id), id, log) or state_if_deleted
         if state is None:
@@ -120,13 +125,13 @@ def wait_for_job(
             log(line)
         previous_phase = state.phase
         seen_lines.add(line)
-        if follow:
-            output = _query_patiently(lambda: backend.read_log(id), id, log)
+        outputs = _query_patiently(lambda: backend.read_logs(id), id, log) if follow else {}
+        for prefix, output in outputs.items():
             if not state.is_over:
                 output = output[: output.rfind("\n") + 1]  # The last line may be incomplete.
-            if new_output := _find_new_output(shown_output, output):
-                log(new_output.rstrip("\n"))
-                shown_output = output
+            if new_output := _find_new_output(shown_outputs.get(prefix, ""), output):
+                log(textwrap.indent(new_output.rstrip("\n"), prefix))
+                shown_outputs[prefix] = output
         if state.is_over:
             if state.phase == "failed" and not follow:
                 _show_end_of_output(backend, id, log)
@@ -165,7 +170,7 @@ def format_state(id: str, state: State) -> str:
 def _should_resubmit(job: Job, state: State, *, again: bool) -> bool:
     """Return whether a job whose latest submission is in this state gets a new submission."""
     if state.phase != "succeeded":
-        return state.is_over
+        return state.is_over or state.has_missing_parts
     return again or state.inputs != job.inputs or job.has_unknown_inputs or job.has_lost_results
 
 

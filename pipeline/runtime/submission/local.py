@@ -41,7 +41,7 @@ class Local(Backend):
             requeue=False,
             cwd=Path.cwd(),
             command=shlex.join(job.command(sys.executable)),
-            folder=SubmissionFolder(self.folder, id).path,
+            folder=shlex.quote(str(SubmissionFolder(self.folder, id).path)),
         )
 
     def check(self, job: Job, log: Log) -> None:

@@ -9,8 +9,9 @@ from typing import Any, ClassVar
 
 from ...data.archive_names import is_pipe
 from ...errors import UsageError
+from ..config.arguments import split_arguments
 from .backend import Backend, Job
-from .job_paths import list_job_paths
+from .job_paths import JobPath, list_job_paths
 from .templates import render_template
 
 VOLUME_PATH = "/data"
@@ -82,14 +83,18 @@ class PodBackend(Backend):
             rule = f"at most {self.max_id_length} lower-case letters, digits and hyphens"
             yield f"id={id}: Kubernetes needs a name of {rule}.", True
         on_volume, outside = [], []
-        for entry in list_job_paths(job):
+        flags, _ = split_arguments(job.typed_overrides, job.name, "dataset")
+        presets = [
+            JobPath(x, flags[x], False) for x in ("--config-dir", "--config-path") if x in flags
+        ]
+        for entry in (*presets, *list_job_paths(job)):
             path = entry.path.removeprefix("file://") if entry.is_output else entry.path
             if f"{posixpath.normpath(path)}/".startswith(f"{VOLUME_PATH}/"):
                 on_volume.append(entry)
             elif "://" not in path and not is_pipe(path):
                 outside.append(entry)
         if outside:
-            typed = " ".join(job.overrides)
+            typed = " ".join(job.typed_overrides)
             message = (
                 f"{', '.join(map(str, outside))}: A pod cannot see your files, and loses what it "
                 f"writes outside its volume. Use a URL, or an absolute path below {VOLUME_PATH} "

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from ...analysis.report.tables import format_text_table
 from ...core.system.error_messages import format_one_line
 from ...errors import RunError, UsageError
+from ..run.errors import RunStoppedError
 from ..run.outcome import Outcome
 from .cell_records import CellRecord
 from .definition import Combination, format_value
@@ -29,6 +30,11 @@ class CellResult:
         if self.outcome is None:
             return RunError("This cell was not started, because another cell failed.")
         return self.outcome.failure
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a signal or the time limit has kept the cell from finishing."""
+        return isinstance(self.failure, RunStoppedError)
 
     @property
     def has_successful_rows(self) -> bool:
@@ -61,6 +67,16 @@ class SweepResult:
             return 2
         return int(any(failures))
 
+    def describe_failures(self) -> list[str]:
+        """Name each cell that has failed or was stopped, with the cause."""
+        return [
+            f"The cell {format_value(result.cell.name)} "
+            f"{'is unfinished' if result.is_stopped else 'has failed'}. "
+            f"{format_one_line(result.failure)}"
+            for result in self.cells
+            if result.failure is not None
+        ]
+
     def format_table(self) -> str:
         """Return a text table with one line per combination of the swept settings."""
         headers = ["cell", "images", "rows", "computed", "forwards", "failed", "status"]
@@ -77,7 +93,8 @@ def _format_row(result: CellResult) -> list[str]:
     """Return the table entries for one run of a sweep. A long error message is cut off."""
     outcome = result.outcome or Outcome()
     counts = outcome.row_counts
-    status = "ok" if result.failure is None else f"error: {format_one_line(result.failure)}"
+    kind = "unfinished" if result.is_stopped else "error"
+    status = "ok" if result.failure is None else f"{kind}: {format_one_line(result.failure)}"
     if len(status) > MAX_STATUS_LENGTH:
         status = f"{status[: MAX_STATUS_LENGTH - 3]}..."
     return [

@@ -170,3 +170,16 @@ def test_only_an_audit_chooses_its_copy_for_an_evidence_search(
         monkeypatch.setattr(type(work), "kind", registry.load_row_kind(study))
         options = ranking.settle_ranking(RunDir(str(tmp_path), work.kind), auto, work, lambda: CPUS)
         assert options["for_evidence"] == (study == "audit")
+
+
+def test_a_slice_weighs_a_copy_against_the_work_of_all_slices(
+    settings, work, tmp_path, monkeypatch
+):
+    forwards = []
+    monkeypatch.setattr(ranking, "is_worth_a_copy", lambda _, n: forwards.append(n))
+    whole = with_engine(settings, ranking="auto")
+    for part in (None, "1/2"):
+        auto = whole | {"dataset": whole["dataset"] | {"slice": part}}
+        sliced = registry.build_work("evaluate", auto, model=work.model)
+        ranking.settle_ranking(RunDir(str(tmp_path), CURVES), auto, sliced, lambda: CPUS)
+    assert forwards[0] == forwards[1] > 0

@@ -112,6 +112,7 @@ def test_a_store_is_inspected_only_if_the_job_shares_our_credentials(tmp_path):
     before = inspect(command)
     fsspec.filesystem("memory").pipe(url, b"22")
     assert inspect(command).inputs != before.inputs and not before.has_unknown_inputs
+    assert inspect(command, "slurm", "submit.setup=['export AWS_PROFILE=lab']").has_unknown_inputs
     old, new = (inspect(command, "kuberay", f"submit.image=image:{tag}") for tag in (1, 2))
     assert old.has_unknown_inputs and old.inputs != new.inputs
 

@@ -26,6 +26,8 @@ RUN = "run /data/x.tar out=/data/run"
         ("run /database/x.tar out=/data/run", "dataset.shards=/database/x.tar"),
         ("run /data/x.tar out=/data/../run", "out=/data/../run"),
         ("run /data/x.tar out=file:///tmp/run", "out=file:///tmp/run"),
+        (f"{RUN} --config-dir docs", "--config-dir=docs"),
+        ("pack images=/data/x source=csv source.file=/a.csv out=/data/y", "source.file=/a.csv"),
         (f"{RUN} dataset.boxes=[/data/a.csv,voc]", "dataset.boxes=voc"),
         (f"{RUN} -m model.weights=/data/a.pth,/home/b.pth", "model.weights=/home/b.pth"),
     ],

@@ -1,20 +1,12 @@
 """Run the commands of docs/clusters.md: start a head with a token, and submit jobs to it."""
 
-import os
 import re
 import shlex
-import shutil
-import socket
-import subprocess
-import sys
-import tempfile
 import time
 from pathlib import Path
 
-import psutil
 import pyarrow.parquet as pq
 import pytest
-import requests
 
 from pipeline.core.components import build_component
 from pipeline.core.system.credentials import read_ray_token
@@ -22,7 +14,7 @@ from pipeline.errors import UsageError
 from pipeline.runtime.config import CONF_DIR
 from pipeline.runtime.submission import Job, State, lifecycle
 from tests.support.processes import ROOT
-from tests.support.ray_heads import build_offline_environment
+from tests.support.ray_heads import Head
 from tests.support.submissions import WaitingJob
 
 pytestmark = pytest.mark.slow
@@ -34,87 +26,6 @@ def read_commands(path: str, heading: str) -> list[str]:
     block = re.search(r"```sh\n(.*?)```", section, re.S)
     assert block, (path, heading)
     return block[1].replace("\\\n", " ").strip().splitlines()
-
-
-class Head:
-    """Runs the manual's commands in a copy of the code, with temporary paths and free ports."""
-
-    def __init__(self, folder: Path):
-        self.folder, self.output = folder / "checkout", ""
-        self.folder.mkdir()
-        for name in ("pipeline", "jobs", "conf", "README.md"):
-            copy = shutil.copytree if (ROOT / name).is_dir() else shutil.copy
-            copy(ROOT / name, self.folder / name)
-        self.data, self.log = folder / "data", folder / "head.log"
-        self.sessions = tempfile.mkdtemp(prefix="ray")  # Socket paths must be short.
-        self.address = f"http://127.0.0.1:{find_free_port()}"
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("RAY_")}
-        scripts = f"{folder}/bin:{Path(sys.executable).parent}"
-        self.env = environment | {
-            **build_offline_environment(folder / "home"),
-            "PATH": f"{scripts}:{os.environ['PATH']}",
-            "PYTHONPATH": "",
-        }
-        (folder / "bin").mkdir()
-        (folder / "bin" / "ray").write_text(
-            f'#!/bin/sh\nexec {sys.executable} -m ray.scripts.scripts "$@"\n'
-        )
-        (folder / "bin" / "ray").chmod(0o755)
-        self.process: subprocess.Popen | None = None
-
-    def run(self, command: str) -> subprocess.CompletedProcess | None:
-        """Run one command. An `export` persists, and a head keeps running in the background."""
-        if command.startswith("export "):
-            name, _, value = command.removeprefix("export ").partition("=")
-            self.env[name] = value
-            return None
-        command = command.replace("/data", str(self.data))
-        command = command.replace("submit=ray", f"submit=ray submit.address={self.address}")
-        if command.startswith("ray start --head"):
-            return self.start(command)
-        return subprocess.run(
-            ["bash", "-c", command],
-            cwd=self.folder,
-            env=self.env,
-            capture_output=True,
-            text=True,
-            timeout=400,
-        )
-
-    def start(self, command: str, tries: int = 3) -> None:
-        """Start the head, with retries, because a busy machine can exceed Ray's 30 s limit."""
-        options = f" --block --num-cpus=2 --temp-dir={self.sessions} --port={find_free_port()}"
-        options += f" --dashboard-port={self.address.rpartition(':')[2]}"
-        self.client = f"ray://127.0.0.1:{find_free_port()}"
-        options += f" --ray-client-server-port={self.client.rpartition(':')[2]}"
-        self.process = subprocess.Popen(
-            shlex.split(command + options),
-            cwd=self.folder,
-            env=self.env,
-            stdout=self.log.open("wb"),
-            stderr=subprocess.STDOUT,
-        )
-        while "Ray runtime started" not in (output := self.log.read_text()):
-            if self.process.poll() is not None:
-                assert tries > 1 and "timed out during startup" in output, output
-                return self.start(command, tries - 1)
-            time.sleep(0.5)
-        assert requests.get(f"{self.address}/api/version", timeout=60).status_code == 401
-
-    def end(self) -> None:
-        if self.process is not None:
-            children = psutil.Process(self.process.pid).children(recursive=True)
-            for process in [psutil.Process(self.process.pid), *children]:
-                if process.is_running():
-                    process.kill()
-            self.process.wait()
-        shutil.rmtree(self.sessions, ignore_errors=True)
-
-
-def find_free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 @pytest.fixture(scope="module")

@@ -1,17 +1,9 @@
-"""The Slurm backend against a real Slurm that the tests start in a temporary directory.
-
-This needs Debian's slurmctld, slurmd, slurm-client and munge. It also needs root, because slurmd
-starts jobs as root.
-"""
+"""The Slurm backend against a real Slurm that the tests start in a temporary directory."""
 
 import os
-import shutil
-import socket
 import subprocess
 import sys
-import tempfile
 import time
-from pathlib import Path
 
 import pytest
 
@@ -20,89 +12,7 @@ from pipeline.runtime.submission import Job, State, lifecycle
 from tests.support.processes import ROOT
 from tests.support.submissions import build_preset_backend
 
-PROGRAMS = ("munged", "slurmctld", "slurmd", "sbatch")
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(
-        os.getuid() != 0 or not all(shutil.which(name) for name in PROGRAMS),
-        reason="needs root and apt-get install slurmctld slurmd slurm-client munge",
-    ),
-]
-
-SLURM_CONF = """
-ClusterName=one
-SlurmctldHost={host}(127.0.0.1)
-AuthType=auth/munge
-AuthInfo=socket={folder}/munge.sock,cred_expire=3
-SlurmUser=root
-CommunicationParameters=NoCtldInAddrAny,NoInAddrAny
-SlurmctldPort={ports[0]}
-SlurmdPort={ports[1]}
-SlurmctldPidFile={folder}/slurmctld.pid
-SlurmdPidFile={folder}/slurmd.pid
-StateSaveLocation={folder}/state
-SlurmdSpoolDir={folder}/spool
-SlurmctldLogFile={folder}/slurmctld.log
-SlurmdLogFile={folder}/slurmd.log
-ProctrackType=proctrack/linuxproc
-TaskPlugin=task/none
-MpiDefault=none
-SelectType=select/cons_tres
-SelectTypeParameters=CR_Core
-KillWait=20
-ReturnToService=2
-NodeName={host} NodeAddr=127.0.0.1 CPUs={cores} RealMemory=1000 State=UNKNOWN
-PartitionName=all Nodes={host} Default=YES MaxTime=INFINITE State=UP
-PartitionName=other Nodes={host} MaxTime=INFINITE State=UP
-"""
-
-
-def find_free_ports(n: int) -> list[int]:
-    sockets = [socket.socket() for _ in range(n)]
-    for probe in sockets:
-        probe.bind(("127.0.0.1", 0))
-    ports = [probe.getsockname()[1] for probe in sockets]
-    for probe in sockets:
-        probe.close()
-    return ports
-
-
-@pytest.fixture(scope="module")
-def slurm():
-    """Start a cluster of one node, and stop its daemons afterwards."""
-    folder = Path(tempfile.mkdtemp(prefix="slurm"))  # munge refuses folders that others may write
-    (folder / "state").mkdir()
-    (folder / "key").write_bytes(os.urandom(128))
-    (folder / "key").chmod(0o400)
-    values = {
-        "folder": folder,
-        "host": socket.gethostname().split(".")[0],
-        "ports": find_free_ports(2),
-    }
-    (folder / "slurm.conf").write_text(SLURM_CONF.format(cores=os.cpu_count(), **values))
-    munge = {name: f"--{name}-file={folder}/munge.{name}" for name in ("pid", "log", "seed")}
-    key, socket_ = f"--key-file={folder}/key", f"--socket={folder}/munge.sock"
-    with pytest.MonkeyPatch.context() as patch, (folder / "daemons.log").open("wb") as log:
-        patch.setenv("SLURM_CONF", str(folder / "slurm.conf"))
-        daemons = []
-        for command in (
-            ["munged", "--foreground", "--force", key, socket_, *munge.values()],
-            ["slurmctld", "-D"],
-            ["slurmd", "-D"],
-        ):
-            daemons.append(subprocess.Popen(command, stdout=log, stderr=subprocess.STDOUT))
-            time.sleep(2)
-        try:
-            deadline = time.monotonic() + 60
-            while b"idle" not in subprocess.run(["sinfo"], capture_output=True).stdout:
-                assert time.monotonic() < deadline, (folder / "daemons.log").read_text()
-                time.sleep(0.5)
-            yield
-        finally:
-            for process in reversed(daemons):
-                process.terminate()
-                process.wait(30)
-            shutil.rmtree(folder)
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

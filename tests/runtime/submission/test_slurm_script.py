@@ -10,7 +10,7 @@ import pytest
 
 from pipeline.errors import UsageError
 from pipeline.runtime.run.progress_marker import PROGRESS_MARKER_VARIABLE
-from pipeline.runtime.submission import Job, State, slurm
+from pipeline.runtime.submission import Job, State, slurm_queue
 from pipeline.runtime.submission.job_folder import SubmissionFolder
 from pipeline.runtime.submission.sbatch_options import (
     choose_resources,
@@ -23,7 +23,7 @@ from tests.support.submissions import JOB, build_preset_backend
 @pytest.fixture
 def run_command(monkeypatch):
     mock = Mock(return_value=Mock(stdout="7", stderr=""))
-    monkeypatch.setattr(slurm, "run_command", mock)
+    monkeypatch.setattr(slurm_queue, "run_command", mock)
     return mock
 
 

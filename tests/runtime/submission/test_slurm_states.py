@@ -6,8 +6,8 @@ from subprocess import CompletedProcess
 import pytest
 
 from pipeline.errors import RunError
-from pipeline.runtime.submission import State, lifecycle, programs, slurm
-from pipeline.runtime.submission.slurm import SBATCH_OUTPUT_PATTERN, parse_slurm_state
+from pipeline.runtime.submission import State, lifecycle, programs, slurm_queue
+from pipeline.runtime.submission.slurm_queue import SBATCH_OUTPUT_PATTERN, parse_slurm_state
 from tests.support.submissions import JOB, build_preset_backend
 
 
@@ -115,7 +115,7 @@ def test_state_comes_from_sacct_after_the_job_leaves_the_queue(scheduler, monkey
     ).commands
     submit(scheduler)
     assert scheduler.get_state("x").phase == "pending"  # It has only just been submitted.
-    monkeypatch.setattr(slurm, "REGISTRATION_DELAY_S", -1.0)
+    monkeypatch.setattr(slurm_queue, "REGISTRATION_DELAY_S", -1.0)
     assert [scheduler.get_state("x").phase for _ in range(4)] == ["failed"] * 3 + ["succeeded"]
     assert all("--clusters=gpu" in command for command in commands if command[0] != "sbatch")
 
