@@ -197,7 +197,7 @@ def load_comparison(
 
 def _summarize_directory(out: str, rows: str, plugins: Sequence[str]) -> MethodComparison:
     run = open_rows(out, CURVES, rows)
-    if not run.count_rows():
+    if not run.has_rows():
         raise UsageError(
             f"out={run.out}: This directory has no curves among rows={rows!r}. Call "
             "compare_methods first."

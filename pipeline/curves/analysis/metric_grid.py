@@ -280,6 +280,7 @@ class _GridBuilder:
         for metric_list in sorted(metric_lists, key=lambda entry: -len(entry["names"])):
             listed += metric_list["names"]
             inapplicable = metric_list["inapplicable"] | inapplicable
+        inapplicable = self._add_own_reasons(columns, inapplicable)
         scored = [name for x in columns for name in (x.metric, *x.stored_metric.names)]
         unscored = [name for name, gaps in inapplicable.items() if gaps and name not in scored]
         columns = [*columns, *(GridColumn(metric=name, heading=name) for name in unscored)]
@@ -303,6 +304,22 @@ class _GridBuilder:
         )
         subject = Subject.from_rows(self._rows, own, self._options.subset)
         return MetricGrid(label, subject, _name_distinctly(columns), methods)
+
+    def _add_own_reasons(
+        self, columns: Sequence[GridColumn], inapplicable: Mapping[str, Mapping[str, str]]
+    ) -> dict[str, Mapping[str, str]]:
+        """Add why a metric does not apply to a method, which only the method's command may know."""
+        merged = dict(inapplicable)
+        for cell in (cell for column in columns for cell in column.cells.values()):
+            method, settings = (
+                cell.summary["method"],
+                self._rows.settings[cell.summary["fingerprint"]],
+            )
+            if metric_list := settings.stored.metric_list:
+                for metric, reasons in metric_list["inapplicable"].items():
+                    if metric in merged and method in reasons:
+                        merged[metric] = {**merged[metric], method: reasons[method]}
+        return merged
 
     def _build_method(
         self,

@@ -124,6 +124,12 @@ def test_other_models_and_metrics_give_the_tables_of_one_directory():
     assert repr(joined) == repr(load_comparison("single"))
 
 
+def test_table_explains_a_gap_that_only_one_source_knows():
+    for out, method in (("a", "gradcam"), ("b", "moxi_fast")):
+        run(out, f"methods=[{method}]", "metrics=[regions,sparseness]")
+    assert "The measure sparseness needs scores" in repr(load_comparison(["a", "b"]))
+
+
 def test_last_rows_are_those_of_the_last_commands():
     run("part-0", OURS, "dataset.slice=0/3")
     run_slices()
@@ -147,10 +153,11 @@ def test_missing_slice_marks_the_results_until_it_arrives(completion):
     assert "incomplete" not in load_comparison("all").protocol
 
 
-def test_running_source_gives_a_marked_report_and_an_error():
+def test_running_source_gives_a_marked_report_and_an_error(capsys):
     run_slices()
     with Lock(Storage("part-1"), wait_s=0), pytest.raises(RunError, match="unfinished"):
         aggregate("out=all", "join=[part-*]", "tracking=offline")
+    assert "are new.\nwarning: The results are incomplete" in capsys.readouterr().out
     assert "part-1 is still being computed" in Path("all/report/index.html").read_text()
     assert "(incomplete)" in Path("all/tables/results.tex").read_text()
     assert not Path("all/wandb").exists()
