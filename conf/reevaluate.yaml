@@ -15,14 +15,20 @@ model:  # Changes to the baseline's model. null keeps a setting. Add other setti
   label: null  # The name of the checkpoint in rows and figures, such as v2. null identifies it by its weights.
 threshold: null  # The decision threshold of the checkpoint. null takes that of the baseline, except for the weights of its repair.
 shards: null  # The new location of the baseline's images. null means that they have not moved.
+dataset:  # The new locations of other files of the baseline's data set.
+  boxes: null  # The file or directory of the boxes.
+  class_names: null  # The file of the class names.
+  image_root: null  # The directory of the images that a list names.
+masks:
+  folder: null  # The new location of the baseline's masks.
 tolerance:  # How much worse each quantity may become, on average over the images. null skips a quantity.
   accuracy: 0.02  # The fall of the accuracy on all labelled images, and of the balanced accuracy, precision, F1, AUROC and average precision. 0.02 is two percentage points.
   group_accuracy: 0.1  # The fall of the accuracy of each class and of each failure group of the baseline, the fall of the F1 and AUROC of each of several labels, and the rise of the calibration error.
-  auc: auto  # The fall of the insertion AUC or the rise of the deletion AUC, or the loss in another metric. auto is 0.02, or 2% of the baseline's mean absolute value for a metric without a fixed range, such as your own function.
+  auc: auto  # The loss in a method's metrics. auto suits each metric, judges insertion and deletion together, and deducts a change of confidence. A number limits the plain loss of each curve and metric.
   metrics: {}  # Other tolerances for some of several metrics, in their own units, as in tolerance.metrics.sanity=0.1.
-  orders: 0.2  # 1 minus Spearman's correlation of the orders.
+  orders: auto  # auto only reports how many of the top players were replaced. A number limits 1 minus Spearman's correlation of the orders.
   flips: auto  # The fraction of images whose prediction changed. auto is 0.05, and leaves labelled images to the test of the accuracy. With a number, their new mistakes count too.
-  moved: 0.05  # The fraction of the heatmap that has left the object's boxes, for samples with boxes.
+  moved: auto  # The fraction of the heatmap that has left the object's boxes, for samples with boxes. auto is 0.05.
   shortcuts: 0.03  # For each finding of the baseline, the rise of the fraction of its edited images that get its class, beyond their controls.
 boxes:
   field: boxes  # The field of a sample's JSON that holds its boxes. null ignores boxes.

@@ -32,7 +32,8 @@ def main(settings: dict[str, Any]) -> None:
 
     The exit status is 3 for a regression, and 4 for an inconclusive result that counts as failed.
     """
-    from pixel_quorum.reevaluation.run import check_checkpoint, promote_baseline
+    from pixel_quorum.reevaluation.promotion import promote_baseline
+    from pixel_quorum.reevaluation.run import check_checkpoint
 
     config = read_options(ReevaluateConfig, settings)
     if config.promote:

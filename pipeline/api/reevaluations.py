@@ -35,7 +35,8 @@ def reevaluate(
 
     Returns:
         The content of `<out>/verdict.json`. Its entry `verdict` is "pass", "regression" or
-        "inconclusive", `changes` has sentences on the accuracy, and `quantities` has each test.
+        "inconclusive", `summary` has the last lines of the output, `changes` has sentences on the
+        accuracy, and `quantities` has each test.
 
     Raises:
         UsageError: If the arguments cannot work, or if the checkpoint has other classes.
@@ -43,7 +44,7 @@ def reevaluate(
 
     Example:
         >>> check = reevaluate("runs/photos", "latest.pth", out="runs/nightly")
-        >>> assert check["verdict"] == "pass", check["changes"]
+        >>> assert check["verdict"] == "pass", check["summary"]
     """
     check_settings(settings)
     if not isinstance(weights, str | os.PathLike):

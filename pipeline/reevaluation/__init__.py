@@ -4,11 +4,13 @@ The verdict is "pass", "regression" or "inconclusive".
 
 - `run` has the sequence of the command.
 - `baselines` stores and loads the named runs that checkpoints are compared with.
+- `promotion` makes a run a baseline, and `locations` finds its files from any directory.
 - `checkpoint_model` gives the checkpoint the baseline's preprocessing, and checks its classes.
 - `predictions` pairs the predictions, and `accuracy` compares them within the `image_groups`.
 - `shortcuts` compares the repeated tests of findings.
 - `quantities` collects the differences between explanations, and `box_overlap` adds one of them.
-- `verdicts` tests the differences against their tolerances.
-- `result` formats the outcome, and `history` records it across re-evaluations.
-- `nightly` runs these steps and writes the report.
+- `series` aligns these by image, and `confidence` deducts what the model's confidence explains.
+- `verdicts` tests the differences against their `tolerances`.
+- `result` formats the outcome with its `causes`, and `history` records it for the `trend`.
+- `nightly` runs these steps and writes the `report`.
 """

@@ -37,6 +37,10 @@ MIN_ABANDONED_UNITS = 5
 """Never predicting a class is a regression if the baseline has found it in this many units."""
 MIN_KEPT_SHARE = 0.5
 """A checkpoint that keeps a smaller share of the baseline's predictions of a class is broken."""
+MIN_KAPPA = 0.5
+"""Predictions that agree less with the baseline's, by Cohen's kappa, have broken down."""
+MIN_COMMON_SHARE = 0.05
+"""So have those that lack a class which the baseline gives to this share of the images."""
 
 
 class _Subset(NamedTuple):
@@ -103,6 +107,7 @@ class PredictionTests:
         confidence: The confidence level of the metrics.
         counts_labelled_flips: Whether new mistakes count as flips although the accuracy is tested.
             Two equally good trainings often disagree on more images than "flips" allows.
+        excuses_flips: Whether flips are a regression only if the predictions have broken down.
     """
 
     groups: ImageGroups
@@ -111,6 +116,7 @@ class PredictionTests:
     tolerance: Mapping[str, float | None]
     confidence: float = 0.95
     counts_labelled_flips: bool = False
+    excuses_flips: bool = False
 
     def check(self, pairs: PairedPredictions, *, has_same_weights: bool = False) -> PredictionCheck:
         """Collect the quantities of a checkpoint, and describe its gains and losses."""
@@ -235,13 +241,17 @@ class PredictionTests:
                 is_flipped_n &= ~is_labelled_n
         # Without any flip, a design effect is a mere guess, which would hold back equal models.
         unit_n = self.groups.units.number_images(pairs.names)[pairs.is_compared_n]
+        # The accuracy then covers every image, so no interval of a proportion is needed.
+        is_covered = self.excuses_flips and self.tolerance[ACCURACY] and is_labelled_n.all()
+        is_doubtful = self.excuses_flips and not _has_broken_down(pairs)
         yield Quantity(
             kind="flips",
             subject="",
             tolerance=tolerance,
             values_n=is_flipped_n[pairs.is_compared_n].astype(float),
             unit_n=unit_n if is_flipped_n.any() else None,
-            is_binary=True,
+            is_binary=not is_covered,
+            doubt="only labels can tell whether they are better or worse" if is_doubtful else "",
             has_same_rows=has_same_weights and not is_flipped_n.any(),
             n_missing=int((~pairs.is_compared_n).sum()),
         )
@@ -377,6 +387,17 @@ class PredictionTests:
             subset = _Subset(CLASS_ACCURACY, subject, title, outcomes, n_missing[label, has_label])
             is_lost = has_label and not sides.after.build_task(label).is_predicted_m.any()
             yield subset._replace(is_abandoned=is_lost and subset.was_found)
+
+
+def _has_broken_down(pairs: PairedPredictions) -> bool:
+    """Judge without labels whether the predictions have changed more than progress explains."""
+    sides_2n = np.stack([pairs.before_n, pairs.now_n])[:, pairs.is_compared_n]
+    if not (n := sides_2n.shape[1]):
+        return False
+    before_K, now_K = (np.bincount(side_n, minlength=sides_2n.max() + 1) for side_n in sides_2n)
+    is_common_K = before_K >= max(MIN_ABANDONED_UNITS, MIN_COMMON_SHARE * n)
+    agreement, chance = np.mean(sides_2n[0] == sides_2n[1]), before_K @ now_K / n**2
+    return bool(agreement - chance < MIN_KAPPA * (1 - chance) or not now_K[is_common_K].all())
 
 
 def _describe_changes(subsets: list[_Subset]) -> list[str]:

@@ -12,9 +12,9 @@ import json
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from typing import Any
+from typing import Any, cast
 
 import pyarrow as pa
 
@@ -23,16 +23,36 @@ from ..core.components.metric_settings import UNNAMED, join_row_name, split_row_
 from ..core.components.user_code.functions import copy_functions
 from ..core.storage import RowKind, RunDir, Storage
 from ..core.storage.extracts import copy_rows
+from ..core.storage.provenance import Provenance
 from ..core.storage.trials import copy_trials
 from ..core.storage.versions import VersionRecord
 from ..curves.analysis.row_settings import read_row_settings
 from ..curves.comparison.matching import filter_rows, format_first_values
 from ..data.key_lists import format_key_list
+from ..data.moving import MovedFiles
 from ..errors import UsageError
 
 NAME_PATTERN = re.compile(r"[\w.-]+", re.ASCII)
+COPY_PATTERN = re.compile(r"\d{8}T\d{12}")
+"""The name of a copy. A bucket may also list a folder's marker, whose name is empty."""
 CONFIGURATION_COLUMNS = ("weights", "players", "masking", "order_model")
 """The columns that must have a single value in all rows of a baseline."""
+
+
+@dataclass(frozen=True)
+class _BaselineRows(RunDir):
+    """A run directory whose settings name the present locations of its input files."""
+
+    moved: MovedFiles
+
+    def read_all_metadata(self) -> list[Provenance]:
+        """Return the provenance of every part. Equal ones remain one dictionary."""
+        stored = super().read_all_metadata()
+        updated = {
+            key: cast(Provenance, x | {"config": self.moved.update_settings(x.get("config", {}))})
+            for key, x in {id(provenance): provenance for provenance in stored}.items()
+        }
+        return [updated[id(provenance)] for provenance in stored]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,6 +72,7 @@ class Baseline:
         promoted: The time of the promotion in ISO format, or an empty string.
         metrics: The names of the metrics, if there are several.
         rows: The directory with the copy of the rows, or an empty string if `run` holds them.
+        moved: Where a night finds the images, boxes and masks. It is not stored.
     """
 
     name: str
@@ -63,10 +84,15 @@ class Baseline:
     promoted: str = ""
     metrics: Sequence[str] = ()
     rows: str = ""
+    moved: MovedFiles = field(default_factory=MovedFiles)
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the stored fields."""
+        return {name: value for name, value in vars(self).items() if name != "moved"}
 
     def open_rows(self, kind: RowKind) -> RunDir:
         """Open the directory that holds the baseline's rows and functions."""
-        return RunDir(self.rows or self.run, kind)
+        return _BaselineRows(self.rows or self.run, kind, self.moved)
 
     def group_by_metric(self) -> dict[str, dict[str, str]]:
         """Return the fingerprint of each method, for each metric. A single metric is `UNNAMED`."""
@@ -94,8 +120,8 @@ def load_baseline(
         promoted_names = ", ".join(file.removesuffix(".json") for file in files) or "it has none"
         raise UsageError(
             f"baseline={name}: This is neither a name in {directory} ({promoted_names}) nor a run "
-            "directory. Create a baseline with `pixel-quorum reevaluate promote=true "
-            "baseline=<name> out=<run directory>`."
+            "directory. Give the directory of the names as baselines=<path>, or create a baseline "
+            "with `pixel-quorum reevaluate promote=true baseline=<name> out=<run directory>`."
         )
     return build_baseline(run, where, name)
 
@@ -166,7 +192,7 @@ def build_baseline(
     columns += ["judge", "curve_masking"]
     rows = filter_rows(run.read(columns), where, "where")
     configurations = _list_distinct(rows, CONFIGURATION_COLUMNS)
-    models = sorted(set(map(str, rows["model"].to_pylist())))
+    models = sorted(map(str, rows["model"].unique().to_pylist()))
     if len(configurations) > 1:
         column, values = _find_varying_column(configurations, models)
         raise UsageError(
@@ -270,7 +296,7 @@ def freeze_baseline(
     copy_trials(run, copy)
     in_use = pointers.read_optional_json(f"{baseline.name}.json", dict).get("rows", "")
     for name in pointers.list_names(folder):
-        if f"{folder}/{name}" < min(in_use, rows):
+        if COPY_PATTERN.fullmatch(name) and f"{folder}/{name}" < min(in_use, rows):
             pointers.fs.rm(pointers.path(folder, name), recursive=True)
     return replace(baseline, rows=rows)
 
@@ -291,7 +317,7 @@ def write_pointer(directory: str, baseline: Baseline, run_location: str) -> str:
     now = datetime.now(UTC).isoformat(timespec="seconds")
     pointers = Storage(directory)
     path = pointers.path(f"{baseline.name}.json")
-    content = asdict(baseline) | {"run": run_location, "promoted": now}
+    content = baseline.to_dict() | {"run": run_location, "promoted": now}
     pointers.write(path, f"{json.dumps(content, indent=1)}\n".encode())
     return path
 

@@ -1,22 +1,20 @@
 """Compare a checkpoint's rows with a baseline, and write the verdict, history and report."""
 
-import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from markupsafe import Markup
 
-from ..analysis.report import Section, page
+from ..analysis.report import Section
 from ..analysis.report.gallery import DrawItems
 from ..analysis.report.image_reader import RunImageReader
-from ..analysis.report.metric_tables import render_metric_comparison
-from ..analysis.report.templates import render_template
+from ..analysis.report.method_styles import MethodStyles
 from ..analysis.statistics.classifications import Classifications
 from ..analysis.statistics.units import group_images, iter_image_names
 from ..audits.repair.result import REPAIRS_DIRECTORY
@@ -24,22 +22,22 @@ from ..audits.repair.retests import Checkpoint, Reference, read_predictions
 from ..core.storage import RowKind, RowScope, RunDir, Storage
 from ..core.system.counts import format_count
 from ..core.system.credentials import redact_secrets
-from ..curves.comparison.agreement import Agreement, save_comparison, summarize_agreement
-from ..curves.comparison.drift import compute_drift, find_most_drifted_images
+from ..curves.analysis.row_settings import read_row_settings
+from ..curves.comparison.agreement import (
+    build_agreement_table,
+    save_comparison,
+    summarize_agreement,
+)
+from ..curves.comparison.drift import compute_drift
 from ..curves.comparison.matching import match_rows
-from ..curves.comparison.page import build_comparison_section
-from ..data.content import list_heatmap_hashes
+from ..curves.comparison.page import iter_image_comparisons
+from ..data.content import HEATMAP_INPUT_PREFIX, list_heatmap_hashes
 from ..data.identities import read_identities
 from ..errors import UsageError
 from .accuracy import PredictionCheck, PredictionTests
 from .baselines import Baseline, build_baseline
 from .box_overlap import add_box_overlap
-from .history import (
-    HistoryRecord,
-    add_to_history,
-    build_history_record,
-    plot_trend,
-)
+from .history import HistoryRecord, add_to_history, build_history_record
 from .image_groups import (
     ImageGroups,
     find_duplicates,
@@ -49,6 +47,7 @@ from .image_groups import (
 )
 from .predictions import COLUMNS, Predictions, pair_predictions
 from .quantities import MetricRules, collect_quantities
+from .report import Explanations, build_verdict_section, select_changed_images, write_page
 from .result import NightlyResult, save_untested_verdict
 from .shortcuts import check_shortcuts
 from .verdicts import DecisionRule, Quantity, decide_quantities
@@ -68,9 +67,7 @@ class NightlyOptions:
         history: The directory of history records.
         tolerance: The settings below `tolerance`. None skips a kind.
         metric_tolerances: The setting `tolerance.metrics`.
-        scales_tolerance: Whether `tolerance.auc` is relative for a metric without a fixed range.
-        counts_labelled_flips: Whether the user has given a tolerance for flips, which then also
-            applies to labelled images.
+        defaults: The settings below `tolerance` that are `auto`, and so have rules of their own.
         rule: The confidence level and the power of the tests.
         strict: Whether an inconclusive verdict counts as a failure.
         top: The fraction of the players that the overlap of two orders considers.
@@ -91,10 +88,9 @@ class NightlyOptions:
     box_form: str
     gallery: int
     plugins: Sequence[str]
-    counts_labelled_flips: bool = False
     threshold: float | None = None
     metric_tolerances: Mapping[str, float | None] = field(default_factory=dict)
-    scales_tolerance: bool = False
+    defaults: Collection[str] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -150,8 +146,7 @@ def compare_with_baseline(
         drift, box_notes = add_box_overlap(
             drift, runs, field=options.box_field, form=options.box_form, plugins=options.plugins
         )
-    images = sorted(set(zip(drift["shard"].to_pylist(), drift["key"].to_pylist(), strict=True)))
-    most_changed = find_most_drifted_images(drift, MAX_LISTED_IMAGES)
+    images = sorted(iter_image_names(drift.group_by(["shard", "key"]).aggregate([])))
     checkpoint = build_baseline(run, checkpoint_filter, "checkpoint")
     tolerance, check = options.tolerance, PredictionCheck([], [], [], {})
     units = None
@@ -167,39 +162,55 @@ def compare_with_baseline(
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-    by_metric = baseline.group_by_metric()
-    rules = MetricRules(
-        names={value: metric for metric in by_metric for value in by_metric[metric].values()},
-        tolerances=options.metric_tolerances,
-        is_scaled=options.scales_tolerance,
-    )
+    rules = _build_metric_rules(options, baseline, runs[1])
     quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out(), rules)
     quantities += check.quantities
+    verdicts = decide_quantities(quantities, options.rule)
+    n_shown = max(MAX_LISTED_IMAGES, options.gallery)
+    most_changed = select_changed_images(drift, quantities, verdicts, n_shown)
     notes = [*(night.notes if night else ()), *pairs.format_notes(RUN_NAMES), *box_notes]
     result = NightlyResult(
         baseline=baseline,
         checkpoint=checkpoint,
-        verdicts=decide_quantities(quantities, options.rule),
+        verdicts=verdicts,
+        styles=MethodStyles.load(Storage(baseline.run), ()),
         images=len(images),
         strict=options.strict,
-        changed=["/".join(image) for image, _ in most_changed],
+        changed=["/".join(image) for image, _ in most_changed[:MAX_LISTED_IMAGES]],
         notes=[*notes, *check.notes],
         changes=check.changes,
         metrics=check.metrics,
     )
 
     inputs = {"sides": [checkpoint_filter, baseline_filter], "images": images}
-    contents = pairs.sides[0].rows["content"].take(pairs.indices_P).to_pylist()
+    contents = pairs.sides[0].rows["content"].take(pairs.indices_P).cast(pa.string())
+    contents = contents.filter(pc.match_substring(contents, HEATMAP_INPUT_PREFIX)).to_pylist()
     if heatmaps := [value for content in contents for value in list_heatmap_hashes(content)]:
         inputs["heatmaps"] = heatmaps  # Renewed files keep the fingerprints of their rows.
-    if options.metric_tolerances or any(quantity.scale != 1 for quantity in quantities):
-        inputs["tolerances"] = [quantity.tolerance for quantity in quantities]
+    inputs["tolerances"] = [[x.tolerance, x.has_margin, x.doubt] for x in quantities]
     history, is_new = _record_result(options, result, inputs, check.quantities)
     agreements = summarize_agreement(drift, confidence=options.rule.confidence)
     save_comparison(run, drift, agreements)
     result.save(run)
-    _write_report(options, runs, result, history, drift, agreements, draw)
+    shown = most_changed[: options.gallery]
+    explanations = Explanations(
+        images=list(iter_image_comparisons(runs, shown, RUN_NAMES, draw, options.plugins)),
+        agreement=build_agreement_table(agreements),
+    )
+    _write_report(options, result, history, explanations)
     return result, is_new
+
+
+def _build_metric_rules(options: NightlyOptions, baseline: Baseline, run: RunDir) -> MetricRules:
+    by_metric = baseline.group_by_metric()
+    names = {value: metric for metric in by_metric for value in by_metric[metric].values()}
+    return MetricRules(
+        names=names,
+        settings=read_row_settings(run.read_all_metadata(), dict.fromkeys(names), options.plugins),
+        tolerances=options.metric_tolerances,
+        defaults=options.defaults,
+        top=options.top,
+    )
 
 
 def compare_with_findings_baseline(
@@ -244,7 +255,7 @@ def compare_with_findings_baseline(
     inputs = {"sides": [retest.predictions, baseline.weights], "images": n_images}
     history, is_new = _record_result(options, result, inputs, check.quantities)
     result.save(Storage(options.out))
-    _write_page(options, result, [build_verdict_section(result, history)])
+    _write_report(options, result, history)
     return result, is_new
 
 
@@ -345,7 +356,8 @@ def _build_prediction_tests(
         format_class=reader.format_class,
         tolerance=options.tolerance,
         confidence=options.rule.confidence,
-        counts_labelled_flips=options.counts_labelled_flips,
+        counts_labelled_flips="flips" not in options.defaults,
+        excuses_flips="flips" in options.defaults and bool(baseline.fingerprints),
     )
 
 
@@ -360,13 +372,8 @@ def withdraw_previous_verdict(options: NightlyOptions) -> Iterator[None]:
             return
         save_untested_verdict(run, reason)
         html = Markup('<h2>Not tested</h2><p class="error">{}</p>').format(reason)
-        page.write_report(
-            run,
-            [Section(html=html, models=[], datasets=[])],
-            confidence=options.rule.confidence,
-            title="Re-evaluation",
-            name="reevaluation",
-        )
+        section = Section(html=html, models=[], datasets=[])
+        write_page(options.out, section, "Re-evaluation", options.rule.confidence)
 
     withdraw("The latest check has not finished.")
     try:
@@ -375,15 +382,6 @@ def withdraw_previous_verdict(options: NightlyOptions) -> Iterator[None]:
         with suppress(OSError):  # The first error is the one to report.
             withdraw(redact_secrets(str(error) or repr(error)))
         raise
-
-
-def check_latest_night_was_tested(out: str) -> None:
-    """Raise UsageError if the latest night has no result, so that no other night is promoted."""
-    if reason := Storage(out).read_optional_json("verdict.json", dict).get("error"):
-        raise UsageError(
-            f"out={out}: The latest checkpoint was not tested. Check the checkpoint that you want "
-            f"to promote again, and then promote it. The cause was: {reason}"
-        )
 
 
 def _record_result(
@@ -404,66 +402,10 @@ def _record_result(
 
 def _write_report(
     options: NightlyOptions,
-    runs: tuple[RunDir, RunDir],
     result: NightlyResult,
     history: Sequence[HistoryRecord],
-    drift: pa.Table,
-    agreements: Sequence[Agreement],
-    draw: DrawItems,
+    explanations: Explanations | None = None,
 ) -> None:
-    """Write `report/reevaluation.html` with the verdict, the trend and the most changed images."""
-    comparison_section = build_comparison_section(
-        runs,
-        drift,
-        agreements,
-        names=RUN_NAMES,
-        draw=draw,
-        gallery=options.gallery,
-        plugins=options.plugins,
-    )
-    _write_page(options, result, [build_verdict_section(result, history), comparison_section])
-
-
-def _write_page(options: NightlyOptions, result: NightlyResult, sections: list[Section]) -> None:
-    """Write some sections as `report/reevaluation.html`."""
-    page.write_report(
-        Storage(options.out),
-        sections,
-        confidence=options.rule.confidence,
-        title=f"Re-evaluation against {result.baseline.name}",
-        name="reevaluation",
-    )
-
-
-def select_latest_checkpoint(run: RunDir) -> dict[str, Any]:
-    """Return a row filter for the checkpoint that was re-evaluated last in a directory.
-
-    The filter is empty if `verdict.json` is missing.
-    """
-    path = run.path("verdict.json")
-    if not run.fs.exists(path):
-        return {}
-    content: Any = run.fs.cat_file(path)
-    try:
-        return {"fingerprint": list(json.loads(content)["checkpoint"]["fingerprints"].values())}
-    except (ValueError, KeyError, TypeError, AttributeError) as error:
-        raise UsageError(
-            f"The file {path} is not a valid verdict ({error}). Choose the checkpoint with "
-            "+where.model=<name>."
-        ) from None
-
-
-def build_verdict_section(result: NightlyResult, history: Sequence[HistoryRecord]) -> Section:
-    """Render the verdict and the trend over time as a report section."""
-    html = render_template(
-        Path(__file__).with_name("section.html"),
-        verdict=result.verdict,
-        summary=result.format_summary(),
-        changes=result.changes,
-        notes=result.format_notes(),
-        quantities=result.build_table(),
-        metrics=render_metric_comparison(result.metrics),
-        n_records=len(history),
-        trend=plot_trend(history),
-    )
-    return Section(html=html, models=[result.checkpoint.model], datasets=[])
+    section = build_verdict_section(result, history, explanations)
+    title = f"Re-evaluation against {result.baseline.name}"
+    write_page(options.out, section, title, options.rule.confidence)

@@ -1,40 +1,40 @@
 """Turn the drift between a checkpoint and its baseline into the quantities that are tested.
 
-auc     How much worse the metric has become, for each method and objective. For a metric
-        without a better direction, a change in either direction counts. Each of several metrics
-        is a kind of its own, under its name.
-orders  1 minus Spearman's rho of the two orders, for each method and objective.
+auc     How much worse a method's metric has become. Each of several metrics is a kind of its own,
+        under its name. By default, `confidence` measures the loss, for both curves together. With
+        a given tolerance, it is the plain difference for each objective.
+orders  By default, the share of the top players that were replaced, which is never a regression.
+        With a given tolerance, 1 minus Spearman's rho of the two orders.
 moved   The fraction of the heatmap that has left the object's boxes, for images with boxes.
 flips   Whether the prediction of an image has changed.
+
+The controls have no quantities.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from ..analysis.statistics.intervals import UNBOUNDED
-from ..analysis.statistics.units import Units, list_image_names
+from ..analysis.statistics.units import Units
 from ..analysis.statistics.value_ranges import get_difference_range, get_value_range
-from ..attribution.metrics.direction import ESTIMATE_PREFIX
 from ..core.components.metric_settings import UNNAMED
-from ..core.storage.parts import to_float_array
-from ..curves.comparison.agreement import iter_groups
+from ..curves.analysis.row_settings import RowSettings
 from ..curves.comparison.matching import RowType
-from ..errors import UsageError
+from ..curves.report.column_titles import PRESET_TITLES
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .confidence import compute_gap_loss, compute_single_loss, measure_lift
+from .series import Series, compute_mean, split_drift
+from .tolerances import MEASURE_TOLERANCES, SINGLE_CURVE_TOLERANCE, measure_scale
 from .verdicts import Quantity
 
 OTHER_KINDS = (
     *("orders", "moved", "flips", "shortcut"),
     *(ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC),
 )
-SIGNED_UNIT_MEASURES = ("sanity", "mu_fidelity", "srg")
-"""Correlations and differences of AUCs, which have the scale of an AUC."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,23 +43,17 @@ class MetricRules:
 
     Attributes:
         names: The metric of each of the baseline's fingerprints. A single metric is `UNNAMED`.
+        settings: What has produced the rows of each of these fingerprints.
         tolerances: The user's tolerances for some metrics, by name. None skips a metric.
-        is_scaled: Whether the common tolerance is relative for a metric without a fixed range.
+        defaults: The settings below `tolerance` that are `auto`.
+        top: The fraction of the players that the drift's `overlap` compares.
     """
 
     names: Mapping[str, str] = field(default_factory=dict)
+    settings: Mapping[str, RowSettings] = field(default_factory=dict)
     tolerances: Mapping[str, float | None] = field(default_factory=dict)
-    is_scaled: bool = False
-
-
-def check_metric_tolerances(tolerances: Mapping[str, Any], metrics: Sequence[str]) -> None:
-    """Raise UsageError unless `tolerance.metrics` gives numbers to metrics of the baseline."""
-    for name, value in tolerances.items():
-        if name not in metrics:
-            fix = f"Use one of {', '.join(metrics)}." if metrics else "Set tolerance.auc instead."
-            raise UsageError(f"tolerance.metrics.{name}: The baseline lists no such metric. {fix}")
-        if value is not None and not (isinstance(value, int | float) and value > 0):
-            raise UsageError(f"tolerance.metrics.{name}={value}: Give a number above 0, or null.")
+    defaults: Collection[str] = ()
+    top: float = 0.1
 
 
 def collect_quantities(
@@ -75,137 +69,153 @@ def collect_quantities(
     `left_out` counts the baseline's rows without a pair.
     """
     rules = rules or MetricRules()
-    drift = drift.append_column(
-        "unit", pa.array((units or Units()).number_images(list_image_names(drift)))
-    )
-    columns = ("method", "objective", "against_fingerprint")
-    groups = {
-        RowType(*(group[x] for x in columns)): rows for group, rows in iter_groups(drift, columns)
-    }
-    groups |= dict.fromkeys(sorted(left_out.keys() - groups.keys()), drift.slice(0, 0))
-    metrics = {key: rules.names.get(key.fingerprint, UNNAMED) for key in groups}
-    scales = {
-        name: _measure_scale(
-            pa.concat_tables(groups[key] for key in groups if metrics[key] == name)
-        )
-        for name in set(metrics.values())
-    }
-    # All metrics score the same orders, which are tested once, on the most images.
-    fullest = {key[:2]: key for key in sorted(groups, key=lambda key: len(groups[key]))}
-
+    series = split_drift(drift, units or Units(), left_out, rules.names, rules.settings)
+    lift = measure_lift(series)
     quantities: list[Quantity] = []
-    for key, rows in groups.items():
-        metric, subject = metrics[key], f"{key.method}, {key.objective}"
-        limit = tolerance["auc"] and tolerance["auc"] * (scales[metric] if rules.is_scaled else 1)
-        limit = rules.tolerances.get(metric, limit)
-        own = (
-            [_build_metric_quantity(metric, subject, rows, limit, scales[metric])] if limit else []
-        )
-        if metric != UNNAMED and _has_one_value_for_both_objectives(groups, key):
-            own = [replace(x, subject=key.method) for x in own if key.objective == "insertion"]
-        if fullest[key[:2]] == key:
-            own += _iter_order_quantities(subject, rows, tolerance)
-        quantities += [replace(quantity, n_missing=left_out.get(key, 0)) for quantity in own]
+    for metric in dict.fromkeys(x.metric for x in sorted(series, key=lambda x: not x.is_area)):
+        if limit := rules.tolerances.get(metric, tolerance["auc"]):
+            is_default = "auc" in rules.defaults and metric not in rules.tolerances
+            tests = _MetricTests([x for x in series if x.metric == metric], limit, lift)
+            quantities += tests.iter_quantities(is_default)
+    # All metrics score the same orders, which are tested once, on the most images.
+    fullest = {x.key[:2]: x for x in sorted(series, key=lambda x: (len(x.rows), x.is_area))}
+    for entry in fullest.values():
+        if not entry.is_control:
+            quantities += _iter_order_quantities(entry, tolerance, rules)
     if tolerance["flips"] is not None:
-        quantities.append(_build_flip_quantity(drift, tolerance["flips"]))
+        quantities.append(_build_flip_quantity(series, tolerance["flips"]))
     return quantities
 
 
-def _get_measure(rows: pa.Table) -> str:
-    return next(filter(None, rows["measure"].unique().to_pylist()), "auc_probability")
+class _MetricTests:
+    """Builds the quantities of one metric. `lift` is the result of `measure_lift`."""
+
+    def __init__(self, series: Sequence[Series], tolerance: float, lift: float):
+        self._tolerance, self._lift = tolerance, lift
+        self._controls = [entry for entry in series if entry.is_control]
+        self._by_method = defaultdict[str, list[Series]](list)
+        for entry in series:
+            if not entry.is_control:
+                self._by_method[entry.key.method].append(entry)
+        self._fullest = fullest = max(series, key=lambda entry: len(entry.rows))
+        baseline_N = np.concatenate([entry["against_value"] for entry in series])
+        self._scale = measure_scale(fullest.measure, baseline_N)
+        is_auc = fullest.measure.startswith("auc_")
+        kind = fullest.metric or ("auc" if is_auc else fullest.stored_measure)
+        self._kind = f"own_{kind}" if kind in OTHER_KINDS else kind
+        self._suffix = f" ({fullest.metric})" if fullest.metric else ""
+
+    def iter_quantities(self, is_default: bool) -> Iterator[Quantity]:
+        """Yield the quantities of each method, by the default rules or for a given tolerance."""
+        build = self._build_single if is_default else self._build_plain
+        for method, series in self._by_method.items():
+            if is_default and self._fullest.is_area and {x.sign for x in series} == {-1, 1}:
+                yield self._build_gap(series)
+            elif self._fullest.metric != UNNAMED and _are_objectives_equal(series):
+                yield replace(build(series[0]), subject=method)
+            else:
+                yield from map(build, series)
+
+    def _build(self, series: Series, loss_N: np.ndarray, tolerance: float) -> Quantity:
+        title = PRESET_TITLES.get(self._kind, self._kind.replace("_", " "))
+        if self._fullest.is_area and self._kind not in PRESET_TITLES:
+            title = f"{series.key.objective} AUC{self._suffix}"
+        return replace(
+            _build_quantity(self._kind, title, series, loss_N, tolerance),
+            metric_values=_average_sides(series["against_value"], series["value"]),
+            scale=self._scale,
+        )
+
+    def _build_plain(self, series: Series) -> Quantity:
+        return replace(
+            self._build(series, series["loss"], self._tolerance),
+            within=get_difference_range(get_value_range(series.stored_measure)),
+        )
+
+    def _build_single(self, series: Series) -> Quantity:
+        loss_N, doubt = compute_single_loss(series, self._controls, self._scale, self._lift)
+        usual = SINGLE_CURVE_TOLERANCE if self._fullest.is_area else self._tolerance
+        tolerance = self._scale * MEASURE_TOLERANCES.get(self._fullest.measure, usual)
+        return replace(self._build(series, loss_N, tolerance), doubt=doubt, has_margin=True)
+
+    def _build_gap(self, pair: Sequence[Series]) -> Quantity:
+        low, high = sorted(pair, key=lambda entry: entry.sign)
+        loss_N = compute_gap_loss(pair, self._controls, self._scale)
+        return replace(
+            self._build(high, loss_N, self._scale * self._tolerance),
+            subject=high.key.method,
+            measure=f"{high.key.objective} minus {low.key.objective} AUC{self._suffix}",
+            metric_values=_average_sides(*(high[x] - low[x] for x in ("against_value", "value"))),
+            n_missing=max(low.n_missing, high.n_missing),
+            has_margin=True,
+        )
 
 
-def _measure_scale(rows: pa.Table) -> float:
-    """Return 1 for a metric with a fixed range, or else the baseline's mean absolute value."""
-    measure = _get_measure(rows).removeprefix(ESTIMATE_PREFIX)
-    value_n = _get_finite_values(rows["against_value"])
-    has_range = get_value_range(measure) != UNBOUNDED or measure in SIGNED_UNIT_MEASURES
-    return 1.0 if has_range or not value_n.any() else float(f"{np.abs(value_n).mean():.2g}")
-
-
-def _has_one_value_for_both_objectives(groups: Mapping[RowType, pa.Table], key: RowType) -> bool:
-    """Check whether a method's two rows of each image are equal, as for a metric without curves."""
-    columns = ["shard", "key", "value", "against_value", "loss"]
-    first, second = (groups.get(key._replace(objective=x)) for x in ("insertion", "deletion"))
-    if first is None or second is None or first["auc_difference"].null_count < len(first):
-        return False
-    return first.select(columns).equals(second.select(columns))
-
-
-def _build_metric_quantity(
-    metric: str, subject: str, rows: pa.Table, tolerance: float, scale: float
+def _build_quantity(
+    kind: str, measure: str, series: Series, value_N: np.ndarray, tolerance: float
 ) -> Quantity:
-    measure = _get_measure(rows)
-    kind = metric or ("auc" if measure.startswith(("auc_", "estimated_auc_")) else measure)
-    has_direction = rows["loss"].null_count < max(1, len(rows))
-    column = "loss" if has_direction else "difference"
+    is_known_N = np.isfinite(value_N)
     return Quantity(
-        kind=f"own_{kind}" if kind in OTHER_KINDS else kind,
-        subject=subject,
+        kind=kind,
+        subject=f"{series.key.method}, {series.key.objective}",
+        method=series.key.method,
+        measure=measure,
+        fingerprint=series.key.fingerprint,
         tolerance=tolerance,
-        values_n=_get_finite_values(rows[column]),
-        unit_n=_get_units(rows, column),
-        two_sided=not has_direction,
-        has_same_rows=_has_same_fingerprints(rows),
-        within=get_difference_range(get_value_range(measure)),
-        scale=scale,
+        values_n=value_N[is_known_N],
+        unit_n=series.unit_N[is_known_N],
+        has_same_rows=series.has_same_rows,
+        n_missing=series.n_missing,
     )
 
 
+def _average_sides(before_N: np.ndarray, now_N: np.ndarray) -> tuple[float, float] | None:
+    """Return both means over the images that have both values, or None if there are none."""
+    if not (is_known_N := np.isfinite(now_N - before_N)).any():
+        return None
+    return float(before_N[is_known_N].mean()), float(now_N[is_known_N].mean())
+
+
+def _are_objectives_equal(series: Sequence[Series]) -> bool:
+    """Check whether a method's two rows of each image are equal, as for a metric without curves."""
+    if len(series) != 2 or np.isfinite(series[0]["auc_difference"]).any():
+        return False
+    columns = ("value", "against_value", "loss")
+    return all(np.array_equal(series[0][x], series[1][x], equal_nan=True) for x in columns)
+
+
 def _iter_order_quantities(
-    subject: str, rows: pa.Table, tolerance: Mapping[str, float | None]
+    series: Series, tolerance: Mapping[str, float | None], rules: MetricRules
 ) -> Iterator[Quantity]:
     """Yield `orders`, and `moved` if any row has boxes, unless their tolerance is None."""
-    has_same_rows = _has_same_fingerprints(rows)
-    if tolerance["orders"] is not None:
-        yield Quantity(
-            kind="orders",
-            subject=subject,
-            tolerance=tolerance["orders"],
-            values_n=1 - _get_finite_values(rows["spearman"]),
-            unit_n=_get_units(rows, "spearman"),
-            has_same_rows=has_same_rows,
-            within=(0.0, 2.0),
-        )
-    moved_n = _get_finite_values(rows["moved"])
-    if tolerance["moved"] is not None and len(moved_n):
-        yield Quantity(
-            kind="moved",
-            subject=subject,
-            tolerance=tolerance["moved"],
-            values_n=moved_n,
-            unit_n=_get_units(rows, "moved"),
-            has_same_rows=has_same_rows,
-            within=(-1.0, 1.0),
-        )
+    if (limit := tolerance["orders"]) is not None:
+        if "orders" in rules.defaults:
+            players_N = series["n_players"]
+            kept_by_chance = compute_mean(np.round(rules.top * players_N).clip(1) / players_N)
+            limit = round(limit * (1 - float(np.nan_to_num(kept_by_chance))), 2)
+            title, change_N = "share of the top regions that were replaced", 1 - series["overlap"]
+            quantity = _build_quantity("orders", title, series, change_N, limit)
+            yield replace(quantity, within=(0.0, 1.0), is_only_change=True)
+        else:
+            title, change_N = "loss of rank correlation", 1 - series["spearman"]
+            quantity = _build_quantity("orders", title, series, change_N, limit)
+            yield replace(quantity, within=(0.0, 2.0))
+    if (limit := tolerance["moved"]) is not None and np.isfinite(series["moved"]).any():
+        title = "share of the heatmap that left the boxes"
+        quantity = _build_quantity("moved", title, series, series["moved"], limit)
+        yield replace(quantity, within=(-1.0, 1.0), has_margin="moved" in rules.defaults)
 
 
-def _build_flip_quantity(drift: pa.Table, tolerance: float) -> Quantity:
+def _build_flip_quantity(series: Sequence[Series], tolerance: float) -> Quantity:
     """Return the quantity that is 1 for each image whose prediction changed, and otherwise 0."""
-    images = drift.group_by(["dataset", "shard", "key", "unit"], use_threads=False)
-    flips = images.aggregate([("flipped", "max")])
+    flipped_N = np.fmax.reduce([entry["flipped"] for entry in series])
+    is_known_N = np.isfinite(flipped_N)
     return Quantity(
         kind="flips",
         subject="",
         tolerance=tolerance,
-        values_n=_get_finite_values(flips["flipped_max"]),
-        unit_n=_get_units(flips, "flipped_max"),
+        values_n=flipped_N[is_known_N],
+        unit_n=series[0].unit_N[is_known_N],
         is_binary=True,
-        has_same_rows=_has_same_fingerprints(drift),
+        has_same_rows=all(entry.has_same_rows for entry in series if len(entry.rows)),
     )
-
-
-def _get_finite_values(column: pa.ChunkedArray) -> np.ndarray:
-    """Return a column as floats, without its null, NaN and infinite values."""
-    values = to_float_array(column)
-    return values[np.isfinite(values)]
-
-
-def _get_units(rows: pa.Table, column: str) -> np.ndarray:
-    """Return the unit of each value that `_get_finite_values` keeps."""
-    return rows["unit"].to_numpy()[np.isfinite(to_float_array(rows[column]))]
-
-
-def _has_same_fingerprints(rows: pa.Table) -> bool:
-    """Return whether both runs have the same fingerprint in every drift row."""
-    return bool(pc.all(pc.equal(rows["fingerprint"], rows["against_fingerprint"])).as_py())

@@ -4,9 +4,10 @@ import json
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 from xml.etree import ElementTree
 
+from ..analysis.report.method_styles import MethodStyles
 from ..analysis.report.metric_tables import build_metric_comparison
 from ..analysis.report.tables import Table, format_number
 from ..analysis.statistics.class_metrics import MetricRecord
@@ -14,6 +15,7 @@ from ..core.storage import Storage
 from ..core.system.markdown_text import escape_markdown
 from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC
 from .baselines import Baseline
+from .causes import describe_causes, describe_changed_orders
 from .verdicts import (
     INCONCLUSIVE,
     PASS,
@@ -29,6 +31,18 @@ TABLE_HEADERS = (
 )
 MAX_LISTED_CLASSES = 10
 """The text for people lists only this many classes. The JSON and JUnit files have all classes."""
+MAX_ADVISED_IMAGES = 50_000
+MAX_PRINTED_NOTES = 6
+MAX_PRINTED_IMAGES = 2
+
+
+class Summary(NamedTuple):
+    """The text that ends the output, begins the report, and is sent as an alert."""
+
+    headline: str
+    accuracy: Sequence[str]
+    causes: Sequence[str]
+    remarks: Sequence[str]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,6 +59,7 @@ class NightlyResult:
         notes: Messages about rows and images that were left out.
         changes: Sentences on the accuracy before and now.
         metrics: The rows of the verdict's table of metrics, for the `baseline` and `now`.
+        styles: The display names of the methods.
     """
 
     baseline: Baseline
@@ -56,6 +71,7 @@ class NightlyResult:
     notes: Sequence[str] = ()
     changes: Sequence[str] = ()
     metrics: Mapping[str, Sequence[MetricRecord]] = field(default_factory=dict)
+    styles: MethodStyles = field(default_factory=MethodStyles)
 
     @property
     def verdict(self) -> Verdict:
@@ -111,28 +127,39 @@ class NightlyResult:
         return [f"{listed} verdict.json has all classes.", *self.notes]
 
     def to_text(self) -> str:
-        """Return the output for the terminal, which ends with the accuracy and the verdict."""
+        """Return the output for the terminal. Only an audit has few enough tests for tables."""
+        if self.baseline.fingerprints:
+            notes = sorted(self.notes, key=lambda note: not note.startswith("warning"))
+            if len(notes) > MAX_PRINTED_NOTES:
+                notes[MAX_PRINTED_NOTES - 1 :] = ["verdict.md and the report have further notes."]
+            return "\n".join([*notes, "", *self.format_summary()])
         table = self.build_table().to_text()
         if self.metrics:
             table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
-        return "\n".join([table, *self.format_notes(), "", *self.changes, *self.format_summary()])
+        details = [table, *self.format_notes(), *self.changes[1:]]
+        return "\n".join([*details, "", *self.format_summary()])
 
     def format_summary(self) -> list[str]:
-        """Return a line with the overall verdict, followed by the reasons if it is not a pass."""
-        lines = [
+        """Return the lines of `summarize`."""
+        headline, accuracy, causes, remarks = self.summarize()
+        return [headline, *accuracy, *(f"- {cause}" for cause in causes), *remarks]
+
+    def summarize(self) -> Summary:
+        """State the verdict, the change of the accuracy, and the causes from the worst."""
+        headline = (
             f"{self.verdict}: {self.checkpoint.model} ({self.checkpoint.weights}) against "
             f"{self.baseline.name}, {self.baseline.model} ({self.baseline.weights}), "
             f"{self.images} images"
-        ]
-        lines += [
-            f"{verdict.title}: {verdict.word}, {verdict.why}"
-            for verdict in self._select_listed_verdicts()
-            if verdict.word != PASS
-        ]
-        if any(verdict.kind == "flips" and verdict.word != PASS for verdict in self.verdicts):
+        )
+        causes = describe_causes(self.verdicts, self.styles.format_title)
+        return Summary(headline, self.changes[:1], causes, self._list_remarks())
+
+    def _list_remarks(self) -> list[str]:
+        lines = describe_changed_orders(self.verdicts, self.styles.format_title)
+        if any(x.kind == "flips" and x.word == self.verdict != PASS for x in self.verdicts):
             lines.append(
-                "Flips are changed predictions, by default only those of unlabelled images. "
-                "tolerance.flips=null allows any number."
+                "By default, only unlabelled images count as flips. tolerance.flips=null allows "
+                "any number."
             )
         if self.verdict != REGRESSION and self.possible_loss and not self._has_same_weights:
             lines.append(
@@ -142,7 +169,7 @@ class NightlyResult:
         if self.verdict == INCONCLUSIVE:
             lines.append(f"warning: The result is inconclusive. {self._format_advice()}")
         if self.verdict == REGRESSION and self.changed:
-            lines.append(f"changed most: {', '.join(self.changed)}")
+            lines.append(f"changed most: {', '.join(self.changed[:MAX_PRINTED_IMAGES])}")
         return lines
 
     @property
@@ -152,10 +179,12 @@ class NightlyResult:
     def _format_advice(self) -> str:
         """Return how to get a verdict after an inconclusive result."""
         n_needed = self.images_needed
-        if n_needed is None:
+        if any(verdict.lacks_rows for verdict in self.verdicts):
+            return "Restore the images that could not be compared, or add retry=failed."
+        if n_needed is None or n_needed > max(MAX_ADVISED_IMAGES, 2 * self.images):
             return (
-                "More images are unlikely to help. Restore any images that could not be compared, "
-                "or review the settings tolerance.<name> of the inconclusive quantities."
+                "More images are unlikely to help. Inspect the report, or set tolerance.<name> for "
+                "these quantities."
             )
         return (
             f"About {n_needed - self.images} more images are needed, so promote a baseline with "
@@ -170,12 +199,13 @@ class NightlyResult:
         """Return the content of `verdict.json`."""
         return {
             "verdict": self.verdict,
+            "summary": self.format_summary(),
             "images": self.images,
             "needed": self.images_needed,
             "possible_loss": self.possible_loss,
             "strict": self.fails_if_inconclusive,
-            "baseline": vars(self.baseline),
-            "checkpoint": vars(self.checkpoint),
+            "baseline": self.baseline.to_dict(),
+            "checkpoint": self.checkpoint.to_dict(),
             "quantities": [verdict_to_dict(verdict) for verdict in self.verdicts],
             "changed_most": list(self.changed),
             "changes": list(self.changes),
@@ -185,13 +215,13 @@ class NightlyResult:
 
     def to_markdown(self) -> str:
         """Return the verdict, the table and the notes as Markdown, for a CI job's summary."""
-        headline, *reasons = self.format_summary()
-        bullets = [
-            f"- {escape_markdown(line)}" for line in (*self.changes, *reasons, *self.format_notes())
-        ]
-        return "\n".join(
-            [f"# {escape_markdown(headline)}", "", self.build_table().to_markdown(), *bullets, ""]
+        headline, accuracy, causes, remarks = self.summarize()
+        first, last = (
+            [f"- {escape_markdown(line)}" for line in lines]
+            for lines in ([*accuracy, *causes, *remarks], [*self.changes[1:], *self.format_notes()])
         )
+        table = self.build_table().to_markdown()
+        return "\n".join([f"# {escape_markdown(headline)}", "", *first, "", table, *last, ""])
 
     def to_junit(self) -> bytes:
         """Format the result as a JUnit report with one test case for each quantity.

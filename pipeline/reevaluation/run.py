@@ -4,22 +4,20 @@ import dataclasses
 from collections.abc import Mapping
 from contextlib import ExitStack
 from dataclasses import asdict, is_dataclass, replace
-from pathlib import Path
 from typing import Any
 
-from ..analysis.statistics.label_fit import check_stored_labels
 from ..audits.repair.retests import Checkpoint, Reference, retest_checkpoint
 from ..audits.verdict.prediction_import import import_predictions
 from ..core.components import limits
 from ..core.components.metric_settings import UNNAMED, join_row_name
 from ..core.components.options import read_options
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
-from ..core.storage import RowScope, RunDir, Storage, open_rows
+from ..core.storage import RowScope, Storage
 from ..curves.report.image_figure import build_panels
 from ..curves.rows import CURVES
 from ..curves.run import prepare_evaluation
 from ..data.listings import SELECTION_SETTINGS
-from ..data.moving import relocate_dataset
+from ..data.moving import MovedFiles
 from ..errors import UsageError
 from ..models.prediction_table import is_prediction_table
 from ..models.saved_program import PROGRAM_PLUGIN
@@ -33,33 +31,27 @@ from .baseline_code import check_baseline_code
 from .baseline_settings import list_baseline_evaluations
 from .baselines import (
     Baseline,
-    build_baseline,
-    build_findings_baseline,
     format_image_list,
-    freeze_baseline,
     load_baseline,
-    read_pointer,
-    write_pointer,
 )
 from .checkpoint_model import match_baseline, override_model
+from .locations import enter_baseline_directory
 from .nightly import (
     NightInputs,
     NightlyOptions,
-    check_latest_night_was_tested,
     compare_with_baseline,
     compare_with_findings_baseline,
-    select_latest_checkpoint,
     withdraw_previous_verdict,
 )
 from .predictions import Predictions
-from .quantities import check_metric_tolerances
+from .promotion import check_baseline_labels, describe_unfinished_run
 from .result import NightlyResult
+from .tolerances import AUTO_TOLERANCES, check_metric_tolerances
 from .verdicts import DecisionRule
 
 EXECUTION_SETTINGS = ("out", "cluster", "lock", "tracking", "retry", "max_failed")
 """The settings of the evaluation that come from this command instead of from the baseline."""
 IMAGE_LIST_FILE = "pinned.txt"
-AUTO_TOLERANCES = {"flips": 0.05, "auc": 0.02}
 
 
 def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
@@ -72,11 +64,12 @@ def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
         baseline = load_baseline(
             config.baselines, config.baseline, CURVES, config.where, config.plugins
         )
+        located, baseline = stack.enter_context(enter_baseline_directory(settings, baseline))
+        baseline = replace(baseline, moved=MovedFiles.from_command(located))
         compare = _compare_curves if baseline.fingerprints else _compare_findings
-        result, is_new = compare(settings, baseline)
+        result, is_new = compare(located, baseline)
     if is_new:
-        lines = [*result.format_summary(), *result.changes]
-        tracking.log_verdict(settings, result.to_dict(), lines)
+        tracking.log_verdict(settings, result.to_dict(), result.format_summary())
     print(result.to_text())
     print(f"report: {config.out.rstrip('/')}/report/reevaluation.html")
     return result
@@ -88,9 +81,9 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
     evaluation, *others = evaluations = list_night_evaluations(settings, baseline)
     _admit_baseline_functions(evaluations, baseline)
     check_metric_tolerances(config.tolerance.metrics, baseline.metrics)
-    _check_baseline_labels(baseline, baseline.open_rows(CURVES), config.label_check)
+    check_baseline_labels(baseline, baseline.open_rows(CURVES), config.label_check)
     before = Predictions.read(baseline.open_rows(CURVES), baseline.fingerprints.values())
-    notes = []
+    notes = [] if baseline.promoted else describe_unfinished_run(baseline)
     tests_shortcuts = config.tolerance.shortcuts is not None
     try:
         reference = Reference.load(baseline.run, baseline.weights, config.plugins)
@@ -158,7 +151,7 @@ def _compare_findings(settings: dict[str, Any], baseline: Baseline) -> tuple[Nig
         )
     before = Predictions.from_reference(reference)
     stored_settings = reference.sources[-1].settings
-    dataset = relocate_dataset(stored_settings["dataset"], config.shards)
+    dataset = baseline.moved.update_dataset(stored_settings["dataset"])
     model = override_model(reference.checkpoint.settings, config.model)
     table_notes = []
     if is_prediction_table(model):
@@ -205,76 +198,17 @@ def _retest(
         )
 
 
-def promote_baseline(settings: dict[str, Any]) -> None:
-    """Make the name `baseline` point to a copy of the rows in `out`, and print the new pointer.
-
-    `where` selects the rows, which must have a single configuration. Without it, the checkpoint
-    that was re-evaluated last in `out` is promoted, or else the whole run.
-    """
-    config = read_options(ReevaluateConfig, settings)
-    run = open_rows(config.out, CURVES)
-    if not (config.where and run.list_parts()):
-        check_latest_night_was_tested(config.out)
-    baseline = None
-    if not run.list_parts():
-        baseline = build_findings_baseline(config.out, config.baseline, config.plugins)
-    if baseline is None:
-        where = config.where or select_latest_checkpoint(run)
-        baseline = build_baseline(run, where, config.baseline)
-        # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
-        evaluations = list_baseline_evaluations(baseline, run, config.plugins)
-        _check_baseline_labels(baseline, run, config.label_check)
-        if not config.where:
-            _check_night_of_same_baseline(config, baseline, run)
-        with translate_write_errors(config.baselines):
-            baseline = freeze_baseline(config.baselines, baseline, run, evaluations)
-    is_plain_path = run.is_local and "://" not in run.out
-    run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
-    path = write_pointer(config.baselines, baseline, run_location)
-    print(
-        f"{path}: The baseline {baseline.name} is now {baseline.model} ({baseline.weights}) in "
-        f"{run_location}, with {baseline.images} images."
-    )
-
-
-def _check_baseline_labels(baseline: Baseline, run: RunDir, label_check: str) -> None:
-    """Refuse a baseline with wrong labels, whose accuracy any checkpoint would keep."""
-    fingerprints = list(baseline.fingerprints.values())
-    check_stored_labels(run, f"baseline={baseline.name}", label_check, fingerprints)
-
-
-def _check_night_of_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir) -> None:
-    """Raise UsageError if the night of another baseline would change what a name tests."""
-
-    def list_tested(baseline: Baseline, rows: RunDir) -> set[tuple[str, str]]:
-        fingerprints = list(baseline.fingerprints.values())
-        table = rows.read(["judge", "method"], fingerprint=fingerprints)
-        return set(zip(table["judge"].to_pylist(), table["method"].to_pylist(), strict=True))
-
-    checked = run.read_optional_json("verdict.json", dict).get("baseline", {}).get("name")
-    old = None if checked in (None, new.name) else read_pointer(config.baselines, new.name)
-    if (
-        old
-        and old.fingerprints
-        and list_tested(old, old.open_rows(CURVES)) != list_tested(new, run)
-    ):
-        raise UsageError(
-            f"baseline={new.name}: The latest check in {run.out} was against {checked}, which has "
-            f"other metrics or methods. Check the checkpoint against {new.name} again, and then "
-            "promote it."
-        )
-
-
 def list_night_evaluations(settings: dict[str, Any], baseline: Baseline) -> list[dict[str, Any]]:
     """Derive the settings that evaluate the new checkpoint in the same way as the baseline.
 
     This also writes the list of the baseline's images to `<out>/pinned.txt`.
     """
     config = read_options(ReevaluateConfig, settings)
+    baseline = replace(baseline, moved=MovedFiles.from_command(settings))
     stored = list_baseline_evaluations(baseline, baseline.open_rows(CURVES), config.plugins)
     run = Storage(config.out)
     run.write(run.path(IMAGE_LIST_FILE), format_image_list(baseline, CURVES).encode())
-    dataset = relocate_dataset(stored[0]["dataset"], config.shards)
+    dataset = dict(stored[0]["dataset"])
     dataset |= dict.fromkeys(dataset.keys() & set(SELECTION_SETTINGS))
     dataset["keys"] = f"{config.out.rstrip('/')}/{IMAGE_LIST_FILE}"
     # The defaults fill in the settings that the baseline's release did not have yet.
@@ -313,7 +247,6 @@ def _build_nightly_options(config: ReevaluateConfig) -> NightlyOptions:
     )
     tolerance = asdict(config.tolerance)
     metric_tolerances = tolerance.pop("metrics")
-    has_auto_flips = config.tolerance.flips == AUTO
     return NightlyOptions(
         out=config.out,
         history=config.history,
@@ -321,8 +254,7 @@ def _build_nightly_options(config: ReevaluateConfig) -> NightlyOptions:
             kind: AUTO_TOLERANCES[kind] if x == AUTO else x for kind, x in tolerance.items()
         },
         metric_tolerances=metric_tolerances,
-        scales_tolerance=config.tolerance.auc == AUTO,
-        counts_labelled_flips=not has_auto_flips,
+        defaults=[kind for kind, value in tolerance.items() if value == AUTO],
         rule=rule,
         strict=config.strict,
         top=config.top,

@@ -6,6 +6,9 @@ The confidence interval of the mean difference determines the verdict:
     regression    The interval lies entirely beyond the tolerance.
     inconclusive  The interval contains a limit of the tolerance, so more images are needed.
 
+With its default tolerance, a metric of explanations passes if its mean is below t and its interval
+below 2 t. Otherwise one of many methods and metrics would leave almost every night inconclusive.
+
 The intervals come from `statistics.intervals` and `statistics.paired_proportions`.
 
 A re-evaluation tests many quantities, and a single regression raises an alarm. Each regression must
@@ -55,6 +58,8 @@ MIN_IMAGES = 8
 """Fewer images give no verdict, because they do not show the spread of the differences."""
 MAX_IMAGES_NEEDED = 10_000_000
 """If more images would be needed, the mean is considered to be equal to the tolerance."""
+PASS_MARGIN = 2
+"""With `has_margin`, an interval may reach this multiple of the tolerance."""
 PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
 Verdict = Literal["pass", "regression", "inconclusive"]
 VERDICTS_BY_SIDE: Mapping[Side, tuple[Verdict, str]] = {
@@ -86,7 +91,7 @@ class Quantity:
         was_right_n: For a loss of accuracy, whether the baseline classifies each image correctly.
         is_subset: Whether the quantity is the loss of accuracy of one class or failure group, or
             the loss of another metric of the classifier.
-        metric_values: For such a metric, its values in the baseline and now.
+        metric_values: For such a metric or that of a method, its values in the baseline and now.
         is_abandoned: Whether the checkpoint no longer predicts a class that the baseline has found.
         n_missing: The number of further images of the baseline that could not be compared. The
             quantity does not pass if a difference of `scale` for each would exceed the tolerance.
@@ -94,6 +99,13 @@ class Quantity:
         worst_case: For another metric, the same quantity with a mistake on each of these images.
             It must pass too, which replaces that rule.
         unit_n: The unit of each image, or None if the images are independent.
+        method: The method, for a quantity about explanations.
+        measure: What such a quantity measures, as a phrase for people.
+        fingerprint: The fingerprint of its rows in the baseline.
+        has_margin: Whether it has a default tolerance, and so passes within `PASS_MARGIN`.
+        doubt: Why even a significant loss may be harmless, which makes it inconclusive.
+        is_only_change: Whether a larger value is not worse. Beyond the tolerance, the quantity is
+            inconclusive.
     """
 
     kind: str
@@ -113,6 +125,12 @@ class Quantity:
     scale: float = 1.0
     worst_case: "Quantity | None" = field(default=None, repr=False)
     unit_n: np.ndarray | None = field(default=None, repr=False)
+    method: str = ""
+    measure: str = ""
+    fingerprint: str = ""
+    has_margin: bool = False
+    doubt: str = ""
+    is_only_change: bool = False
 
     @property
     def design_effect(self) -> float:
@@ -156,6 +174,9 @@ class QuantityVerdict:
         before: The baseline's accuracy or metric, if the quantity is a loss of that.
         now: The checkpoint's value on the same images.
         lacks_rows: Whether the verdict is inconclusive because rows are missing or have failed.
+        method: The method, for a quantity about explanations.
+        measure: What such a quantity measures, as a phrase for people.
+        is_only_change: Whether the quantity describes a change that cannot be a regression.
     """
 
     kind: str
@@ -173,6 +194,9 @@ class QuantityVerdict:
     before: float | None = None
     now: float | None = None
     lacks_rows: bool = False
+    method: str = ""
+    measure: str = ""
+    is_only_change: bool = False
 
     @property
     def title(self) -> str:
@@ -228,7 +252,7 @@ def compute_p_value(quantity: Quantity) -> float:
     tolerance = quantity.tolerance
     mean = float(values_n.mean()) if len(values_n) >= quantity.min_images else 0.0
     exceeds_tolerance = mean > tolerance or (quantity.two_sided and mean < -tolerance)
-    if not exceeds_tolerance:
+    if not exceeds_tolerance or quantity.doubt or quantity.is_only_change:
         return 1.0
     if quantity.is_abandoned:
         return 0.0
@@ -264,6 +288,14 @@ def decide_quantity(
         verdict = INCONCLUSIVE
         n_needed = count_images_to_pass(quantity, rule)
         reason = f"{format_subject(n, 'images', 'are')} too few, at least {n_needed} are needed"
+    elif quantity.is_only_change:
+        verdict, reason = PASS, "a change of the orders is no regression"
+        if mean > quantity.tolerance:
+            verdict, reason = INCONCLUSIVE, "the old and new orders are unrelated"
+    elif quantity.doubt and mean > quantity.tolerance:
+        verdict, reason = INCONCLUSIVE, quantity.doubt
+    elif quantity.has_margin and max(mean, high / PASS_MARGIN) <= quantity.tolerance:
+        verdict, reason = PASS, "the measured loss is within the tolerance"
     else:
         if quantity.is_tested_against_zero:
             verdict, reason = _decide_loss(quantity, mean, low, rule, may_pass)
@@ -301,6 +333,9 @@ def decide_quantity(
         before=before,
         now=now,
         lacks_rows=lacks_rows or (quantity.has_fixed_size and not n),
+        method=quantity.method,
+        measure=quantity.measure,
+        is_only_change=quantity.is_only_change,
     )
 
 
@@ -369,6 +404,8 @@ def estimate_images_needed(
     The result is a total above the current number, or None if it would exceed `MAX_IMAGES_NEEDED`.
     """
     tolerance = 0.0 if quantity.is_tested_against_zero else quantity.tolerance
+    if quantity.has_margin and mean <= tolerance:
+        tolerance *= PASS_MARGIN
     gap = abs(tolerance - (abs(mean) if quantity.two_sided else mean))
     n = len(quantity.values_n)
     widening = math.sqrt(quantity.design_effect)

@@ -190,11 +190,11 @@ def test_a_night_tests_a_renamed_function_as_one_metric(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     paper.create_project(4)
     paper.run("methods=[saliency]", "metrics=[old=mine.py:logit]")
-    paper.run("methods=[random_0]", "metrics=[new=mine.py:logit]")
+    paper.run("methods=[gradcam]", "metrics=[new=mine.py:logit]")
     table = load_comparison("run").table
     assert table["new/n"].to_pylist() == [4, 4] and "old" not in table.column_names
     paper.promote()
     _, quantities = paper.check("second.pth")
     tested = [x for x in quantities if x["kind"] in ("old", "new")]
     assert len({x["kind"] for x in tested}) == 1 and all(x["mean"] < 0 for x in tested)
-    assert {x["subject"].partition(",")[0] for x in tested} == {"saliency", "random_0"}
+    assert {x["subject"].partition(",")[0] for x in tested} == {"saliency", "gradcam"}

@@ -21,7 +21,6 @@ from pipeline.errors import UsageError
 from pipeline.models import Model
 from pipeline.models.preprocessing import build_resize_config
 from pipeline.preflight import label_check, sampling
-from pipeline.reevaluation import nightly
 from pipeline.studies.base.work import match_classes
 from tests.preflight.trained_models import SETTINGS, count_outcomes, read_fix
 from tests.support import pets
@@ -164,7 +163,7 @@ def test_a_single_logit_for_the_other_class_is_fixed():
 def test_reevaluate_refuses_another_order_and_fails_a_degraded_checkpoint(
     baseline, monkeypatch, capsys
 ):
-    monkeypatch.setattr(nightly, "plot_trend", lambda _: "")
+    monkeypatch.setattr("pipeline.reevaluation.report.plot_trend", lambda _: "")
     save_photos(count=6)
     save_weights(COLOURS[[1, 0, 2, 3]])
     run_job_inline(*baseline, "dataset.class_outputs=[1,0,2,3]")

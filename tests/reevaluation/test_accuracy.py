@@ -10,10 +10,10 @@ from scipy.stats import multinomial, norm
 from pipeline.analysis.statistics.paired_proportions import compute_score, compute_score_interval
 from pipeline.reevaluation.accuracy import PredictionTests
 from pipeline.reevaluation.baselines import Baseline
-from pipeline.reevaluation.history import plot_trend
 from pipeline.reevaluation.image_groups import ImageGroups
 from pipeline.reevaluation.predictions import pair_predictions
 from pipeline.reevaluation.result import NightlyResult
+from pipeline.reevaluation.trend import plot_trend
 from pipeline.reevaluation.verdicts import DecisionRule, decide_quantities
 
 RULE = DecisionRule(confidence=0.95, resamples=1, seed=0, power=0.8)
@@ -40,12 +40,15 @@ def judge(before, now, labels=LABELS, **options):
     return judge_rows(build_rows(labels, before), build_rows(labels, now), **options)
 
 
-def judge_rows(before, now, tolerance=TOLERANCE, counts_labelled_flips=False, **groups):
+def judge_rows(
+    before, now, tolerance=TOLERANCE, counts_labelled_flips=False, excuses_flips=False, **groups
+):
     tests = PredictionTests(
         groups=ImageGroups(**groups),
         format_class=str,
         tolerance=tolerance,
         counts_labelled_flips=counts_labelled_flips,
+        excuses_flips=excuses_flips,
     )
     check = tests.check(pair_predictions(before, now))
     side = Baseline(name="main", run="", fingerprints={}, model="m", weights="w", images=len(now))
@@ -237,3 +240,23 @@ def test_a_lost_class_does_not_pass_because_it_has_one_subject():
     labels = np.repeat([1, 0], [10, 990])
     result = judge(labels, 0 * labels, labels, subjects=[name_images(range(10))])
     assert list_objections(result)["class_accuracy: 1"] == "inconclusive"
+
+
+@pytest.mark.parametrize(
+    ("change", "word"),
+    [
+        (lambda index, old: old, "pass"),
+        (lambda index, old: (old + (index < 60)) % 10, "inconclusive"),
+        (lambda index, old: (old + (index < 120)) % 10, "regression"),
+        (lambda index, old: old or 1, "regression"),
+    ],
+)
+def test_unlabelled_flips_of_a_run_are_a_regression_only_after_a_breakdown(change, word):
+    before = list(range(10)) * 20
+    now = [change(index, old) for index, old in enumerate(before)]
+    assert judge(before, now, [None] * 200, excuses_flips=True).verdict == word
+
+
+def test_flips_do_not_hold_back_a_small_labelled_run():
+    labels = [0, 1] * 10
+    assert judge(labels, labels, labels, excuses_flips=True).verdict == "pass"

@@ -109,7 +109,7 @@ def test_changed_weights_are_a_regression_until_promoted(workspace, capsys, shar
     measured = {
         (quantity["kind"], quantity["subject"]): quantity for quantity in verdict["quantities"]
     }
-    assert measured["orders", "random_0, insertion"]["mean"] == 0
+    assert {subject for _, subject in measured} == {"", "saliency, insertion", "saliency, deletion"}
 
     # A tolerance near the size of the change is inconclusive, so more images are suggested.
     worst_auc = max(

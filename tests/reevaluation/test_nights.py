@@ -12,7 +12,7 @@ from timm.models._hub import save_for_hf
 from pipeline.audits.findings.search import steps
 from pipeline.audits.repair.retests import open_retests, read_checkpoints
 from pipeline.errors import UsageError
-from pipeline.reevaluation import nightly
+from pipeline.reevaluation import report
 from tests.support import pets
 from tests.support.commands import run_job_inline
 
@@ -26,7 +26,7 @@ CAT, DOG = {"name": "cat", "grass": True}, {"name": "dog"}
 def checkpoints(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(steps, "build_groups", lambda *_: [])
-    monkeypatch.setattr(nightly, "plot_trend", lambda _: "")  # Drawing it takes a second.
+    monkeypatch.setattr(report, "plot_trend", lambda _: "")  # Drawing it takes a second.
     for name, grass in (("biased", 20), ("similar", 20.1), ("repaired", 0)):
         torch.save(pets.network(grass).state_dict(), f"{name}.pth")
     torch.save(pets.network().state_dict() | {"5.weight": torch.zeros(2, 4)}, "broken.pth")
@@ -156,7 +156,7 @@ def test_a_night_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes
     torch.save({"state_dict": weights, "classes": ["cat, tabby", "dog"]}, "biased.pth")
     run_job_inline(
         *("evaluate", *BASELINE, "dataset.boxes=pets/boxes.csv"),
-        *("methods=[center_gaussian]", "metrics=[regions,energy]"),
+        *("methods=[saliency]", "metrics=[regions,energy]"),
     )
     for baseline in ("run", "main"):  # A promoted night passes the names on.
         weights["5.bias"] += 1  # This gives other rows with the same predictions.
@@ -166,5 +166,5 @@ def test_a_night_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes
         quantities = json.loads(Path("nightly/verdict.json").read_text())["quantities"]
         energies = [entry for entry in quantities if entry["kind"] == "energy"]
         assert energies
-        assert {(entry["n"], entry["mean"]) for entry in energies} == {(8, 0)}
+        assert {(entry["n"], round(entry["mean"], 6)) for entry in energies} == {(8, 0)}
         promote()

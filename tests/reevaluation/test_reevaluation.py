@@ -10,11 +10,12 @@ import pytest
 import wandb
 from PIL import Image
 
+from pipeline.core.storage import Storage
 from pipeline.curves.comparison.drift import compute_drift
 from pipeline.curves.comparison.matching import match_rows
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
-from pipeline.reevaluation import baselines, history
+from pipeline.reevaluation import baselines, history, trend
 from pipeline.reevaluation.baseline_settings import list_baseline_evaluations
 from pipeline.reevaluation.box_overlap import add_box_overlap
 from pipeline.reevaluation.quantities import collect_quantities
@@ -64,6 +65,23 @@ def test_promoted_name_selects_the_rows_of_one_configuration(tmp_path):
     (tmp_path / "names" / "bad.json").write_text("{}")
     with pytest.raises(UsageError, match=r"bad.json is not a valid baseline"):
         baselines.load_baseline(directory, "bad", CURVES, {})
+
+
+def test_a_folder_marker_does_not_make_a_promotion_delete_the_copies(tmp_path, monkeypatch):
+    list_names = Storage.list_names
+
+    def list_with_marker(self, *parts, **options):
+        return [""] * (parts == ("main.rows",)) + list_names(self, *parts, **options)
+
+    monkeypatch.setattr(Storage, "list_names", list_with_marker)
+    run, directory = write_run(tmp_path / "run", "f"), str(tmp_path / "names")
+    for _ in range(3):
+        baseline = baselines.build_baseline(run, {}, "main")
+        baselines.write_pointer(
+            directory, baselines.freeze_baseline(directory, baseline, run, []), run.out
+        )
+        assert baselines.load_baseline(directory, "main", CURVES, {}).images == N_IMAGES
+    assert len(list((tmp_path / "names/main.rows").iterdir())) == 2
 
 
 def load_settings(baseline):
@@ -294,7 +312,7 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
     records, is_new = history.add_to_history(
         directory, history.build_history_record({"sides": 1}, result, days[0])
     )
-    assert is_new and history.plot_trend(records) == ""
+    assert is_new and trend.plot_trend(records) == ""
     repeated, is_new = history.add_to_history(
         directory, history.build_history_record({"sides": 1}, result, days[1])
     )
@@ -305,8 +323,8 @@ def test_repeated_reevaluation_adds_no_history_record(tmp_path):
         directory, history.build_history_record({"sides": 2}, result, days[2])
     )
     assert is_new and [record["first"] for record in extended] == [days[0], days[2]]
-    picture = history.plot_trend(extended)
-    assert picture.startswith("<svg") and picture == history.plot_trend(extended)
+    picture = trend.plot_trend(extended)
+    assert picture.startswith("<svg") and picture == trend.plot_trend(extended)
     (tmp_path / "history" / "x.json").write_text("[1]")
     with pytest.raises(UsageError, match=r"x.json is not a record of a re-evaluation"):
         history.read_history(directory)

@@ -7,6 +7,7 @@ from .intervals import UNBOUNDED, Range
 UNIT_RANGE_MEASURES = (
     *("pointing", "energy", "mask_pointing", "mask_energy", "mask_ap", "mask_iou", "mask_accuracy"),
     *("average_drop", "confidence_increase", "monotonicity", "mas", "sparseness"),
+    *("pooled_mask_iou", "pooled_mask_accuracy"),
 )
 """The measures that lie between 0 and 1, apart from AUCs of probabilities and of top-1 accuracy."""
 

@@ -3,7 +3,7 @@
 The methods that run a model are coroutines for the engine. A `Work` calls them with `yield from`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import groupby
 from typing import Any
 
@@ -27,6 +27,7 @@ class FindingReplay:
             of the run.
         plugins: Other packages whose classes the stored settings may name.
         moved_shards: The new location of the run's images, or None if they have not moved.
+        moved_files: The new locations of other files of its data set, such as `boxes`.
 
     Attributes:
         finding: The finding or concept.
@@ -45,9 +46,12 @@ class FindingReplay:
         model: Model | None = None,
         plugins: Sequence[str] = (),
         moved_shards: Any = None,
+        moved_files: Mapping[str, Any] | None = None,
     ):
         self.finding = stored.find(finding_id)
-        dataset = run.read_settings(stored.manifest["evidence"])["dataset"]
+        dataset = run.read_settings(stored.manifest["evidence"])["dataset"] | dict(
+            moved_files or {}
+        )
         overrides = {"dataset": relocate_dataset(dataset, moved_shards), "plugins": list(plugins)}
         self.work, self.editor = open_test(run, self.finding.row, overrides, model)
 

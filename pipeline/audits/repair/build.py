@@ -28,10 +28,12 @@ class _RepairStepOptions(StepOptions):
     Attributes:
         source: The run directory of the findings. `out` is the run directory of the step's rows.
         moved_shards: The new location of the findings' images, or None if they have not moved.
+        moved_files: The new locations of other files of their data set, such as `boxes`.
     """
 
     source: str
     moved_shards: Any = None
+    moved_files: Mapping[str, Any] | None = None
 
 
 def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None = None) -> StepWork:
@@ -53,7 +55,13 @@ def build(settings: Mapping[str, Any], device: str = "cpu", model: Model | None 
     def open_replay(finding_id: str) -> FindingReplay:
         """Return the replay of a finding for the loaded model."""
         return FindingReplay(
-            source, load_stored(), finding_id, model, options.plugins, options.moved_shards
+            source,
+            load_stored(),
+            finding_id,
+            model,
+            options.plugins,
+            options.moved_shards,
+            options.moved_files,
         )
 
     assert options.step_file is not None

@@ -16,7 +16,7 @@ from ...analysis.statistics.units import iter_image_names
 from ...core.components import check_targets
 from ...core.storage import RunDir, Storage, open_rows
 from ...core.system.credentials import redact_secrets
-from ...data.moving import relocate_dataset
+from ...data.moving import MovedFiles
 from ...errors import UsageError
 from ..evidence.rows import AUDIT, ROW_NAME
 from ..findings.base.step_runner import Session
@@ -163,11 +163,12 @@ def retest_checkpoint(
     def build_settings(source: FindingsSource) -> dict[str, Any]:
         """Return the settings of a step about one search, for the new checkpoint."""
         settings = source.build_settings(directory.out, command)
-        dataset = relocate_dataset(settings["dataset"], command["shards"])
+        moved = MovedFiles.from_command(command)
         return settings | {
             "model": model_settings,
-            "dataset": dataset,
-            "moved_shards": command["shards"],
+            "dataset": moved.update_dataset(settings["dataset"]),
+            "moved_shards": moved.images,
+            "moved_files": dict(moved.dataset),
             "retry": "failed",  # The baseline has read these images, so a failure may be transient.
         }
 

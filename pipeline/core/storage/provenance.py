@@ -34,6 +34,7 @@ class Provenance(TypedDict):
         preprocessing: How images were prepared for the model.
         schema_version: The version of the rows' format.
         versions: The versions of Python and of the main packages.
+        working_directory: The directory to which the relative paths in `config` refer.
         wanted: The method and the facet of each row that an image needs.
         more_is_better: The direction of each metric.
         class_names: The model's class names, `imagenet`, or None for those of the dataset.
@@ -51,6 +52,7 @@ class Provenance(TypedDict):
     preprocessing: dict[str, Any]
     schema_version: int
     versions: dict[str, str]
+    working_directory: NotRequired[str]
     wanted: NotRequired[list[list[str]]]
     more_is_better: NotRequired[dict[str, bool] | None]
     class_names: NotRequired[list[str] | str | None]

@@ -13,7 +13,7 @@ from ...analysis.report.templates import render_template
 from ...core.storage import RunDir, parts
 from ..report.gallery_tiles import OrderGallery
 from .agreement import Agreement, build_agreement_table
-from .drift import DisplayedDrift, DriftedImage, find_most_drifted_images
+from .drift import DisplayedDrift, DriftedImage, count_changed_images, find_most_drifted_images
 
 MAX_ROWS_PER_IMAGE = 3
 """The number of an image's most drifted rows that are drawn."""
@@ -35,15 +35,15 @@ def build_comparison_section(
     `runs` and `names` list `out` before `against`. At most `gallery` images are shown. `draw`
     yields the plain image and then each row's order, with "picture_HWC", "title" and "caption".
     """
-    changed_images = find_most_drifted_images(drift, len(drift))
-    comparisons = iter_image_comparisons(runs, changed_images[:gallery], names, draw, plugins)
+    changed_images = find_most_drifted_images(drift, gallery)
+    comparisons = iter_image_comparisons(runs, changed_images, names, draw, plugins)
     html = render_template(
         Path(__file__).with_name("section.html"),
         names=names,
         directories=[run.out for run in runs],
         agreement=build_agreement_table(agreements),
         notes=notes,
-        n_changed_images=len(changed_images),
+        n_changed_images=count_changed_images(drift),
         n_images=len(drift.group_by(["shard", "key"]).aggregate([])),
         comparisons=list(comparisons),
     )

@@ -8,7 +8,7 @@ from typing import Any, TypedDict
 
 import numpy as np
 
-from ...core.storage import ScopeEntry
+from ...core.storage import RunDir, ScopeEntry
 from ...core.storage.outdated import SCOPE_FOLDER
 from ...data.selection import parse_slice
 from ...runtime.run.early_stopping import DECISION_FILE
@@ -66,6 +66,12 @@ class Gaps:
         }
         self.is_unfinished = bool(self.sentences)
         self.sentences |= self._describe_missing_slices() | self._describe_shifted_slices()
+
+    @property
+    def is_target_unfinished(self) -> bool:
+        """Whether the target lacks rows of its own last command, which a join ignores."""
+        target = self._index.target
+        return bool(target.last_join["gaps"] if target.last_join else self._find_problem(target))
 
     def _read_requests(self, directory: Directory) -> dict[str, Request]:
         if join := directory.last_join:
@@ -166,6 +172,11 @@ class Gaps:
             if np.bincount(image_n[image_n >= 0]).max(initial=0) > 1:
                 affected.add(fingerprint)
         return {SHIFTED: sorted(affected)} if affected else {}
+
+
+def lacks_rows(run: RunDir) -> bool:
+    """Check whether a directory lacks rows that its last run or join has requested."""
+    return Gaps(RowIndex([Directory(run)]), ()).is_target_unfinished
 
 
 def _has_stopped_with_verdict(directory: Directory) -> bool:

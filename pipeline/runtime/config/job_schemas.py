@@ -125,9 +125,9 @@ class ToleranceConfig:
 
     auc: float | str | None = setting(AUTO, POSITIVE_OR_AUTO)
     metrics: dict[str, Any] = field(default_factory=dict)
-    orders: float | None = setting(0.2, above(0))
+    orders: float | str | None = setting(AUTO, POSITIVE_OR_AUTO)
     flips: float | str | None = setting(AUTO, FRACTION_OR_AUTO)
-    moved: float | None = setting(0.05, above(0))
+    moved: float | str | None = setting(AUTO, POSITIVE_OR_AUTO)
     shortcuts: float | None = setting(0.03, above(0))
     accuracy: float | None = setting(0.02, inside(0, 1))
     group_accuracy: float | None = setting(0.1, inside(0, 1))
@@ -147,6 +147,22 @@ class BoxesConfig:
 
 
 @dataclass
+class MovedDatasetConfig:
+    """The new locations of the files that describe a baseline's images."""
+
+    boxes: Any = None
+    class_names: str | None = None
+    image_root: str | None = None
+
+
+@dataclass
+class MovedMasksConfig:
+    """The new location of a baseline's masks."""
+
+    folder: str | None = None
+
+
+@dataclass
 class ReevaluateConfig:
     """The settings of `pixel-quorum reevaluate`. `conf/reevaluate.yaml` explains each field."""
 
@@ -158,6 +174,8 @@ class ReevaluateConfig:
     model: dict[str, Any] = field(default_factory=dict)
     threshold: float | None = setting(None, inside(0, 1))
     shards: Any = None
+    dataset: MovedDatasetConfig = field(default_factory=MovedDatasetConfig)
+    masks: MovedMasksConfig = field(default_factory=MovedMasksConfig)
     tolerance: ToleranceConfig = field(default_factory=ToleranceConfig)
     boxes: BoxesConfig = field(default_factory=BoxesConfig)
     strict: bool = False

@@ -1,6 +1,7 @@
 """The metadata with which every Parquet file records how its rows were computed."""
 
 import json
+import os
 import platform
 from collections.abc import Mapping
 from importlib.metadata import version
@@ -38,6 +39,7 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
         "preprocessing": _to_json_types(work.model.preprocessing),
         "recorded_kwargs": _to_json_types(work.model.recorded_kwargs),
         "versions": versions,
+        "working_directory": os.getcwd(),
         **work.own_provenance,
     }
 

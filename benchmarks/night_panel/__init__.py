@@ -1,0 +1,1 @@
+"""Check sound and harmful checkpoints against one baseline."""

@@ -1,0 +1,104 @@
+"""Say in a few sentences which quantities have caused a verdict, the worst first."""
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Sequence
+
+from ..core.system.counts import format_count
+from ..curves.analysis.subject import join_words
+from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .verdicts import INCONCLUSIVE, PASS, REGRESSION, QuantityVerdict, combine_verdicts
+
+MAX_CAUSES = 5
+MAX_NAMES = 3
+MIN_REPORTED_CHANGE = 0.2
+"""Orders count as changed if a larger share of their top players was replaced."""
+SUBJECT_FORMATS = {
+    ACCURACY: "The accuracy",
+    CLASS_ACCURACY: "The accuracy of the class {}",
+    GROUP_ACCURACY: "The accuracy of the group {}",
+    METRIC: "The classifier's {}",
+    "flips": "The share of changed predictions (flips)",
+    "shortcut": "The growth of the shortcut {}",
+}
+FormatMethod = Callable[[str], str]
+
+
+def sort_by_severity(verdicts: Iterable[QuantityVerdict]) -> list[QuantityVerdict]:
+    """Sort by the verdict, and then by the loss in multiples of the tolerance.
+
+    The classifier's further metrics come last, because they mostly repeat its accuracy.
+    """
+
+    def rank(verdict: QuantityVerdict) -> tuple[int, bool, bool, float]:
+        is_measured = verdict.tolerance and not math.isnan(verdict.mean)
+        multiple = verdict.mean / verdict.tolerance if is_measured else 0
+        severity = (REGRESSION, INCONCLUSIVE, PASS).index(verdict.word)
+        return severity, not verdict.lacks_rows, verdict.kind == METRIC, -multiple
+
+    return sorted(verdicts, key=rank)
+
+
+def describe_causes(verdicts: Sequence[QuantityVerdict], format_method: FormatMethod) -> list[str]:
+    """Describe the worst quantity of each kind that has the overall verdict, unless that passes."""
+    word, by_kind = combine_verdicts(verdicts), defaultdict[str, list[QuantityVerdict]](list)
+    for verdict in sort_by_severity(verdicts):
+        if verdict.word == word != PASS:
+            by_kind[verdict.kind].append(verdict)
+    if {x.method for x in by_kind.get("moved", ())} <= {
+        x.method for x in by_kind.get("energy", ())
+    }:
+        by_kind.pop("moved", None)  # It would repeat the same figures.
+    lines = [_describe_kind(group, format_method) for group in by_kind.values()][:MAX_CAUSES]
+    if n_more := len(by_kind) - len(lines):
+        lines.append(f"The report has {format_count(n_more, 'further causes')}.")
+    return lines
+
+
+def describe_changed_orders(
+    verdicts: Sequence[QuantityVerdict], format_method: FormatMethod
+) -> list[str]:
+    """Return a sentence on the methods whose top players have changed, if there are any."""
+    shares: dict[str, str] = {}
+    changed = [x for x in verdicts if x.is_only_change and x.mean > MIN_REPORTED_CHANGE]
+    for verdict in sorted(changed, key=lambda verdict: -verdict.mean):
+        shares.setdefault(verdict.method, f"{verdict.mean:.0%} for {format_method(verdict.method)}")
+    text = "The orders have changed, which alone is no regression. Top regions replaced:"
+    return [f"{text} {_name_first(list(shares.values()))}."] if shares else []
+
+
+def format_value(value: float, sign: str = "") -> str:
+    """Format a metric's value with three decimals, unless its scale needs another notation."""
+    is_usual = 1e-3 <= abs(value) < 1e4 or abs(value) < 1e-12
+    return f"{value:{sign}z.3f}" if is_usual else f"{value:{sign}.2g}"
+
+
+def _describe_kind(group: Sequence[QuantityVerdict], format_method: FormatMethod) -> str:
+    """Give the figures of a kind's worst quantity, and name the subjects of the others."""
+    worst = group[0]
+    name, *others = dict.fromkeys(format_method(x.method) if x.method else x.subject for x in group)
+    if worst.method:
+        subject = f"{name}: The {worst.measure}"
+    else:
+        subject = SUBJECT_FORMATS.get(worst.kind, f"{worst.kind}: {{}}").format(name)
+    is_share = worst.kind in (ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, "flips", "moved")
+    spell = "{:.1%}".format if is_share or worst.is_only_change else format_value
+    if not worst.n:
+        change = "was not measured"
+    elif worst.before is None or worst.now is None:
+        change = f"is {spell(worst.mean)}"
+    elif spell(worst.before) == spell(worst.now):
+        change = f"stayed at {spell(worst.now)}"
+    else:
+        verb = "rose" if worst.now > worst.before else "fell"
+        change = f"{verb} from {spell(worst.before)} to {spell(worst.now)}"
+    reason = f", tolerance {worst.tolerance:g}"
+    if worst.word == INCONCLUSIVE:
+        reason = f": {worst.why.partition('; ')[0]}"
+    likewise = f" Likewise for {_name_first(others)}." if others else ""
+    return f"{subject} {change} ({worst.word}{reason}).{likewise}"
+
+
+def _name_first(names: Sequence[str]) -> str:
+    n_more = len(names) - MAX_NAMES
+    return join_words(names if n_more <= 1 else [*names[:MAX_NAMES], f"{n_more} more"])

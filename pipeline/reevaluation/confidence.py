@@ -1,0 +1,78 @@
+"""Separate a method's loss from a change of the model's confidence.
+
+A better model lifts every curve, including the deletion curves and those of the controls. Label
+smoothing shrinks them all. Neither makes an explanation worse, so a loss is measured in several
+ways, each of which is blind to one of these effects, and the smallest result counts.
+"""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from ..analysis.statistics.intervals import UNBOUNDED
+from ..analysis.statistics.value_ranges import get_value_range
+from .series import Series, average_series, compute_mean
+
+MIN_LIFT = 0.02
+"""If the mean of all curves moves by more, the model's confidence counts as changed."""
+CONFIDENCE_MEASURES = (
+    *("average_drop", "confidence_increase", "srg", "mas", "monotonicity", "mu_fidelity"),
+    *("max_sensitivity", "relative_stability"),
+)
+"""Our measures, other than areas, that depend on the size of the model's outputs."""
+DOUBT = "the model's confidence has changed too, which may explain it"
+
+
+def measure_lift(series: Sequence[Series]) -> float:
+    """Return how far the curves have risen on average, or NaN if no metric has curves."""
+
+    def measure(entry: Series) -> float:
+        is_bounded_area = entry.is_area and get_value_range(entry.measure) != UNBOUNDED
+        return compute_mean(entry["difference" if is_bounded_area else "auc_difference"])
+
+    return compute_mean(np.array([measure(entry) for entry in series]))
+
+
+def compute_gap_loss(
+    pair: Sequence[Series], controls: Sequence[Series], scale: float
+) -> np.ndarray:
+    """Return how much the gap between a method's two areas has narrowed on each image.
+
+    A gap has less room if all curves rise, so that rise is deducted. The controls show it, or else
+    the method's own curves. The gap of the top-1 curves does not depend on the logits' scale.
+    """
+    losses = [np.sum([entry["loss"] for entry in pair], 0)]
+    for column, factor in (("difference", 1.0), ("auc_top1_difference", scale)):
+        loss_N = np.sum([-entry.sign * entry[column] for entry in pair], 0)
+        lift_N = average_series(controls or pair, column)
+        losses += [factor * loss_N, factor * (loss_N - lift_N)]
+    return _choose_smallest(losses)
+
+
+def compute_single_loss(
+    series: Series, controls: Sequence[Series], scale: float, lift: float
+) -> tuple[np.ndarray, str]:
+    """Return the loss of a metric without an opposite curve, and any doubt about its cause."""
+    controls = [entry for entry in controls if entry.key.objective == series.key.objective]
+    losses = [series["loss"]]
+    if series.is_area:
+        losses.append(-series.sign * scale * series["auc_top1_difference"])
+        lacks_top1 = np.isnan(losses[-1]).all()
+        is_doubtful = not controls and (abs(lift) if lacks_top1 else lift) > MIN_LIFT
+    elif series.is_own_metric:  # It may be meant to notice a loss of confidence.
+        is_doubtful = lift > MIN_LIFT
+    else:
+        is_doubtful = series.measure in CONFIDENCE_MEASURES and abs(lift) > MIN_LIFT
+    if controls and (series.is_area or is_doubtful):
+        losses.append(series["loss"] - average_series(controls, "loss"))
+    return _choose_smallest(losses), DOUBT if is_doubtful else ""
+
+
+def _choose_smallest(losses: Sequence[np.ndarray]) -> np.ndarray:
+    """Return the smallest loss on the images of the first. A deduction never makes it a gain."""
+    plain_N = losses[0]
+    if not compute_mean(plain_N) > 0:
+        return plain_N
+    complete = [x for x in losses if np.array_equal(np.isnan(x), np.isnan(plain_N))]
+    smallest_N = min(complete, key=compute_mean)
+    return smallest_N - min(0.0, compute_mean(smallest_N))

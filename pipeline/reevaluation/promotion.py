@@ -1,0 +1,145 @@
+"""Make the rows of a finished run a baseline."""
+
+import json
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from ..analysis.statistics.label_fit import check_stored_labels
+from ..core.components.options import read_options
+from ..core.storage import RunDir, Storage, open_rows
+from ..curves.joining.gaps import lacks_rows
+from ..curves.rows import CURVES
+from ..errors import UsageError
+from ..runtime.config.job_schemas import ReevaluateConfig
+from ..runtime.run.errors import translate_write_errors
+from ..runtime.run.lock import LOCK_DIRECTORY, Lock
+from ..runtime.run.progress import PROGRESS_FILE
+from .baseline_settings import list_baseline_evaluations
+from .baselines import (
+    Baseline,
+    build_baseline,
+    build_findings_baseline,
+    freeze_baseline,
+    read_pointer,
+    write_pointer,
+)
+
+
+def promote_baseline(settings: dict[str, Any]) -> None:
+    """Make the name `baseline` point to a copy of the rows in `out`, and print the new pointer.
+
+    `where` selects the rows, which must have a single configuration. Without it, the checkpoint
+    that was re-evaluated last in `out` is promoted, or else the whole run.
+    """
+    config = read_options(ReevaluateConfig, settings)
+    with _lock_run(Storage(config.out), config.lock.wait_s):
+        _promote(config)
+
+
+def _lock_run(run: Storage, wait_s: float) -> ExitStack:
+    """Wait for a command that still computes, and keep others out if the run can be written."""
+    stack = ExitStack()
+    if run.list_names(LOCK_DIRECTORY):
+        try:
+            stack.enter_context(Lock(run, wait_s=wait_s, log=partial(print, flush=True)))
+        except UsageError as error:
+            if not isinstance(error.__context__, OSError):  # The lock is written after the wait.
+                raise
+    return stack
+
+
+def _promote(config: ReevaluateConfig) -> None:
+    run = open_rows(config.out, CURVES)
+    if not (config.where and run.list_parts()):
+        check_latest_night_was_tested(config.out)
+    baseline = None
+    if not run.list_parts():
+        baseline = build_findings_baseline(config.out, config.baseline, config.plugins)
+    if baseline is None:
+        where = config.where or select_latest_checkpoint(run)
+        baseline = build_baseline(run, where, config.baseline)
+        # Fail now, not at the first re-evaluation, if the baseline cannot be reproduced.
+        evaluations = list_baseline_evaluations(baseline, run, config.plugins)
+        check_baseline_labels(baseline, run, config.label_check)
+        if not config.where:
+            _check_night_of_same_baseline(config, baseline, run)
+        with translate_write_errors(config.baselines):
+            baseline = freeze_baseline(config.baselines, baseline, run, evaluations)
+    is_plain_path = run.is_local and "://" not in run.out
+    run_location = str(Path(run.out).resolve()) if is_plain_path else run.out
+    path = write_pointer(config.baselines, baseline, run_location)
+    print(
+        f"{path}: The baseline {baseline.name} is now {baseline.model} ({baseline.weights}) in "
+        f"{run_location}, with {baseline.images} images."
+    )
+    for warning in describe_unfinished_run(baseline):
+        print(warning)
+
+
+def describe_unfinished_run(baseline: Baseline) -> list[str]:
+    """Return a warning if the baseline's run lacks rows that its last command has asked for."""
+    run = RunDir(baseline.run, CURVES)
+    state = run.read_optional_json(PROGRESS_FILE, dict).get("state", "finished")
+    is_unfinished = lacks_rows(run) if baseline.fingerprints else state != "finished"
+    warning = (
+        f"warning: The run {baseline.run} is unfinished, so the baseline lacks rows. Repeat its "
+        "command, and then promote it."
+    )
+    return [warning] if is_unfinished else []
+
+
+def check_baseline_labels(baseline: Baseline, run: RunDir, label_check: str) -> None:
+    """Refuse a baseline with wrong labels, whose accuracy any checkpoint would keep."""
+    fingerprints = list(baseline.fingerprints.values())
+    check_stored_labels(run, f"baseline={baseline.name}", label_check, fingerprints)
+
+
+def _check_night_of_same_baseline(config: ReevaluateConfig, new: Baseline, run: RunDir) -> None:
+    """Raise UsageError if the night of another baseline would change what a name tests."""
+
+    def list_tested(baseline: Baseline, rows: RunDir) -> set[tuple[str, str]]:
+        fingerprints = list(baseline.fingerprints.values())
+        table = rows.read(["judge", "method"], fingerprint=fingerprints)
+        return set(zip(table["judge"].to_pylist(), table["method"].to_pylist(), strict=True))
+
+    checked = run.read_optional_json("verdict.json", dict).get("baseline", {}).get("name")
+    old = None if checked in (None, new.name) else read_pointer(config.baselines, new.name)
+    if (
+        old
+        and old.fingerprints
+        and list_tested(old, old.open_rows(CURVES)) != list_tested(new, run)
+    ):
+        raise UsageError(
+            f"baseline={new.name}: The latest check in {run.out} was against {checked}, which has "
+            f"other metrics or methods. Check the checkpoint against {new.name} again, and then "
+            "promote it."
+        )
+
+
+def check_latest_night_was_tested(out: str) -> None:
+    """Raise UsageError if the latest night has no result, so that no other night is promoted."""
+    if reason := Storage(out).read_optional_json("verdict.json", dict).get("error"):
+        raise UsageError(
+            f"out={out}: The latest checkpoint was not tested. Check the checkpoint that you want "
+            f"to promote again, and then promote it. The cause was: {reason}"
+        )
+
+
+def select_latest_checkpoint(run: RunDir) -> dict[str, Any]:
+    """Return a row filter for the checkpoint that was re-evaluated last in a directory.
+
+    The filter is empty if `verdict.json` is missing.
+    """
+    path = run.path("verdict.json")
+    if not run.fs.exists(path):
+        return {}
+    content: Any = run.fs.cat_file(path)
+    try:
+        return {"fingerprint": list(json.loads(content)["checkpoint"]["fingerprints"].values())}
+    except (ValueError, KeyError, TypeError, AttributeError) as error:
+        raise UsageError(
+            f"The file {path} is not a valid verdict ({error}). Choose the checkpoint with "
+            "+where.model=<name>."
+        ) from None

@@ -1,0 +1,107 @@
+"""Write `report/reevaluation.html`: the verdict, the methods, the trend and the changed images."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ..analysis.report import Section, page
+from ..analysis.report.metric_tables import render_metric_comparison
+from ..analysis.report.tables import Table
+from ..analysis.report.templates import render_template
+from ..core.storage import Storage
+from ..curves.comparison.drift import DisplayedDrift, DriftedImage, find_most_drifted_images
+from .causes import MIN_REPORTED_CHANGE, format_value, sort_by_severity
+from .history import HistoryRecord
+from .result import NightlyResult
+from .trend import plot_trend
+from .verdicts import PASS, Quantity, QuantityVerdict
+
+
+@dataclass(frozen=True, kw_only=True)
+class Explanations:
+    """What only a baseline of curves adds. `images` come from `iter_image_comparisons`."""
+
+    images: Sequence[Mapping[str, object]]
+    agreement: Table
+
+
+class _Cell(NamedTuple):
+    text: str
+    word: str
+
+
+def select_changed_images(
+    drift: pa.Table, quantities: Sequence[Quantity], verdicts: Sequence[QuantityVerdict], limit: int
+) -> list[DriftedImage]:
+    """Choose the images that show the cause of a verdict, each with one row of the worst method."""
+    drift = drift.select([*DisplayedDrift.__annotations__, "loss", "moved", "against_correct"])
+    ranked = sort_by_severity(
+        x for x in verdicts if x.n and not (x.is_only_change and x.word == PASS)
+    )
+    if worst := next((verdict for verdict in ranked if verdict.method), None):
+        fingerprint = quantities[verdicts.index(worst)].fingerprint
+        drift = drift.filter(pc.field("against_fingerprint") == fingerprint)
+    if ranked and ranked[0].word != PASS:
+        if ranked[0].method:
+            is_cause = pc.field("moved" if ranked[0].kind == "moved" else "loss") > 0
+        else:
+            is_cause = pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True)
+        drift = causes if len(causes := drift.filter(is_cause)) else drift
+    return [(image, rows[:1]) for image, rows in find_most_drifted_images(drift, limit)]
+
+
+def write_page(out: str, section: Section, title: str, confidence: float) -> None:
+    """Write a section as `report/reevaluation.html`."""
+    page.write_report(
+        Storage(out), [section], confidence=confidence, title=title, name="reevaluation"
+    )
+
+
+def build_verdict_section(
+    result: NightlyResult,
+    history: Sequence[HistoryRecord],
+    explanations: Explanations | None = None,
+) -> Section:
+    """Render a result, with its details folded away."""
+    html = render_template(
+        Path(__file__).with_name("section.html"),
+        verdict=result.verdict,
+        summary=result.summarize(),
+        changes=result.changes[1:],
+        notes=result.format_notes(),
+        measures=list(
+            dict.fromkeys(x.measure for x in sort_by_severity(result.verdicts) if x.method)
+        ),
+        methods=_tabulate_methods(result),
+        quantities=result.build_table(),
+        metrics=render_metric_comparison(result.metrics) if result.metrics else "",
+        trend=plot_trend(history),
+        explanations=explanations,
+    )
+    return Section(
+        html=html, models=[result.checkpoint.model], datasets=[f"{result.images:,} images"]
+    )
+
+
+def _tabulate_methods(result: NightlyResult) -> dict[str, dict[str, _Cell]]:
+    """Return a cell for each method and measure. Of two objectives, it shows the worse."""
+    table: dict[str, dict[str, _Cell]] = {}
+    for verdict in sort_by_severity(x for x in result.verdicts if x.method):
+        cells = table.setdefault(result.styles.format_title(verdict.method), {})
+        cells.setdefault(verdict.measure, _build_cell(verdict))
+    return table
+
+
+def _build_cell(verdict: QuantityVerdict) -> _Cell:
+    if not verdict.n:
+        return _Cell("-", verdict.word)
+    if verdict.before is not None and verdict.now is not None:
+        return _Cell(f"{format_value(verdict.before)} → {format_value(verdict.now)}", verdict.word)
+    if not verdict.is_only_change:
+        return _Cell(f"{verdict.mean:z.3f}", verdict.word)
+    has_changed = verdict.word == PASS and verdict.mean > MIN_REPORTED_CHANGE
+    return _Cell(f"{verdict.mean:.0%}", "changed" if has_changed else verdict.word)
