@@ -92,7 +92,8 @@ def _describe_kind(group: Sequence[QuantityVerdict], format_method: FormatMethod
     else:
         verb = "rose" if worst.now > worst.before else "fell"
         change = f"{verb} from {spell(worst.before)} to {spell(worst.now)}"
-    reason = f", tolerance {worst.tolerance:g}"
+    tolerance = f"{100 * worst.tolerance:g} points" if is_share else f"{worst.tolerance:g}"
+    reason = f", tolerance {tolerance}"
     if worst.word == INCONCLUSIVE:
         reason = f": {worst.why.partition('; ')[0]}"
     likewise = f" Likewise for {_name_first(others)}." if others else ""

@@ -42,15 +42,20 @@ def select_changed_images(
     ranked = sort_by_severity(
         x for x in verdicts if x.n and not (x.is_only_change and x.word == PASS)
     )
-    if worst := next((verdict for verdict in ranked if verdict.method), None):
-        fingerprint = quantities[verdicts.index(worst)].fingerprint
-        drift = drift.filter(pc.field("against_fingerprint") == fingerprint)
-    if ranked and ranked[0].word != PASS:
-        if ranked[0].method:
-            is_cause = pc.field("moved" if ranked[0].kind == "moved" else "loss") > 0
-        else:
-            is_cause = pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True)
-        drift = causes if len(causes := drift.filter(is_cause)) else drift
+    cause = next((verdict for verdict in ranked if verdict.word != PASS), None)
+    if cause and cause.method:
+        filters = [
+            pc.field("against_fingerprint") == quantities[verdicts.index(cause)].fingerprint,
+            pc.field("moved" if cause.kind == "moved" else "loss") > 0,
+        ]
+    else:
+        method = next((verdict.method for verdict in ranked if verdict.method), "")
+        # A row with a flip gives the clearest picture.
+        filters = [pc.field("method") == method, pc.field("iou").is_valid()]
+        if cause:
+            filters.append(pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True))
+    for row_filter in filters:
+        drift = selected if len(selected := drift.filter(row_filter)) else drift
     return [(image, rows[:1]) for image, rows in find_most_drifted_images(drift, limit)]
 
 

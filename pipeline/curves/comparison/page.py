@@ -122,7 +122,7 @@ class _TilePainter:
         tiles = [
             {
                 "image": encoding.encode_rgb_image(item["picture_HWC"]),
-                "title": f"{self._name}: {item['title']}",
+                "title": f"{self._name}: {item['title']}".removesuffix(f": {row['key']}"),
                 "caption": item["caption"],
             }
             for view in entry.views
