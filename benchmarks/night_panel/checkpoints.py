@@ -162,7 +162,7 @@ def iter_checkpoints(name: str, folder: Path, side: int) -> Iterator[tuple[str, 
     held_out, few, many = (
         read_photos(folder, side, slice(*bounds)) for bounds in ((10, 20), (20, 25), (20, 50))
     )
-    size = {"img_size": side} if name.startswith("vit") else {}
+    size: dict[str, Any] = {"img_size": side} if name.startswith("vit") else {}
     released = timm.create_model(name, pretrained=True, num_classes=len(COLOURS_KC), **size).eval()
     baseline, other_seed = (train(fit_head(released, few, 30), few) for _ in range(2))
     yield "baseline", baseline

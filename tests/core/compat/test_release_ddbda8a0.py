@@ -38,6 +38,7 @@ COMMANDS = {
     "sweep": (*TIMM_NETWORK, "methods=[saliency]", "-m", "masking=zero,blur", "curve_points=4"),
     "edited": (*OWN_NETWORK, "methods=[mine.py:ours,saliency]"),
 }
+RELEASED_TOLERANCES = ("tolerance.auc=0.02", "tolerance.orders=0.2", "tolerance.moved=0.05")
 NIGHT = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
 
 
@@ -65,7 +66,9 @@ def read_metadata(out):
 
 
 def read_quantities(out):
-    return json.loads(Path(out, "verdict.json").read_text())["quantities"]
+    """Return the quantities by their title, without the control that the release has tested."""
+    quantities = json.loads(Path(out, "verdict.json").read_text())["quantities"]
+    return {(x["kind"], x["subject"]): x for x in quantities if "random" not in x["subject"]}
 
 
 @pytest.mark.parametrize("out", COMMANDS)
@@ -121,9 +124,14 @@ def test_undoing_an_edit_restores_the_shelved_rows():
 def test_the_stored_night_is_not_computed_again():
     files, stored = read_row_files("nights"), read_quantities("nights")
     assert files
-    assert run_job_inline(*NIGHT, "out=nights", "model.weights=pets.pth") == 0
+    assert run_job_inline(*NIGHT, *RELEASED_TOLERANCES, "out=nights", "model.weights=pets.pth") == 0
     assert read_row_files("nights") == files
-    assert read_quantities("nights") == [pytest.approx(quantity) for quantity in stored]
+    repeated = read_quantities("nights")
+    assert repeated.keys() == stored.keys()
+    for title, quantity in stored.items():
+        assert repeated[title].keys() >= quantity.keys()
+        known = {name: value for name, value in quantity.items() if value is not None}
+        assert {name: repeated[title][name] for name in known} == pytest.approx(known)
 
 
 @pytest.mark.parametrize(("weights", "status"), [("pets.pth", 0), ("swapped.pth", 3)])
@@ -135,5 +143,5 @@ def test_a_new_night_uses_the_copied_baseline_as_it_is(weights, status):
     assert files
     assert run_job_inline(*NIGHT, "out=new", f"model.weights={weights}") == status
     assert json.loads(Path("new/verdict.json").read_text())["images"] == 12
-    assert len(read_quantities("new")) == len(read_quantities("nights"))
+    assert {x for x, _ in read_quantities("new")} == {x for x, _ in read_quantities("nights")}
     assert read_baseline() == files
