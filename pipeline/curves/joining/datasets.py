@@ -4,7 +4,7 @@ import json
 import logging
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import combinations
+from itertools import combinations, product
 from typing import Any, TypeVar
 
 from ...core.storage.joined import JoinedDatasets
@@ -13,6 +13,7 @@ from ...data import build_dataset
 from ...data.listings import SELECTION_SETTINGS
 from ...errors import UsageError
 from ...runtime.config.dataset_names import PATH_SETTINGS
+from ...runtime.run.stamps import STAMPS_FILE
 from .directories import Directory
 from .index import RowIndex, list_distinct
 
@@ -51,11 +52,11 @@ def check_image_names(index: RowIndex) -> None:
     """Refuse images that would count twice in one data set, and warn if they are in two.
 
     A data set may have duplicates of its own. Directories are therefore compared only if they have
-    read different paths, and it takes more than half of the images of the smaller one.
+    read different files, and it takes more than half of the images of the smaller one.
     """
-    paths = {x: frozenset(map(_describe_paths, _list_datasets(x))) for x in index.directories}
-    first_with_paths = {own: directory for directory, own in reversed(paths.items())}
-    origin = index.directory.map(lambda directory: first_with_paths[paths[directory]])
+    files = {directory: _identify_files(directory) for directory in index.directories}
+    first_with_files = {own: directory for directory, own in reversed(files.items())}
+    origin = index.directory.map(lambda directory: first_with_files[files[directory]])
     digest = index.content.map(lambda content: content.partition(" ")[0])
     known_N = index.current_N & index.ok_N & ~digest.mark([""])
     names: dict[str, dict[Directory, set[tuple[str, ...]]]] = defaultdict(dict)
@@ -65,10 +66,10 @@ def check_image_names(index: RowIndex) -> None:
     twins = defaultdict(list)
     for own in names.values():
         for first, second in combinations(own, 2):
-            if paths[first].isdisjoint(paths[second]) and own[first].isdisjoint(own[second]):
+            if own[first].isdisjoint(own[second]):
                 twins[first, second].append((min(own[first]), min(own[second])))
     for (first, second), pairs in twins.items():
-        if 2 * len(pairs) <= min(sizes[first], sizes[second]):
+        if files[first] & files[second] or 2 * len(pairs) <= min(sizes[first], sizes[second]):
             continue
         (name, shard, key), (other_name, other_shard, other_key) = pairs[0]
         text = f"join: {first.name} and {second.name} share {format_count(len(pairs), 'images')}"
@@ -98,6 +99,12 @@ def keep_distinct(values: Iterable[Value]) -> list[Value]:
 def _list_datasets(directory: Directory) -> list[Settings]:
     datasets = (x["config"].get("dataset", {}) for x in (*directory.requested, *directory.stored))
     return [dataset for dataset in datasets if "name" in dataset]
+
+
+def _identify_files(directory: Directory) -> frozenset[object]:
+    """Pair a directory's paths with the stamps of its shards, which may have been packed anew."""
+    stamps = directory.run.read_optional_json(STAMPS_FILE, dict).items() or [None]
+    return frozenset(product(set(map(_describe_paths, _list_datasets(directory))), stamps))
 
 
 def _describe_paths(dataset: Settings) -> str:

@@ -213,3 +213,16 @@ def test_same_images_under_other_names_never_count_twice(caplog):
     run("c", "dataset.name=packed", data="0.tar")
     join_runs("all", ["a", "c"])
     assert "call their data sets photos and packed" in caplog.text
+
+
+def test_renamed_images_are_refused_but_duplicates_within_a_data_set_are_kept():
+    for number in range(N_IMAGES):
+        save_image(f"photos/{number}.png", number // 2)
+    run_slices()
+    for source in ("part-0", "part-1"):
+        join_runs("a", [source])
+    assert list_shown_keys("a") == "012345"
+    for path in list(Path("photos").iterdir()):
+        path.rename(path.with_stem(f"new-{path.stem}"))
+    run("b")
+    assert_refused("under different names")
