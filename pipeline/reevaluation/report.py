@@ -1,24 +1,30 @@
 """Write `report/reevaluation.html`: the verdict, the methods, the trend and the changed images."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..analysis.report import Section, page
+from ..analysis.report import Section, figures, page
+from ..analysis.report.image_reader import GalleryRow, RunImageReader
 from ..analysis.report.metric_tables import render_metric_comparison
 from ..analysis.report.tables import Table
 from ..analysis.report.templates import render_template
 from ..core.storage import Storage
 from ..curves.comparison.drift import DisplayedDrift, DriftedImage, find_most_drifted_images
+from ..curves.report.image_figure import Panel, build_panels
 from .causes import MIN_REPORTED_CHANGE, format_value, sort_by_severity
 from .history import HistoryRecord
 from .result import NightlyResult
 from .trend import plot_trend
 from .verdicts import PASS, Quantity, QuantityVerdict
+
+TINTED_SHARE = 0.3
+"""The pictures show only this share of the players, because the end of an order is arbitrary."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,13 +56,24 @@ def select_changed_images(
         ]
     else:
         method = next((verdict.method for verdict in ranked if verdict.method), "")
-        # A row with a flip gives the clearest picture.
-        filters = [pc.field("method") == method, pc.field("iou").is_valid()]
+        filters = [pc.field("method") == method]
         if cause:
             filters.append(pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True))
     for row_filter in filters:
         drift = selected if len(selected := drift.filter(row_filter)) else drift
     return [(image, rows[:1]) for image, rows in find_most_drifted_images(drift, limit)]
+
+
+def draw_top_players(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterator[Panel]:
+    """Yield the panels of `build_panels`, with each order's first players in bright colours."""
+    for panel in build_panels(rows, reader):
+        if not (row := panel.get("row")):
+            yield panel
+            continue
+        share_N, ranks = np.zeros(row["n_players"]), np.arange(len(row["order"]))
+        share_N[row["order"]] = (1 - ranks / (TINTED_SHARE * len(share_N))).clip(0)
+        share_HW = share_N[reader.compute_regions(row)]
+        yield {**panel, "picture_HWC": figures.tint_image(reader.pixels_HWC, share_HW)}
 
 
 def write_page(out: str, section: Section, title: str, confidence: float) -> None:

@@ -152,7 +152,12 @@ class NightlyResult:
             f"{self.images} images"
         )
         causes = describe_causes(self.verdicts, self.styles.format_title)
-        return Summary(headline, self.changes[:1], causes, self._list_remarks())
+        accuracy = list(self.changes[:1])
+        kinds = {x.kind for x in self.verdicts if x.word == self.verdict != PASS}
+        # Such a metric does not say which class has lost. An audit prints all changes anyway.
+        if METRIC in kinds and CLASS_ACCURACY not in kinds and self.baseline.fingerprints:
+            accuracy += self.changes[1:][-1:]
+        return Summary(headline, accuracy, causes, self._list_remarks())
 
     def _list_remarks(self) -> list[str]:
         lines = describe_changed_orders(self.verdicts, self.styles.format_title)

@@ -13,7 +13,6 @@ from ..core.components.metric_settings import UNNAMED, join_row_name
 from ..core.components.options import read_options
 from ..core.components.user_code.functions import admit_stored_functions, iter_function_settings
 from ..core.storage import RowScope, Storage
-from ..curves.report.image_figure import build_panels
 from ..curves.rows import CURVES
 from ..curves.run import prepare_evaluation
 from ..data.listings import SELECTION_SETTINGS
@@ -45,6 +44,7 @@ from .nightly import (
 )
 from .predictions import Predictions
 from .promotion import check_baseline_labels, describe_unfinished_run
+from .report import draw_top_players
 from .result import NightlyResult
 from .tolerances import AUTO_TOLERANCES, check_metric_tolerances
 from .verdicts import DecisionRule
@@ -113,7 +113,7 @@ def _compare_curves(settings: dict[str, Any], baseline: Baseline) -> tuple[Night
         baseline,
         _collect_fingerprints(outcome.scope),
         CURVES,
-        build_panels,
+        draw_top_players,
         outcome.scope,
         night,
     )
