@@ -51,6 +51,7 @@ class Head:
             **build_offline_environment(folder / "home"),
             "PATH": f"{scripts}:{os.environ['PATH']}",
             "PYTHONPATH": "",
+            "RAY_worker_niceness": "0",
             "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # This keeps the node on loopback.
         }
         (folder / "bin").mkdir()
