@@ -7,6 +7,7 @@ test_extending.py. `make docs` checks the links.
 import ast
 import functools
 import importlib
+import itertools
 import json
 import os
 import re
@@ -184,11 +185,8 @@ def validate_command(command: tuple[str, ...]) -> None:
         separator = arguments.index("--")
         main = importlib.import_module("jobs.submit").main
         main.settings(main.translate(arguments[:separator]))
-        inner = [
-            word
-            for word in arguments[separator + 1 :]
-            if word not in ("python", "-m", "pixel-quorum")
-        ]
+        launchers = ("--", "python", "-m", "pixel-quorum")
+        inner = list(itertools.dropwhile(lambda word: word in launchers, arguments[separator:]))
         validate_command((inner[0].removeprefix("jobs."), *inner[1:]))
     elif arguments:
         compose_settings(list(command))
