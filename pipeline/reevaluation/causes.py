@@ -63,7 +63,7 @@ def describe_changed_orders(
     changed = [x for x in verdicts if x.is_only_change and x.mean > MIN_REPORTED_CHANGE]
     for verdict in sorted(changed, key=lambda verdict: -verdict.mean):
         shares.setdefault(verdict.method, f"{verdict.mean:.0%} for {format_method(verdict.method)}")
-    text = "The orders have changed, which alone is no regression. Top regions replaced:"
+    text = "The ranking of regions has changed, which alone is no regression. Top ones replaced:"
     return [f"{text} {_name_first(list(shares.values()))}."] if shares else []
 
 

@@ -20,7 +20,9 @@ CONFIDENCE_MEASURES = (
     *("max_sensitivity", "relative_stability"),
 )
 """Our measures, other than areas, that depend on the size of the model's outputs."""
-DOUBT = "the model's confidence has changed too, which may explain it"
+MIN_TOP1_RANGE = 0.1
+"""Top-1 curves with less room to become worse are too flat to excuse a loss."""
+DOUBT = "a change of the model's confidence may explain it"
 
 
 def measure_lift(series: Sequence[Series]) -> float:
@@ -34,19 +36,22 @@ def measure_lift(series: Sequence[Series]) -> float:
 
 
 def compute_gap_loss(
-    pair: Sequence[Series], controls: Sequence[Series], scale: float
-) -> np.ndarray:
-    """Return how much the gap between a method's two areas has narrowed on each image.
+    pair: Sequence[Series], controls: Sequence[Series], scale: float, lift: float
+) -> tuple[np.ndarray, str]:
+    """Return how much the gap between a method's areas has narrowed, and any doubt about why.
 
     A gap has less room if all curves rise, so that rise is deducted. The controls show it, or else
     the method's own curves. The gap of the top-1 curves does not depend on the logits' scale.
     """
     losses = [np.sum([entry["loss"] for entry in pair], 0)]
-    for column, factor in (("difference", 1.0), ("auc_top1_difference", scale)):
+    factors = {"difference": 1.0}
+    if has_top1 := sum(entry.sign * entry.top1_area for entry in pair) > MIN_TOP1_RANGE:
+        factors["auc_top1_difference"] = scale
+    for column, factor in factors.items():
         loss_N = np.sum([-entry.sign * entry[column] for entry in pair], 0)
         lift_N = average_series(controls or pair, column)
         losses += [factor * loss_N, factor * (loss_N - lift_N)]
-    return _choose_smallest(losses)
+    return _choose_smallest(losses), DOUBT if lift < -MIN_LIFT and not has_top1 else ""
 
 
 def compute_single_loss(
@@ -56,14 +61,14 @@ def compute_single_loss(
     controls = [entry for entry in controls if entry.key.objective == series.key.objective]
     losses = [series["loss"]]
     if series.is_area:
-        losses.append(-series.sign * scale * series["auc_top1_difference"])
-        lacks_top1 = np.isnan(losses[-1]).all()
-        is_doubtful = not controls and (abs(lift) if lacks_top1 else lift) > MIN_LIFT
+        if has_top1 := MIN_TOP1_RANGE < series.top1_area < 1 - MIN_TOP1_RANGE:
+            losses.append(-series.sign * scale * series["auc_top1_difference"])
+        is_doubtful = not controls and (lift if has_top1 else abs(lift)) > MIN_LIFT
     elif series.is_own_metric:  # It may be meant to notice a loss of confidence.
         is_doubtful = lift > MIN_LIFT
     else:
-        is_doubtful = series.measure in CONFIDENCE_MEASURES and abs(lift) > MIN_LIFT
-    if controls and (series.is_area or is_doubtful):
+        is_doubtful = series.measure in CONFIDENCE_MEASURES and not abs(lift) <= MIN_LIFT
+    if controls and (series.is_area or is_doubtful or np.isnan(lift)):
         losses.append(series["loss"] - average_series(controls, "loss"))
     return _choose_smallest(losses), DOUBT if is_doubtful else ""
 

@@ -64,6 +64,10 @@ def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | N
     run = Storage(baseline.run)
     above_run = Path(run.location()).parents if run.is_local else ()
     chosen, most = None, _select_existing(patterns, Path.cwd())
+    if not most:  # Nothing ties the night to this directory, and the trials need the old weights.
+        weights = [x.get("config", {}).get("model", {}).get("weights") for x in provenances]
+        patterns |= set(_iter_texts(weights))
+        most = _select_existing(patterns, Path.cwd())
     for directory in dict.fromkeys([*map(Path, filter(None, recorded)), *above_run]):
         found = _select_existing(patterns, directory)
         if found > most and _is_trusted(directory, settings["plugins"]):

@@ -29,7 +29,7 @@ from ..curves.comparison.agreement import (
     summarize_agreement,
 )
 from ..curves.comparison.drift import compute_drift
-from ..curves.comparison.matching import match_rows
+from ..curves.comparison.matching import RunRows, match_rows
 from ..curves.comparison.page import iter_image_comparisons
 from ..data.content import HEATMAP_INPUT_PREFIX, list_heatmap_hashes
 from ..data.identities import read_identities
@@ -49,6 +49,7 @@ from .predictions import COLUMNS, Predictions, pair_predictions
 from .quantities import MetricRules, collect_quantities
 from .report import Explanations, build_verdict_section, select_changed_images, write_page
 from .result import NightlyResult, save_untested_verdict
+from .series import average_top1_areas
 from .shortcuts import check_shortcuts
 from .verdicts import DecisionRule, Quantity, decide_quantities
 
@@ -162,7 +163,7 @@ def compare_with_baseline(
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-    rules = _build_metric_rules(options, baseline, runs[1])
+    rules = _build_metric_rules(options, baseline, pairs.sides[1])
     quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out(), rules)
     quantities += check.quantities
     verdicts = decide_quantities(quantities, options.rule)
@@ -201,12 +202,15 @@ def compare_with_baseline(
     return result, is_new
 
 
-def _build_metric_rules(options: NightlyOptions, baseline: Baseline, run: RunDir) -> MetricRules:
+def _build_metric_rules(options: NightlyOptions, baseline: Baseline, side: RunRows) -> MetricRules:
     by_metric = baseline.group_by_metric()
     names = {value: metric for metric in by_metric for value in by_metric[metric].values()}
     return MetricRules(
         names=names,
-        settings=read_row_settings(run.read_all_metadata(), dict.fromkeys(names), options.plugins),
+        settings=read_row_settings(
+            side.run.read_all_metadata(), dict.fromkeys(names), options.plugins
+        ),
+        top1_areas=average_top1_areas(side.rows),
         tolerances=options.metric_tolerances,
         defaults=options.defaults,
         top=options.top,

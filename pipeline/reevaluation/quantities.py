@@ -44,6 +44,7 @@ class MetricRules:
     Attributes:
         names: The metric of each of the baseline's fingerprints. A single metric is `UNNAMED`.
         settings: What has produced the rows of each of these fingerprints.
+        top1_areas: The result of `average_top1_areas` for the baseline's rows.
         tolerances: The user's tolerances for some metrics, by name. None skips a metric.
         defaults: The settings below `tolerance` that are `auto`.
         top: The fraction of the players that the drift's `overlap` compares.
@@ -51,6 +52,7 @@ class MetricRules:
 
     names: Mapping[str, str] = field(default_factory=dict)
     settings: Mapping[str, RowSettings] = field(default_factory=dict)
+    top1_areas: Mapping[RowType, float] = field(default_factory=dict)
     tolerances: Mapping[str, float | None] = field(default_factory=dict)
     defaults: Collection[str] = ()
     top: float = 0.1
@@ -69,7 +71,9 @@ def collect_quantities(
     `left_out` counts the baseline's rows without a pair.
     """
     rules = rules or MetricRules()
-    series = split_drift(drift, units or Units(), left_out, rules.names, rules.settings)
+    series = split_drift(
+        drift, units or Units(), left_out, rules.names, rules.settings, rules.top1_areas
+    )
     lift = measure_lift(series)
     quantities: list[Quantity] = []
     for metric in dict.fromkeys(x.metric for x in sorted(series, key=lambda x: not x.is_area)):
@@ -140,13 +144,14 @@ class _MetricTests:
 
     def _build_gap(self, pair: Sequence[Series]) -> Quantity:
         low, high = sorted(pair, key=lambda entry: entry.sign)
-        loss_N = compute_gap_loss(pair, self._controls, self._scale)
+        loss_N, doubt = compute_gap_loss(pair, self._controls, self._scale, self._lift)
         return replace(
             self._build(high, loss_N, self._scale * self._tolerance),
             subject=high.key.method,
             measure=f"{high.key.objective} minus {low.key.objective} AUC{self._suffix}",
             metric_values=_average_sides(*(high[x] - low[x] for x in ("against_value", "value"))),
             n_missing=max(low.n_missing, high.n_missing),
+            doubt=doubt,
             has_margin=True,
         )
 

@@ -31,6 +31,8 @@ TABLE_HEADERS = (
 )
 MAX_LISTED_CLASSES = 10
 """The text for people lists only this many classes. The JSON and JUnit files have all classes."""
+ACCURACY_REMARKS = {PASS: " This passes.", INCONCLUSIVE: " This alone is inconclusive."}
+"""They end the sentence on the accuracy if another quantity has caused a worse verdict."""
 MAX_ADVISED_IMAGES = 50_000
 MAX_PRINTED_NOTES = 6
 MAX_PRINTED_IMAGES = 2
@@ -152,7 +154,9 @@ class NightlyResult:
             f"{self.images} images"
         )
         causes = describe_causes(self.verdicts, self.styles.format_title)
-        accuracy = list(self.changes[:1])
+        tested = next((x.word for x in self.verdicts if x.kind == ACCURACY), self.verdict)
+        remark = "" if tested == self.verdict else ACCURACY_REMARKS[tested]
+        accuracy = [f"{line}{remark}" for line in self.changes[:1]]
         kinds = {x.kind for x in self.verdicts if x.word == self.verdict != PASS}
         # Such a metric does not say which class has lost. An audit prints all changes anyway.
         if METRIC in kinds and CLASS_ACCURACY not in kinds and self.baseline.fingerprints:

@@ -13,7 +13,7 @@ from ..attribution.methods.base import MethodTraits
 from ..attribution.metrics.direction import ESTIMATE_PREFIX, get_direction_sign
 from ..attribution.metrics.function import FunctionMetric
 from ..core.components.metric_settings import UNNAMED
-from ..core.storage.parts import to_float_array
+from ..core.storage.parts import find_distinct_rows, to_float_array
 from ..curves.analysis.row_settings import RowSettings
 from ..curves.comparison.agreement import iter_groups
 from ..curves.comparison.matching import RowType
@@ -35,6 +35,7 @@ class Series:
         settings: What has produced the baseline's rows, if that is known.
         unit_N: The unit of each image.
         n_missing: The number of the baseline's rows without a pair.
+        top1_area: The baseline's mean area under the top-1 curve, or NaN.
     """
 
     key: RowType
@@ -43,6 +44,7 @@ class Series:
     rows: pa.Table
     unit_N: np.ndarray
     n_missing: int
+    top1_area: float
 
     def __getitem__(self, column: str) -> np.ndarray:
         value_n, value_N = to_float_array(self.rows[column]), np.full(len(self.unit_N), np.nan)
@@ -93,6 +95,7 @@ def split_drift(
     left_out: Mapping[RowType, int],
     metrics: Mapping[str, str],
     settings: Mapping[str, RowSettings],
+    top1_areas: Mapping[RowType, float],
 ) -> list[Series]:
     """Return a series for each type of the baseline's rows, even if none of them has a pair."""
     ids = pc.binary_join_element_wise(drift["shard"], drift["key"], "\0")
@@ -115,9 +118,20 @@ def split_drift(
             rows=rows,
             unit_N=unit_N,
             n_missing=left_out.get(key, 0),
+            top1_area=top1_areas.get(key, np.nan),
         )
         for key, rows in groups.items()
     ]
+
+
+def average_top1_areas(rows: pa.Table) -> dict[RowType, float]:
+    """Return the mean area under the top-1 curve for each type of a run's rows."""
+    types, type_R = find_distinct_rows(rows, RowType._fields)
+    area_R = to_float_array(rows["auc_top1"])
+    is_known_R = np.isfinite(area_R)
+    count_T = np.bincount(type_R[is_known_R])
+    sum_T = np.bincount(type_R[is_known_R], area_R[is_known_R])
+    return {RowType(*types[x]): float(sum_T[x] / count_T[x]) for x in np.flatnonzero(count_T)}
 
 
 def average_series(series: Sequence[Series], column: str) -> np.ndarray:

@@ -40,7 +40,7 @@ def build_curves(method, insertion, deletion, **more):
     return [build_drift(method, name, *values, **more) for name, values in curves.items()]
 
 
-def decide(tables, **given):
+def decide(tables, top1_areas=(0.8, 0.3), **given):
     drift = pa.concat_tables(tables)
     names = {x: x.partition("/")[0] for x in drift["against_fingerprint"].unique().to_pylist()}
     settings = {
@@ -50,7 +50,14 @@ def decide(tables, **given):
         )
         for name in names
     }
-    rules = MetricRules(names=names, settings=settings, defaults=AUTO_TOLERANCES.keys() - given)
+    areas = {
+        (name.partition("/")[2], objective, name): area
+        for name in names
+        for objective, area in zip(("insertion", "deletion"), top1_areas, strict=True)
+    }
+    rules = MetricRules(
+        names=names, top1_areas=areas, settings=settings, defaults=AUTO_TOLERANCES.keys() - given
+    )
     quantities = collect_quantities(drift, AUTO_TOLERANCES | given | {"flips": None}, rules=rules)
     side = Baseline(name="main", run="", fingerprints=names, model="m", weights="w", images=500)
     verdicts = decide_quantities(quantities, RULE)
@@ -77,6 +84,19 @@ def test_only_a_loss_beyond_the_confidence_counts(insertion, deletion, control, 
     assert {verdict.method for verdict in result.verdicts} == {"ours"}
     gap = result.verdicts[0]
     assert [gap.before, gap.now] == pytest.approx(np.subtract(insertion, deletion)[:2])
+
+
+def test_flat_top1_curves_excuse_no_loss():
+    merged = build_curves("ours", (0.95, 0.8, 0), (0.65, 0.8, 0))
+    assert decide(merged, top1_areas=(1, 1)).verdict == "regression"
+    shrunk = build_curves("ours", (0.95, 0.7, 0), (0.65, 0.6, 0))
+    assert decide(shrunk, top1_areas=(1, 1)).verdict == "inconclusive"
+
+
+def test_a_metric_of_the_outputs_regresses_only_if_curves_show_the_same_confidence():
+    drop = [build_drift("ours", "insertion", 0.1, 0.5, measure="average_drop")]
+    assert decide(drop).verdict == "inconclusive"
+    assert decide(drop + build_curves("ours", (0.8, 0.8, 0), (0.2, 0.2, 0))).verdict == "regression"
 
 
 def test_given_tolerances_limit_each_plain_curve_and_the_whole_order():

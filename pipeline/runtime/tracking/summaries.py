@@ -127,7 +127,9 @@ def log_verdict(
     for quantity in verdict["quantities"]:
         if options.private and quantity["subject"]:  # It can be a class or a group.
             continue
-        name = "/".join(filter(None, (quantity["kind"], quantity["subject"])))
+        # A chart of `orders` holds rank correlations, and must not continue with other values.
+        kind = "changed_orders" if quantity.get("is_only_change") else quantity["kind"]
+        name = "/".join(filter(None, (kind, quantity["subject"])))
         for suffix, field in VERDICT_FIELDS_BY_SUFFIX.items():
             values[f"{name}{suffix}"] = quantity[field]
     config = {
