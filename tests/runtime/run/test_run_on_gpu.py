@@ -18,6 +18,7 @@ from tests.support.computing_gpu import use_computing_gpus
 from tests.support.processes import JobProcess
 from tests.support.simulated_card import (
     BUSY_PERCENT,
+    give_api_workers_a_card,
     give_this_process_a_card,
     start_on_simulated_card,
 )
@@ -132,6 +133,12 @@ def test_own_code_runs_on_a_gpu(settings, tmp_path):
 def test_own_code_runs_on_a_simulated_card_without_ray(tmp_path, without_report):
     with give_this_process_a_card():
         check_own_code_on_a_card(tmp_path)
+
+
+@pytest.mark.slow
+def test_own_code_runs_on_a_simulated_card_with_ray(tmp_path, forked_processes):
+    with give_this_process_a_card(), give_api_workers_a_card(tmp_path):
+        check_own_code_on_a_card(tmp_path / "run", "cluster.address=null")
 
 
 def test_the_callers_card_becomes_that_of_the_worker():
