@@ -2,12 +2,16 @@
 
     python -m benchmarks.large_run /data/imagenet-val --images 5000 50000 --pixels 28 --kill
     python -m benchmarks.large_run /data/imagenet-val --images 200 2000 --baseline ../a-checkout
+    python -m benchmarks.large_run /data/imagenet-val --pixels 28 --table --baseline ../a-checkout
 
 The images are random crops of the photographs, with 160 x 160 pixels. The network has two
 convolutions with random weights, and a small input. The time is therefore mostly the host's:
 decoding, searches, Ray, Parquet, the report and W&B. With `--kill`, all processes of the largest
 run are killed halfway, and the command is repeated. The rows are counted with DuckDB, and the
 report is opened in Chromium, which needs the extras `query` and `browser`.
+
+`--table` takes nine methods and six metrics instead, and times all that is not their computation.
+It computes 500 images and repeats their rows, so each size must be a multiple of 500, from 4,000.
 """
 
 import argparse
@@ -15,6 +19,7 @@ import io
 import os
 import shutil
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +30,7 @@ import webdataset
 from PIL import Image
 from torch import nn
 
+from benchmarks.scale import large_table
 from benchmarks.support.commands import Results, measure_command
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -43,6 +49,24 @@ def build_network(pixels: int) -> nn.Module:
     for parameter in network.parameters():
         nn.init.normal_(parameter, std=0.35, generator=generator)
     return network
+
+
+def list_model_settings(pixels: int) -> list[str]:
+    """Return the arguments with which a command loads the tiny classifier."""
+    return [
+        *(large_table.PLUGINS, "model=module", "model.name=benchmarks.large_run.build_network"),
+        f"model.kwargs.pixels={pixels}",
+        f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
+    ]
+
+
+def write_checkpoint(path: Path, pixels: int) -> None:
+    """Save the tiny classifier with each weight changed by about 1%."""
+    generator = torch.Generator().manual_seed(1)
+    weights = build_network(pixels).state_dict()
+    for weight in weights.values():
+        weight *= 1 + 0.01 * torch.randn(weight.shape, generator=generator)
+    torch.save(weights, path)
 
 
 def write_crops(photographs: Path, folder: Path, n_images: int) -> None:
@@ -71,12 +95,8 @@ def measure_run(
     import duckdb
 
     shutil.rmtree(run, ignore_errors=True)
-    command = [
-        *("jobs.run", str(data), f"dataset.limit={n_images}", f"out={run}", "plugins=[benchmarks]"),
-        *("model=module", "model.name=benchmarks.large_run.build_network"),
-        f"model.kwargs.pixels={pixels}",
-        f"model.preprocessing.input_size=[3,{pixels},{pixels}]",
-    ]
+    command = ["jobs.run", str(data), f"dataset.limit={n_images}", f"out={run}"]
+    command += list_model_settings(pixels)
 
     def is_halfway() -> bool:
         n_rows = sum(pq.read_metadata(part).num_rows for part in run.glob("results/**/*.parquet"))
@@ -114,6 +134,36 @@ def time_report(page_path: Path) -> float:
         return time.monotonic() - started_at
 
 
+def measure_tables(out: Path, options: argparse.Namespace) -> None:
+    """Print the costs of the guide's table for each size. Both checkouts get the same rows."""
+    folder = out / f"table-{options.pixels}px"
+    write_crops(options.data, out / "crops", large_table.COMPUTED_IMAGES)
+    large_table.write_tars(out / "crops", folder / "tars", max(options.images))
+    write_checkpoint(folder / large_table.CHECKPOINT, options.pixels)
+    results = Results(folder / "benchmark.json")
+    for n_images in sorted(options.images):
+        table = large_table.LargeTable(folder, n_images, list_model_settings(options.pixels))
+        steps = {"rows": table.build, "Arrow's means": table.measure_arrow}
+        if options.baseline:
+            steps["baseline's aggregation"] = partial(
+                table.measure_aggregation, options.baseline.resolve()
+            )
+        steps |= {
+            "aggregation": table.measure_aggregation,
+            "repeat": table.measure_repeat,
+            "join": table.measure_join,
+            "promotion": table.measure_promotion,
+            "night": table.measure_night,
+            "edit": table.measure_edit,
+        }
+        for step, measure in steps.items():
+            print(
+                name := f"{n_images} images, {step}",
+                results.compute_once(name, measure),
+                flush=True,
+            )
+
+
 def main() -> None:
     """Print the costs of each run, and the CPU time of a further image."""
     parser = argparse.ArgumentParser(
@@ -123,10 +173,14 @@ def main() -> None:
     parser.add_argument("--images", type=int, nargs=2, default=[5000, 50_000], help="Two sizes.")
     parser.add_argument("--pixels", type=int, default=56, help="The side of the network's input.")
     parser.add_argument("--kill", action="store_true", help="Kill the larger run halfway.")
+    parser.add_argument("--table", action="store_true", help="Measure the guide's table.")
     parser.add_argument("--baseline", type=Path, help="Another checkout to measure too.")
     parser.add_argument("--out", type=Path, default=Path("runs/large-run"))
     options = parser.parse_args()
     out, (n_few, n_many) = options.out.resolve(), sorted(options.images)
+    if options.table:
+        measure_tables(out, options)
+        return
     write_crops(options.data, out / "crops", n_many)
     results = Results(out / "benchmark.json")
     checkouts = {"ours": ROOT} | ({"baseline": options.baseline} if options.baseline else {})
