@@ -18,7 +18,7 @@ Modules:
     study: The entry point for `pixel-quorum aggregate`.
     analysis: Computes statistics from the stored rows.
     report: Presents the statistics as tables, figures and a section of the HTML report.
-    costs: Estimates the time, memory and storage of a run.
+    costs, disk_space: Estimate the time, memory and storage of a run.
     comparison: Compares two runs row by row.
     export: Writes heatmaps as files.
     recommendation: Chooses the best method for a model.

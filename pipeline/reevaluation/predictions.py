@@ -38,8 +38,8 @@ class Predictions(NamedTuple):
     @classmethod
     def read(cls, run: RunDir, fingerprints: Collection[str]) -> Self:
         """Read the label and the prediction of each image from the rows with these fingerprints."""
-        rows = run.read([*COLUMNS, "fingerprint"])
-        rows = rows.filter(pc.field("fingerprint").isin(list(fingerprints)))
+        rows = run.read(COLUMNS, fingerprint=list(fingerprints))
+        rows = rows.group_by(COLUMNS, use_threads=False).aggregate([])
         return cls(rows, run.select_provenance(fingerprints)[-1])
 
     @classmethod

@@ -9,6 +9,7 @@ from typing import Any
 from ..analysis.statistics.label_fit import check_stored_labels
 from ..core.components.options import read_options
 from ..core.storage import RunDir, Storage, open_rows
+from ..core.storage.parts import find_distinct_rows
 from ..curves.joining.gaps import lacks_rows
 from ..curves.rows import CURVES
 from ..errors import UsageError
@@ -102,7 +103,7 @@ def _check_night_of_same_baseline(config: ReevaluateConfig, new: Baseline, run: 
     def list_tested(baseline: Baseline, rows: RunDir) -> set[tuple[str, str]]:
         fingerprints = list(baseline.fingerprints.values())
         table = rows.read(["judge", "method"], fingerprint=fingerprints)
-        return set(zip(table["judge"].to_pylist(), table["method"].to_pylist(), strict=True))
+        return set(find_distinct_rows(table, table.column_names)[0])
 
     checked = run.read_optional_json("verdict.json", dict).get("baseline", {}).get("name")
     old = None if checked in (None, new.name) else read_pointer(config.baselines, new.name)

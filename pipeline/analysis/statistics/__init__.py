@@ -12,6 +12,8 @@ Inference:
     classifications: The labels, scores and decisions of a classifier on some images.
     class_metrics: Their table of metrics, overall and by class.
     bootstrap: Means with confidence intervals, by the Bayesian bootstrap.
+    moments: The same intervals for thousands of independent images, without drawing.
+    means: Chooses between these two.
     intervals: The intervals of means and proportions, and the rule for a significant difference.
     value_ranges: The bounds of each quantity, to which intervals are clipped.
     paired: Effect sizes and required sample sizes for two methods on the same images.

@@ -3,9 +3,10 @@
 Modules:
     aggregate: The entry point. It calls the other modules, and returns the one result.
     row_settings: Reads the metadata, and decides which rows share a metric.
+    row_values: Reads the values that the table needs, and assigns groups and clusters.
     summaries: Computes the means and mean curves of each group of rows.
     curve_readout: Reads values off many stored curves at once.
-    curve_sums: Accumulates bootstrap sums of all curves in constant memory.
+    curve_sums: Streams all curves, for their sums and the values that are read off them.
     seed_pools: Finds methods that differ only in their seed.
     questions: Tells apart the rows of one model that differ in their target or preprocessing.
     comparison_groups: Arranges comparable methods as a matrix of images and methods.

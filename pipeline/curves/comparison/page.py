@@ -1,6 +1,6 @@
 """The report section of a comparison: the agreement table and the images that drifted most."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Literal
 
@@ -10,7 +10,7 @@ from ...analysis.report import GroupName, Section, encoding
 from ...analysis.report.gallery import DrawItems
 from ...analysis.report.image_reader import GalleryRow
 from ...analysis.report.templates import render_template
-from ...core.storage import RunDir, parts
+from ...core.storage import RunDir
 from ..report.gallery_tiles import OrderGallery
 from .agreement import Agreement, build_agreement_table
 from .drift import DisplayedDrift, DriftedImage, count_changed_images, find_most_drifted_images
@@ -71,8 +71,9 @@ def iter_image_comparisons(
     """
     if not images:
         return
-    out_painter = _TilePainter(runs[0], names[0], "fingerprint", draw, plugins)
-    against_painter = _TilePainter(runs[1], names[1], "against_fingerprint", draw, plugins)
+    shown = [row for _, rows in images for row in rows[:MAX_ROWS_PER_IMAGE]]
+    out_painter = _TilePainter(runs[0], names[0], "fingerprint", shown, draw, plugins)
+    against_painter = _TilePainter(runs[1], names[1], "against_fingerprint", shown, draw, plugins)
     for (_, key), drift_rows in images:
         input_tiles: list[dict[str, str]] = []
         order_tiles: list[dict[str, str]] = []
@@ -99,12 +100,13 @@ class _TilePainter:
         run: RunDir,
         name: str,
         fingerprint_column: Literal["fingerprint", "against_fingerprint"],
+        shown: Sequence[DisplayedDrift],
         draw: DrawItems,
         plugins: Sequence[str],
     ):
-        self._run = run
         self._name = name
         self._fingerprint_column = fingerprint_column
+        self._rows = _read_rows(run, list(map(self._identify, shown)))
         self._draw = draw
         # The gallery looks names up in this dictionary, which is filled as rows are read.
         self._group_names: dict[str, GroupName] = {}
@@ -113,8 +115,7 @@ class _TilePainter:
     def draw_tiles(self, drift_row: DisplayedDrift) -> tuple[list[dict[str, str]], list[str]]:
         """Return the tiles of the plain image and of the row's order, and any error messages."""
         fingerprint = drift_row[self._fingerprint_column]
-        where = {column: drift_row[column] for column in ("shard", "key", "objective")}
-        row = _read_row(self._run, where | {"fingerprint": fingerprint})
+        row = self._rows[self._identify(drift_row)]
         self._group_names[fingerprint] = GroupName(
             method=row["method"], variant="", model=row["model"] or "the model"
         )
@@ -130,12 +131,19 @@ class _TilePainter:
         ]
         return tiles, list(entry.errors)
 
+    def _identify(self, row: DisplayedDrift) -> tuple[str, ...]:
+        return row["shard"], row["key"], row[self._fingerprint_column], row["objective"]
 
-def _read_row(run: RunDir, where: Mapping[str, str]) -> GalleryRow:
-    """Read all columns of the first row that has the given values."""
-    tables = run.map_part_paths(lambda path: (path, run.read_part(path, where=where)))
-    (row,) = parts.merge_tables(tables, run.kind.schema).slice(0, 1).to_pylist()
-    return row
+
+def _read_rows(
+    run: RunDir, identities: Sequence[tuple[str, ...]]
+) -> dict[tuple[str, ...], GalleryRow]:
+    """Read all columns of some rows in one pass over the files."""
+    columns = run.kind.identity_columns
+    where = {name: list({row[i] for row in identities}) for i, name in enumerate(columns)}
+    return {
+        tuple(row[name] for name in columns): row for row in run.read(None, **where).to_pylist()
+    }
 
 
 def _describe_change(row: DisplayedDrift) -> str:
