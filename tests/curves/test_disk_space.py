@@ -1,0 +1,25 @@
+"""A few images predict the size of a Parquet file with many."""
+
+import pytest
+import torch
+
+from pipeline.attribution.methods import Attribution
+from pipeline.core.storage import parts
+from pipeline.curves.disk_space import estimate_stored_bytes
+from pipeline.curves.explainer import encode_attribution
+from pipeline.curves.rows import SCHEMA
+
+
+@pytest.mark.parametrize("has_one_heatmap", [False, True])
+def test_the_estimate_counts_a_repeated_heatmap_once_as_parquet_does(has_one_heatmap):
+    generator = torch.Generator().manual_seed(0)
+    heat_nhw = torch.rand(300, 56, 56, generator=generator)
+    images = []
+    for index in range(len(heat_nhw)):
+        heat_hw = heat_nhw[0 if has_one_heatmap else index]
+        attribution = Attribution(order=list(range(49)), evaluations=1, heat_hw=heat_hw)
+        curves = torch.rand(2, 50, generator=generator).tolist()
+        images.append([(attribution, {"probability": curve}) for curve in curves])
+    rows = [encode_attribution(x) | columns for image in images for x, columns in image]
+    n_bytes = len(parts.serialize_table(parts.build_table(rows, {}, SCHEMA)))
+    assert estimate_stored_bytes(images[:4]) / 4 == pytest.approx(n_bytes / len(images), rel=0.25)
