@@ -194,7 +194,7 @@ class LargeTable:
 
     def _build_check(self, out: Path) -> list[str]:
         baseline = [f"baselines={self.folder / 'baselines'}", f"baseline={self.run.name}"]
-        return ["jobs.reevaluate", *baseline, f"out={out}", PLUGINS]
+        return ["jobs.reevaluate", *baseline, f"out={out}", "plugins=[benchmarks,torch]"]
 
     def _write_function(self, reduction: str) -> None:
         (self.folder / "mine.py").write_text(FUNCTION.format(reduction), encoding="utf-8")
