@@ -156,6 +156,8 @@ class TaskArray:
         for storage in map(Storage, outs):
             with suppress(OSError):
                 storage.fs.rm(storage.path(TASKS_FOLDER, self.name), recursive=True)
+                if storage.is_local:  # This fails while another command has tasks there.
+                    storage.fs.rmdir(storage.path(TASKS_FOLDER))
 
 
 def _copy_rows(

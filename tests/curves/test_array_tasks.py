@@ -49,7 +49,7 @@ def test_a_sweep_reports_its_valid_cells_and_names_the_broken_one(run_array):
     assert "The cell model.weights=none.pth has failed" in outputs[-1]
     assert_same_rows("all", "one")
     assert Path("all/tables/cells.tex").read_text() == Path("one/tables/cells.tex").read_text()
-    assert not list(Path("all").glob("tasks/*"))
+    assert not Path("all/tasks").exists()
 
 
 def test_cells_with_their_own_directories_and_fewer_images_than_tasks(run_array):
