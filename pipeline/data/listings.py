@@ -12,6 +12,8 @@ from typing import Any, TypeVar
 
 Listing = TypeVar("Listing")
 
+PATH_SETTINGS = ("image_root", "path", "shards")
+"""The settings of a dataset that say where its images are."""
 SELECTION_SETTINGS = ("limit", "per_class", "seed", "slice", "keys")
 """The settings of a dataset that only choose among its listed images."""
 

@@ -4,8 +4,7 @@ import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 
-from ..core.system.counts import format_count
-from ..curves.analysis.subject import join_words
+from ..core.system.counts import format_count, join_words
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
 from .verdicts import INCONCLUSIVE, PASS, REGRESSION, QuantityVerdict, combine_verdicts
 

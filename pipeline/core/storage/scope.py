@@ -28,6 +28,7 @@ from .provenance import Provenance
 from .row_kind import RowKind
 
 LAST_SCOPE_FILE = f"{SCOPE_FOLDER}/last.json"
+GAPS_FILE = f"{SCOPE_FOLDER}/joined-gaps.json"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -62,8 +63,8 @@ class RowScope:
         """Open a run directory for reading these rows and no others."""
         return RunView(out, kind, self, is_restricted=True)
 
-    def save_as_last(self, run: RunDir, join: Mapping[str, Any] | None = None) -> None:
-        """Store this scope as that of the directory's last command, with the record of a join.
+    def save_as_last(self, run: RunDir, *, is_join: bool = False) -> None:
+        """Store this scope as that of the directory's last command, which may be a join.
 
         The caller must hold the run directory's lock.
         """
@@ -74,7 +75,7 @@ class RowScope:
                 samples.append(entry.keys_by_shard)
             entries.append([entry.provenance, entry.model, samples.index(entry.keys_by_shard)])
         record = {"study": run.kind.stored_name, "entries": entries, "samples": samples}
-        record |= {"join": join} if join else {}
+        record |= {"join": True} if is_join else {}
         content = json.dumps(record, default=lambda keys: keys.to_pylist()).encode()
         call_with_retries(lambda: run.write(run.path(LAST_SCOPE_FILE), content))
 
@@ -276,18 +277,18 @@ def load_last_scope(directory: Storage, kind: RowKind) -> RowScope | None:
     return RowScope(tuple(entries))
 
 
-def read_last_join(directory: Storage) -> Mapping[str, Any]:
-    """Return the record of the last command if that was a join, and otherwise an empty record."""
-    return directory.read_optional_json(LAST_SCOPE_FILE, dict).get("join", {})
+def was_joined_last(directory: Storage) -> bool:
+    """Check whether the last command was a join."""
+    return "join" in directory.read_optional_json(LAST_SCOPE_FILE, dict)
 
 
 def list_join_gaps(run: RunDir) -> list[str]:
-    """Return a sentence for each part of the visible rows that the last join has found missing."""
-    gaps: Mapping[str, list[str]] = read_last_join(run).get("gaps", {})
+    """Return a sentence for each part of the visible rows that has been missing since a join."""
+    gaps: Mapping[str, list[str]] = run.read_optional_json(GAPS_FILE, dict).get("gaps", {})
     if not (isinstance(run, RunView) and run.is_restricted):
         return list(gaps)
     shown = {x for entry in run.scope.entries for x in entry.provenance["fingerprints"].values()}
-    return [text for text, affected in gaps.items() if not affected or shown.intersection(affected)]
+    return [text for text, affected in gaps.items() if shown.intersection(affected)]
 
 
 def _update_provenance(stored: Mapping[str, Any], requested: Mapping[str, Any]) -> dict[str, Any]:

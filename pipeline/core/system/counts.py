@@ -1,4 +1,6 @@
-"""Put counts into messages."""
+"""Put counts and lists into messages."""
+
+from collections.abc import Sequence
 
 
 def format_count(count: int, plural: str) -> str:
@@ -8,6 +10,12 @@ def format_count(count: int, plural: str) -> str:
     """
     singular = plural.removesuffix("es" if plural.endswith("sses") else "s")
     return f"{count} {singular if count == 1 else plural}"
+
+
+def join_words(words: Sequence[str], conjunction: str = "and") -> str:
+    """Return "a, b and c", with each word once."""
+    words = list(dict.fromkeys(words))
+    return f" {conjunction} ".join(filter(None, [", ".join(words[:-1]), *words[-1:]]))
 
 
 def format_subject(count: int, plural: str, verb: str) -> str:

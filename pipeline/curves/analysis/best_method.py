@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import Interval, get_min_sample_size
 from ...attribution.methods.base import MethodTraits
-from ...core.system.counts import format_subject
+from ...core.system.counts import format_subject, join_words
 from ...studies.base.titles import shorten_title
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
 from .comparisons import TOO_FEW_IMAGES, Comparisons, Row
 from .curve_sums import AUC_NAMES
 from .marks import DOES_NOT_BEAT_CONTROLS, Conflict, choose_reference
-from .subject import format_image_range, join_words
+from .subject import format_image_range
 
 MAX_NAMED_METHODS = 3
 """A sentence names up to this many beaten methods. For more methods it gives only their number."""

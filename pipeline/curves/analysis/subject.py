@@ -7,7 +7,7 @@ from typing import NamedTuple, Self
 from ...analysis.statistics.means import count_distinct
 from ...core.storage.provenance import StoredSettings
 from ...core.storage.scope import list_join_gaps
-from ...core.system.counts import format_count
+from ...core.system.counts import format_count, join_words
 from .comparison_groups import ScoredRows
 
 TARGET_NAMES = {"prediction": "the predicted class", "label": "the labelled class"}
@@ -46,12 +46,6 @@ class Subject(NamedTuple):
     def text(self) -> str:
         """The sentence with which a caption begins."""
         return f"Results for {self.models}, explaining {self.targets}, on {self.images}."
-
-
-def join_words(words: Sequence[str], conjunction: str = "and") -> str:
-    """Return "a, b and c", with each word once."""
-    words = list(dict.fromkeys(words))
-    return f" {conjunction} ".join(filter(None, [", ".join(words[:-1]), *words[-1:]]))
 
 
 def format_image_range(counts: Sequence[int]) -> str:

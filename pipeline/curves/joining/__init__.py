@@ -10,7 +10,7 @@ Modules:
     methods: Finds two versions of a method, a metric or a network.
     images: Finds two versions of an image or of its annotations.
     datasets: Finds settings that cover the images of all directories, each under one name.
-    gaps: Finds unfinished sources and missing slices.
+    gaps: Finds what each directory was to compute, and whether it has finished.
     copying: Chooses the rows to keep, and copies their files.
     records: Merges the scopes, the settings and the other small files.
 """

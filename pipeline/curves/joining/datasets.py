@@ -10,9 +10,9 @@ from typing import Any, TypeVar
 from ...core.storage.joined import JoinedDatasets
 from ...core.system.counts import format_count
 from ...data import build_dataset
-from ...data.listings import SELECTION_SETTINGS
+from ...data.listings import PATH_SETTINGS
 from ...errors import UsageError
-from ...runtime.config.dataset_names import PATH_SETTINGS
+from ...runtime.run.join_requests import NO_SELECTION, describe_paths, describe_selection
 from ...runtime.run.stamps import STAMPS_FILE
 from .directories import Directory
 from .index import RowIndex, list_distinct
@@ -21,8 +21,6 @@ logger = logging.getLogger(__name__)
 
 Settings = Mapping[str, Any]
 Value = TypeVar("Value")
-NO_SELECTION = dict.fromkeys((*SELECTION_SETTINGS, "split")) | {"only_with_boxes": False}
-"""The values with which the settings that choose samples choose all of them."""
 
 
 def join_datasets(index: RowIndex, plugins: Sequence[str]) -> JoinedDatasets:
@@ -86,11 +84,6 @@ def check_image_names(index: RowIndex) -> None:
         )
 
 
-def describe_selection(dataset: Settings) -> str:
-    """Describe which samples the slices of a data set divide among them."""
-    return json.dumps([dataset.get(x, value) for x, value in NO_SELECTION.items() if x != "slice"])
-
-
 def keep_distinct(values: Iterable[Value]) -> list[Value]:
     """Remove the repetitions among values that JSON can hold."""
     return list({json.dumps(value, sort_keys=True): value for value in values}.values())
@@ -104,11 +97,7 @@ def _list_datasets(directory: Directory) -> list[Settings]:
 def _identify_files(directory: Directory) -> frozenset[object]:
     """Pair a directory's paths with the stamps of its shards, which may have been packed anew."""
     stamps = directory.run.read_optional_json(STAMPS_FILE, dict).items() or [None]
-    return frozenset(product(set(map(_describe_paths, _list_datasets(directory))), stamps))
-
-
-def _describe_paths(dataset: Settings) -> str:
-    return json.dumps([dataset.get(name) for name in PATH_SETTINGS])
+    return frozenset(product(set(map(describe_paths, _list_datasets(directory))), stamps))
 
 
 def _update(dataset: Settings, changes: Mapping[str, Any]) -> dict[str, Any]:
@@ -122,7 +111,7 @@ def _choose_location(
     """Return the paths at which this machine has all the images, if the directories differ."""
     with_boxes = [dataset for dataset in datasets if dataset.get("boxes")]
     paths_of_boxes = keep_distinct(dataset["boxes"] for dataset in with_boxes)
-    if not images or max(len(set(map(_describe_paths, datasets))), len(paths_of_boxes)) == 1:
+    if not images or max(len(set(map(describe_paths, datasets))), len(paths_of_boxes)) == 1:
         return {}
 
     def get_location(dataset: Settings) -> dict[str, Any]:

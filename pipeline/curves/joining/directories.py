@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from ...core.storage import OutdatedRows, RunDir
-from ...core.storage.scope import load_last_scope, read_last_join
+from ...core.storage.scope import load_last_scope, was_joined_last
 from ...core.storage.trials import read_trials
 from ...core.storage.versions import RowVersion, VersionRecord
 from ...core.system.credentials import redact_secrets
@@ -19,6 +19,7 @@ from ...data.locations import translate_storage_errors
 from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
 from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
+from ...runtime.run.join_requests import load_requests
 from ...runtime.run.lock import LOCK_DIRECTORY, Lock
 from ...studies.base.registry import load_row_kinds
 from ..rows import CURVES
@@ -39,7 +40,8 @@ class Directory:
         holder: The process that has not released the lock, if there is one.
         scope: The rows that the last command has requested, if that is known.
         entries: Those of the scope, or none.
-        last_join: The record of the last command, if that was a join.
+        was_joined_last: Whether the last command was a join.
+        join_requests: What the directories of earlier joins were to compute.
         parts: The columns of `INDEX_SCHEMA` for each Parquet file, by its name.
         stored: The distinct provenances of these files.
     """
@@ -53,7 +55,8 @@ class Directory:
         self.holder = Lock(run, wait_s=0).describe_holder()
         self.scope = load_last_scope(run, CURVES)
         self.entries = self.scope.entries if self.scope else ()
-        self.last_join = read_last_join(run)
+        self.was_joined_last = was_joined_last(run)
+        self.join_requests = load_requests(run)
         self.outdated = OutdatedRows(run)
         self._distinct: dict[str, Mapping[str, Any]] = {}
         columns = [*TEXT_COLUMNS, "value", "status"]

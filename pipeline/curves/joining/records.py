@@ -14,9 +14,10 @@ from ...core.storage import RowScope, ScopeEntry
 from ...core.storage.joined import JoinedDatasets
 from ...data.summary import SUMMARY_FILE
 from ...runtime.config import history
-from ...runtime.sweep.cell_records import CellRecord, load_cell_records, save_cell_records
+from ...runtime.run.join_requests import NO_SELECTION
+from ...runtime.sweep.cell_records import load_cell_records, save_cell_records
 from ...runtime.verification import read_last_accepted_settings
-from .datasets import NO_SELECTION, keep_distinct
+from .datasets import keep_distinct
 from .directories import Directory
 from .index import RowIndex, list_distinct
 
@@ -51,13 +52,11 @@ def join_scopes(
     return RowScope(tuple(entries))
 
 
-def join_cells(index: RowIndex, scope: RowScope) -> list[CellRecord]:
-    """Record the cells of the sources' sweeps, and return those of their last commands."""
+def join_cells(index: RowIndex) -> None:
+    """Record the cells of the sources' sweeps."""
     cells = {repr(cell): cell for source in index.sources for cell in load_cell_records(source.run)}
     if cells:
         save_cell_records(index.target.run, list(cells.values()))
-    requested = {x for entry in scope.entries for x in entry.provenance["fingerprints"].values()}
-    return [cell for cell in cells.values() if requested.issuperset(cell.fingerprints.values())]
 
 
 def join_commands(index: RowIndex, datasets: JoinedDatasets) -> None:

@@ -3,17 +3,17 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from ...core.cell_record import CellRecord
-from ...core.storage import RowScope, RunDir
+from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
 from ...errors import RunError
 from ...runtime.run.errors import translate_write_errors
+from ...runtime.run.join_requests import describe_gaps, save_requests
 from ...runtime.run.lock import Lock
 from ..rows import CURVES
 from . import copying, records
 from .datasets import check_image_names, join_datasets
 from .directories import Directory, read_sources
-from .gaps import INTERRUPTED, Gaps
+from .gaps import Gaps
 from .images import ImageVersions
 from .index import RowIndex
 from .methods import MethodVersions, discard_shelved_copies
@@ -27,10 +27,8 @@ class JoinResult:
         n_rows: The number of current rows in the joined directory.
         n_added: How many of them this join has copied.
         edited: The methods whose earlier rows have made way for those of a new version.
-        gaps: A sentence for each unfinished source, and for the slices that no source has.
-        is_unfinished: Whether a source is among the gaps.
-        scope: The rows that the last commands of the sources have requested.
-        cells: The cells of these commands, if they were sweeps.
+        gaps: A sentence for each unfinished directory, and for missing or shifted slices.
+        is_unfinished: Whether an unfinished directory is among the gaps.
     """
 
     n_sources: int
@@ -39,8 +37,6 @@ class JoinResult:
     edited: Sequence[str]
     gaps: Sequence[str]
     is_unfinished: bool
-    scope: RowScope
-    cells: Sequence[CellRecord]
 
     def format_summary(self) -> str:
         """Return the lines for the terminal."""
@@ -99,33 +95,34 @@ def join_runs(
         replaced = {*methods.shelved, *methods.dropped}
         gaps = Gaps(index, replaced)
         if not len(chosen_N):
-            raise RunError(f"join: {' '.join(gaps.sentences)}")
+            problems = "; ".join(filter(None, map(gaps.problems.get, directories)))
+            raise RunError(f"join: There is nothing to join, because {problems}.")
         datasets = join_datasets(index, plugins)
         model_names = copying.name_models(index)
         scope = records.join_scopes(index, datasets, model_names)
 
         # Whatever describes the new rows is written before them, so that any step may be the last.
         with translate_write_errors(out):
-            scope.save_as_last(run, {"requests": gaps.requests, "gaps": {INTERRUPTED: []}})
+            save_requests(run, gaps.interrupted)
+            scope.save_as_last(run, is_join=True)
             copying.remove_rows(index, removed_N)
             images.save_outdated(copied_N)
             methods.save()
             images.save_inputs()
             copying.copy_stamps(index, copied_N, kept_N & ~removed_N)
             datasets.save(run)
-            cells = records.join_cells(index, scope)
+            records.join_cells(index)
             records.join_commands(index, datasets)
             records.join_display_names(index)
             copying.copy_rows(index, copied_N, model_names, lock.check, may_link=is_temporary)
             discard_shelved_copies(run)
-            scope.save_as_last(run, {"requests": gaps.requests, "gaps": gaps.sentences})
+            # A copy of some samples does not answer for the gaps of its source.
+            save_requests(run, gaps.requests if samples is None else [])
     return JoinResult(
         n_sources=len(directories),
         n_rows=int(chosen_N.sum()),
         n_added=int(copied_N.sum()),
         edited=sorted({index.methods[fingerprint] for fingerprint in replaced}),
-        gaps=list(gaps.sentences),
-        is_unfinished=gaps.is_unfinished,
-        scope=scope,
-        cells=cells,
+        gaps=list(describe_gaps(gaps.requests)),
+        is_unfinished=any(request.problem for request in gaps.requests),
     )

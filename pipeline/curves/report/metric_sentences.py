@@ -10,10 +10,10 @@ from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, get_component_name
 from ...core.components.options import read_options
 from ...core.storage.provenance import ComponentSettings
+from ...core.system.counts import join_words
 from ...errors import UsageError
 from ..analysis.metric_grid import GridColumn, MetricGrid
 from ..analysis.row_settings import StoredMetric
-from ..analysis.subject import join_words
 from .column_titles import (
     CURVE_MEASURE,
     has_own_name,

@@ -7,9 +7,9 @@ from ...attribution.methods.base import MethodTraits, uses_masking
 from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
 from ...attribution.methods.random import Random
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
+from ...core.system.counts import join_words
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
-from ..analysis.subject import join_words
 from .metric_sentences import describe_fill, describe_metrics
 
 CONTROL_DESCRIPTIONS: dict[type, str] = {

@@ -20,6 +20,7 @@ from typing import Any
 from ...core.system.credentials import redact_secrets
 from ...data import build_dataset
 from ...data.archive_names import is_archive, remove_archive_suffix
+from ...data.listings import PATH_SETTINGS
 from ...data.locations import to_local_path
 from ...errors import UsageError
 from ..sweep import Combination, Sweep
@@ -34,7 +35,6 @@ STUDY_BY_COMMAND = {
     "undesirable": "undesirable",
 }
 """The commands that take a data set for a run directory, and the study of their first rows."""
-PATH_SETTINGS = ("image_root", "path", "shards")
 PATH_OPTIONS = ("dataset", *(f"dataset.{name}" for name in PATH_SETTINGS))
 _WILDCARD = re.compile(r"[*?\[{]")
 

@@ -20,6 +20,7 @@ from .current_rows import CurrentRows
 from .driver_model import DriverModel
 from .errors import translate_write_errors
 from .fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
+from .join_requests import record_completed_run
 from .locked_directory import LockedDirectory, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
 from .plan import Plan, build_plan
@@ -363,8 +364,10 @@ class RunSession(ExitStack):
         self._record_run(run, [part.select_settings(run.settings) for part in plan.parts], data)
         self._announce_nothing_to_compute(run, counts.present)
         record_removed_shards(run.directory, data, run.options.dataset)
+        scope = self._remember_request(run, plan, selections)
+        record_completed_run(run.directory, scope.entries)
         return Outcome(
-            scope=self._remember_request(run, plan, selections),
+            scope=scope,
             images=sum(len(positions) for _, positions in selections),
             row_counts=counts,
             fingerprints=plan.named_fingerprints,
@@ -532,6 +535,8 @@ class RunSession(ExitStack):
         is_stopped = computed.error is not None and worklist.counts.incomplete_rows > 0
         has_all_rows = is_fully_scanned and counts.present == counts.expected and not is_stopped
         is_complete = is_decided or has_all_rows
+        if is_complete:
+            record_completed_run(run.directory, computed.scope.entries)
         remarks = list(computed.remarks)
         if early_stopping is not None:
             remarks.append(early_stopping.finish().format_text())

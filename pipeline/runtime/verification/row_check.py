@@ -19,8 +19,8 @@ from ...core.storage.joined import JoinedDatasets
 from ...core.storage.scope import load_last_scope
 from ...core.system.counts import format_count
 from ...data import build_dataset
+from ...data.listings import PATH_SETTINGS
 from ...errors import UsageError
-from ..config.dataset_names import PATH_SETTINGS
 from .expectations import (
     DatasetRequest,
     Settings,
