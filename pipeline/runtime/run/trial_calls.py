@@ -106,7 +106,16 @@ class TrialCalls:
             return stored
         trial = self._make_trial(subject, image, reference.threads)
         values = torch.tensor(trial.values)
-        if subject.agrees(values, reference) or not reference.is_repeatable:
+        if not reference.is_repeatable:  # Its cause may have been mended outside the source.
+            trial = self._examine(subject, image, trial)
+            return replace(trial, revision=stored.revision) if trial.is_repeatable else stored
+        if repetition.is_incomparable:
+            print(
+                f"{subject.setting}: This device draws other random numbers than that of the "
+                "stored rows, so only edits of its source since then are noticed.",
+                flush=True,
+            )
+        if subject.agrees(values, reference):
             moved = replace(reference, values=trial.values, environment=environment)
             return reference if repetition.is_certain else moved
         if repetition.error:

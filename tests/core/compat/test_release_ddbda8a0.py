@@ -56,13 +56,24 @@ def read_values(out):
 
 
 def read_metadata(out):
-    """Return the metadata of each Parquet file, without the installation and the directory."""
+    """Return the metadata of each method of each file, without installation and directories."""
     schemas = map(pq.read_schema, read_row_files(out))
     entries = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
     for entry in entries:
         del entry["versions"], entry["config"]["out"]
         del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.
-    return entries
+        entry.pop("working_directory", None)
+    # A user's method now has files of its own.
+    return [
+        {
+            **entry,
+            "fingerprints": fingerprint,
+            "wanted": [row for row in entry["wanted"] if row[0] == method],
+            "config": entry["config"] | {"methods": entry["config"]["methods"][method]},
+        }
+        for entry in entries
+        for method, fingerprint in entry["fingerprints"].items()
+    ]
 
 
 def read_quantities(out):

@@ -304,6 +304,16 @@ def test_function_can_terminate_its_children_in_an_embedded_ray():
 
 
 @pytest.mark.thorough
+def test_changed_file_is_noticed_once_a_function_has_become_repeatable():
+    before, record = run(*LEARNED), Path("run/code/trials.json")
+    trials = json.loads(record.read_text())
+    record.write_text(json.dumps({key: x | {"is_repeatable": False} for key, x in trials.items()}))
+    assert run(*LEARNED) == before
+    Path("method.txt").write_text("-1")
+    assert run(*LEARNED)[0] != before[0]
+
+
+@pytest.mark.thorough
 def test_other_result_under_another_pytorch_only_gives_a_warning(capsys):
     before, record = run(*LEARNED), Path("run/code/trials.json")
     trials = json.loads(record.read_text())

@@ -206,6 +206,7 @@ def test_other_random_numbers_of_a_card_give_no_warning(without_report, capsys):
         assert compare("random_0", metrics=[drawn, fixed]).rows == rows
     output = capsys.readouterr().out
     assert "warning: metrics.fixed" in output and "warning: metrics.drawn" not in output
+    assert "metrics.drawn: This device draws other random numbers" in output
 
 
 def test_a_call_leaves_no_network_on_the_card(without_report, request):
