@@ -9,7 +9,7 @@ from .backend import Job
 
 OUTPUT_SETTINGS = ("out", "to", "history", "picture", "file")
 PATH_SETTING_PATTERN = re.compile(
-    r"images|field|train|join|orders|shards|dataset\.(shards|keys|boxes|masks|image_root)|"
+    r"images|field|train|join|orders|shards|dataset\.(shards|keys|boxes|image_root)|"
     r".+\.(path|folder|checkpoint|prototypes)"
 )
 """Matches the settings that hold a path even if their value is a plain word."""
