@@ -1,35 +1,33 @@
 """Run one job of an array that `submit` has sent to Slurm.
 
-python -m pixel_quorum.jobs._array <part> <number of tasks> <job> key=value ...
+python -m pixel_quorum.jobs._array <part> <number of tasks> <ID> <job> key=value ...
 
-The part is the index of a task, or `join` for the last job. The rest is the user's own command.
+The part is the index of a task, or `join` for the last job. The ID covers the settings and the
+code at the time of the submission. The rest is the user's own command.
 """
 
 import importlib
 import sys
-from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
-from pixel_quorum.core.components import compute_fingerprint
-from pixel_quorum.core.components.user_code.functions import FUNCTIONS_FLAG
 from pixel_quorum.curves.array_tasks import TaskArray
 from pixel_quorum.runtime.config.command import Command
 
 
 def main() -> None:
     """Run the part that the command line names."""
-    part, n_tasks, name, *arguments = sys.argv[1:]
+    part, n_tasks, id, name, *arguments = sys.argv[1:]
     sys.argv[1:] = arguments
-    build_command(part, int(n_tasks), name, arguments)()
+    build_command(part, int(n_tasks), id, name)()
 
 
-def build_command(part: str, n_tasks: int, name: str, arguments: Sequence[str]) -> Command:
+def build_command(part: str, n_tasks: int, id: str, name: str) -> Command:
     """Return a command that reads its arguments as the job `name` does, but does only one part."""
     module = importlib.import_module(f"{__package__}.{name}")
     command = module.main
     array = TaskArray(
-        name=compute_fingerprint([x for x in arguments if not x.startswith(FUNCTIONS_FLAG)]),
+        name=id,
         n_tasks=n_tasks,
         list_optional_methods=getattr(module, "list_optional_methods", list),
     )

@@ -213,6 +213,7 @@ def compose_job(command: Sequence[str], backend: "Backend") -> "Job":
         strategy=sweep.strategy,
         metadata=describe_revision(Path.cwd()) | {"settings": compute_fingerprint(cells[0])},
         code=hash_code(cells),
+        recorded_command=job_command.list_recorded_words(job_command.translate(list(overrides))),
         has_unknown_inputs=len(combinations) == MAX_INSPECTED_CELLS,
     )
 

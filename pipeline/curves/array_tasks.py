@@ -10,15 +10,19 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 
+import numpy as np
 import pyarrow as pa
 
 from ..core.components import compute_fingerprint
 from ..core.components.options import Settings, read_options
 from ..core.storage import RunDir, Storage
+from ..core.storage.rewrite import discard_rows
+from ..core.storage.scope import load_last_scope, was_joined_last
 from ..data import build_dataset
 from ..errors import RunError, UnusableMethodError, UsageError
 from ..runtime import tracking
 from ..runtime.completion import compute_missing_rows, report_row_counts
+from ..runtime.run.lock import Lock
 from ..runtime.run.settings import RunOptions
 from ..runtime.sweep import Combination, Sweep
 from ..runtime.sweep.grid import iterate_combinations
@@ -46,7 +50,7 @@ class TaskArray:
     """The tasks of one command.
 
     Attributes:
-        name: Keeps the tasks apart from those of other commands with the same `out`.
+        name: Keeps the tasks apart from those of other settings or code with the same `out`.
         list_optional_methods: Names the methods that are left out if they cannot work.
     """
 
@@ -145,7 +149,9 @@ class TaskArray:
         """Copy the tasks' rows to `out`, and remove their directories if the block succeeds."""
         outs = list(dict.fromkeys(str(cell["out"]) for cell in cells))
         for out in outs:
-            directories = (self._locate_task(task, out) for task in range(self.n_tasks))
+            directories = [self._locate_task(task, out) for task in range(self.n_tasks)]
+            for directory in filter(_has_rows, directories):
+                _discard_unrequested_rows(directory, cells[0])
             if sources := list(filter(_has_rows, directories)):
                 try:
                     print(_copy_rows(sources, out, cells[0]).format_summary(), flush=True)
@@ -168,6 +174,16 @@ def _copy_rows(
     return join_runs(
         out, sources, options.plugins, overwrite=True, samples=samples, wait_s=options.lock.wait_s
     )
+
+
+def _discard_unrequested_rows(directory: str, settings: Settings) -> None:
+    """Remove the rows that a task has copied but not checked, since `out` may have newer ones."""
+    run = RunDir(directory, CURVES)
+    with Lock(run, wait_s=read_options(RunOptions, settings).lock.wait_s):
+        scope = load_last_scope(run, CURVES)
+        entries = scope.entries if scope and not was_joined_last(run) else ()
+        requested = [x for entry in entries for x in entry.provenance["fingerprints"].values()]
+        discard_rows(run, lambda rows: ~np.isin(rows["fingerprint"].to_pylist(), requested))
 
 
 def _list_valid_cells(sweep: Sweep) -> list[Settings]:

@@ -1,6 +1,7 @@
 """The tasks and the last job of an array give the results of a single command."""
 
 import re
+import shlex
 from pathlib import Path
 
 import duckdb
@@ -8,10 +9,12 @@ import pytest
 import torch
 
 from jobs._array import build_command
+from jobs.submit import compose_job
 from pipeline.errors import RunError, UsageError
 from tests.support import pets
 from tests.support.commands import WITHOUT_RAY, run_job_inline
 from tests.support.guide_table import assert_same_rows
+from tests.support.submissions import build_preset_backend
 
 SETTINGS = ("pets", *pets.SETTINGS, *WITHOUT_RAY, "tracking=disabled")
 FUNCTION = "def ours(model, images, targets):\n    return {}images\n"
@@ -31,7 +34,7 @@ def run_array(capsys):
         arguments, statuses, outputs = [*SETTINGS, *overrides], [], []
         for part in (*map(str, range(n_tasks)), "join"):
             capsys.readouterr()
-            statuses.append(build_command(part, n_tasks, job, arguments).run(arguments))
+            statuses.append(build_command(part, n_tasks, "id", job).run(arguments))
             outputs.append("".join(capsys.readouterr()))
         assert not any(statuses[:-1]) and "report:" not in "".join(outputs[:-1])
         assert not re.search(r"images? in \d+ s", outputs[-1]), "The last job has computed rows."
@@ -50,6 +53,9 @@ def test_a_sweep_reports_its_valid_cells_and_names_the_broken_one(run_array):
     assert_same_rows("all", "one")
     assert Path("all/tables/cells.tex").read_text() == Path("one/tables/cells.tex").read_text()
     assert not Path("all/tasks").exists()
+    job = compose_job(["run", *SETTINGS, *sweep, "out=all"], build_preset_backend("slurm"))
+    last_line = Path("all/command.txt").read_text().splitlines()[-1]
+    assert shlex.split(last_line)[1:] == job.recorded_command
 
 
 def test_cells_with_their_own_directories_and_fewer_images_than_tasks(run_array):
@@ -99,17 +105,47 @@ def test_an_array_continues_a_trial_run_on_one_image(run_array):
     assert_same_rows("all", "one")
 
 
+@pytest.mark.usefixtures("without_report")
+@pytest.mark.parametrize(("file", "text"), [("mine.py", FUNCTION.format("-")), ("sign", "-1")])
+def test_an_array_keeps_another_method_that_was_edited_meanwhile(file, text):
+    Path("sign").write_text("1")
+    Path("mine.py").write_text(FUNCTION.format("int(open('sign').read()) * "))
+    other = ("run", *SETTINGS, "methods=[mine.py:ours]", "out=all")
+    arguments = [*SETTINGS, "methods=[random_0]", "out=all"]
+    run_job_inline(*other)
+    old_seconds = read_seconds("ours")
+    assert build_command("0", 1, "id", "run").run(arguments) == 0
+    Path(file).write_text(text)
+    run_job_inline(*other)
+    new_seconds = read_seconds("ours")
+    assert build_command("join", 1, "id", "run").run(arguments) == 0
+    assert read_seconds("ours") == new_seconds != old_seconds
+
+
+@pytest.mark.usefixtures("without_report")
+def test_the_array_of_edited_code_has_its_own_task_directories():
+    arguments = [*SETTINGS, "methods=[mine.py:ours]", "out=all"]
+    slurm, ids = build_preset_backend("slurm", "submit.tasks=2"), []
+    for sign in "+-":
+        Path("mine.py").write_text(FUNCTION.format(sign))
+        script = slurm.preview(compose_job(["run", *arguments], slurm), "x")
+        ids += set(re.findall(r"_array \S+ 2 (\S+) run", script))
+        assert build_command("0", 2, ids[-1], "run").run(arguments) == 0
+    assert build_command("join", 2, ids[1], "run").run(arguments) == 0
+    assert [folder.name for folder in Path("all/tasks").iterdir()] == ids[:1]
+
+
 def test_the_last_job_computes_the_rows_of_a_lost_task():
     arguments = [*SETTINGS, "methods=[random_0]", "out=all"]
     for part in ("0", "join"):
-        assert build_command(part, 2, "run", arguments).run(arguments) == 0
+        assert build_command(part, 2, "id", "run").run(arguments) == 0
     assert duckdb.sql("SELECT DISTINCT n FROM 'all/summary.parquet'").fetchall() == [(4,)]
     assert not any("incomplete" in x.read_text().lower() for x in Path("all/tables").glob("*.tex"))
 
 
 def test_a_stopped_sweep_is_unfinished_and_fails_its_task(capsys):
     arguments = [*SETTINGS, "-m", "masking=zero,blur", "cluster.time_limit_s=30.000001", "out=all"]
-    assert build_command("0", 2, "run", arguments).run(arguments) == 1
+    assert build_command("0", 2, "id", "run").run(arguments) == 1
     assert "The cell masking=blur is unfinished. The run was stopped" in capsys.readouterr().out
 
 

@@ -138,6 +138,12 @@ class Command:
             clear_command_caches()
         return 0
 
+    def list_recorded_words(self, arguments: Sequence[str]) -> list[str]:
+        """Return the command that `command.txt` records for some translated arguments."""
+        flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
+        sweep_flag = ["-m"] if "--multirun" in flags else []
+        return ["pixel-quorum", self.name, *sweep_flag, *overrides]
+
     def _compose_settings(
         self,
         overrides: Sequence[str],
@@ -160,8 +166,7 @@ class Command:
         """Print the help, hand over to Hydra or run the job, as the flags request."""
         arguments = unpack_functions(arguments)
         flags, overrides = split_arguments(arguments, self.name, self.positional_setting)
-        sweep_flag = ["-m"] if "--multirun" in flags else []
-        history.CURRENT_COMMAND[:] = ["pixel-quorum", self.name, *sweep_flag, *overrides]
+        history.CURRENT_COMMAND[:] = self.list_recorded_words(arguments)
         overrides += _list_search_paths(flags)
         if "--help" in flags or "--help-all" in flags:
             self._print_help(overrides, complete="--help-all" in flags)

@@ -28,9 +28,11 @@ class Job:
         further_cells: The settings of a sweep's other valid cells.
         strategy: The `sweep` settings of a sweep.
         code: The hash of the code that the job runs.
+        recorded_command: The words that the job appends to `<out>/command.txt`.
         has_unknown_inputs: Whether an input may have changed without changing `inputs`.
-        has_lost_results: Whether `out` is missing, or was last written by other code.
-        continues: The ID of an unsuccessful submission of the same work, whose tasks still count.
+        has_lost_results: Whether `out` is missing, and with it the rows of any tasks.
+        needs_check: Whether only the job itself can tell that `out` holds its present results.
+        continues: The ID of an earlier submission of the same work, whose tasks still count.
     """
 
     name: str
@@ -40,8 +42,10 @@ class Job:
     further_cells: Sequence[Mapping[str, Any]] = ()
     strategy: Mapping[str, Any] | None = None
     code: str = ""
+    recorded_command: Sequence[str] = ()
     has_unknown_inputs: bool = False
     has_lost_results: bool = False
+    needs_check: bool = False
     continues: str | None = None
 
     @property

@@ -34,6 +34,15 @@ def hash_code(cells: Cells) -> str:
     return compute_fingerprint([library.hexdigest(), modules])
 
 
+def has_user_code(cells: Cells) -> bool:
+    """Check whether a job runs a user's function, module or plugin, which may read any file."""
+    return (
+        any(cell.get("plugins") for cell in cells)
+        or any(iter_function_settings(list(cells)))
+        or bool(_find_own_modules(cells))
+    )
+
+
 def list_files_in_code(cells: Cells) -> list[str]:
     """List the existing files whose names the user's code spells out, except to write them."""
     sources = set(_find_own_modules(cells).values())

@@ -3,13 +3,14 @@
 A job's ID covers its settings and its code. Its input files are not in the ID, so that `--status`
 still finds last night's job after the checkpoint has been replaced. Their hash is stored with each
 submission instead. Whenever they cannot be inspected, a finished job is submitted again, and finds
-out for itself which rows are missing.
+out for itself which rows are missing. So is a job with the user's code, which may read any file.
 """
 
 import hashlib
 import logging
 import os
 import posixpath
+import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -17,10 +18,8 @@ from pathlib import Path
 from typing import Any
 
 import fsspec
-import yaml
 
 from ...core.components import compute_fingerprint
-from ...core.components.user_code.functions import iter_function_settings
 from ...core.storage import Storage
 from ...core.system.training_files import read_options_beside
 from ...data import build_dataset
@@ -29,9 +28,10 @@ from ...data.byte_ranges import get_file_stamp
 from ...data.file_types import is_junk
 from ...data.locations import to_local_path
 from ...data.patterns import expand_braces, expand_glob
+from ..config.history import read_command_history
 from ..config.shorthands import CHECKPOINT_SUFFIXES
 from .backend import INPUTS_KEY, Backend, Job
-from .job_code import list_files_in_code
+from .job_code import has_user_code, list_files_in_code
 from .job_paths import list_job_paths
 
 logger = logging.getLogger(__name__)
@@ -61,14 +61,16 @@ def inspect_inputs(job: Job, backend: Backend, *, is_offline: bool = False) -> J
     for path in dict.fromkeys([*inputs, *list_files_in_code(job.cells)]):
         stamps.append(path and _try(partial(_stamp_files, path, outputs)))
     directories = {locate(path.path) for path in paths if path.setting == "out"}
-    results = [_try(partial(_has_results, job, out)) for out in directories if out]
+    results = [_try(partial(_exists, out)) for out in directories if out]
+    is_last = all(_try(partial(_is_last_command, job, out)) for out in directories if out)
     is_known = job.name in SELF_CONTAINED_JOBS and None not in (*stamps, *results)
     digest = compute_fingerprint([job.id, backend.runtime, stamps])  # `id=` may replace the ID.
     return replace(
         job,
         metadata={**job.metadata, INPUTS_KEY: digest},
         has_unknown_inputs=job.has_unknown_inputs or not is_known,
-        has_lost_results=False in results,
+        has_lost_results=set(results) == {False},
+        needs_check=False in results or not is_last or has_user_code(job.cells),
     )
 
 
@@ -134,16 +136,13 @@ def _iter_stamps(
                 yield from _iter_stamps(fs, child, excluded)
 
 
-def _has_results(job: Job, out: str) -> bool:
-    """Check that `out` exists, and that no other version of the job's functions has written it."""
+def _exists(out: str) -> bool:
     storage = Storage(out)
     storage.fs.invalidate_cache()
-    versions = _list_function_versions(list(job.cells))
-    if not versions or not storage.fs.exists(storage.path("config.yaml")):
-        return storage.fs.exists(storage.path())
-    recorded = list(yaml.safe_load_all(storage.fs.cat_file(storage.path("config.yaml"))))
-    return not dict(versions).keys() & dict(_list_function_versions(recorded) - versions).keys()
+    return storage.fs.exists(storage.path())
 
 
-def _list_function_versions(cells: list[Any]) -> set[tuple[str, str]]:
-    return {(node["name"], node["snapshot"]) for _, node in iter_function_settings(cells)}
+def _is_last_command(job: Job, out: str) -> bool:
+    """Check that no other command has replaced the job's report and tables."""
+    history = read_command_history(out)
+    return not history or history.endswith(f" {shlex.join(job.recorded_command)}\n")

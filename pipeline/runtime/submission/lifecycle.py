@@ -50,9 +50,8 @@ def submit_job(backend: Backend, job: Job, id: str, *, again: bool, log: Log) ->
     if state and not state.is_over and state.inputs not in (None, job.inputs):
         raise OutdatedSubmissionError(latest_id, state)
     if state is None or backend.recurring or _should_resubmit(job, state, again=again):
-        if state and state.phase != "succeeded" and state.inputs == job.inputs:
-            starts_afresh = state.is_over and (again or job.has_lost_results)
-            job = job if starts_afresh else replace(job, continues=latest_id)
+        if state and not _must_start_afresh(job, state, again=again):
+            job = replace(job, continues=latest_id)
         _start_job(backend, job, free_id, log)
         return free_id
     status = "has already succeeded" if state.is_over else f"is already {state.phase}"
@@ -171,7 +170,16 @@ def _should_resubmit(job: Job, state: State, *, again: bool) -> bool:
     """Return whether a job whose latest submission is in this state gets a new submission."""
     if state.phase != "succeeded":
         return state.is_over or state.has_missing_parts
-    return again or state.inputs != job.inputs or job.has_unknown_inputs or job.has_lost_results
+    return job.needs_check or _must_start_afresh(job, state, again=again)
+
+
+def _must_start_afresh(job: Job, state: State, *, again: bool) -> bool:
+    """Return whether even the successful tasks of the latest submission must be repeated."""
+    return (
+        state.inputs != job.inputs
+        or (state.is_over and (again or job.has_lost_results))
+        or (state.phase == "succeeded" and job.has_unknown_inputs)
+    )
 
 
 def _start_job(backend: Backend, job: Job, id: str, log: Log) -> None:

@@ -243,7 +243,7 @@ class Slurm(Component, Backend):
         command = shlex.join(job.command(sys.executable))
         if self.tasks > 1:
             program = shlex.join([sys.executable, "-m", ARRAY_MODULE])
-            arguments = shlex.join([job.name, *job.overrides])
+            arguments = shlex.join([job.id, job.name, *job.overrides])
             command = f"{program} {task_index if indices else 'join'} {self.tasks} {arguments}"
         return render_template(
             "job.sh.j2",

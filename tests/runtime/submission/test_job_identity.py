@@ -1,10 +1,12 @@
 """A submission is the same only if its work is."""
 
 import os
+import shlex
 import shutil
 import subprocess
 import time
 from pathlib import Path
+from unittest.mock import Mock
 
 import fsspec
 import pytest
@@ -13,7 +15,7 @@ from PIL import Image
 
 from jobs.submit import compose_job
 from pipeline.errors import RunError
-from pipeline.runtime.submission import Job
+from pipeline.runtime.submission import Job, State, lifecycle
 from pipeline.runtime.submission.job_inputs import inspect_inputs
 from tests.support.commands import run_job_inline
 from tests.support.submissions import build_preset_backend
@@ -117,14 +119,34 @@ def test_a_store_is_inspected_only_if_the_job_shares_our_credentials(tmp_path):
     assert old.has_unknown_inputs and old.inputs != new.inputs
 
 
-def test_results_are_lost_with_their_directory_or_after_an_edit_that_is_undone():
-    append("own_method.py", "\ndef ours(model, images, targets):\n    return -images\n")
+def repeat(command, phase: str = "succeeded") -> str:
+    """Return what is submitted for a command whose last submission has ended in some phase."""
+    job = inspect(command)
+    backend = Mock(recurring=False, get_state={"x": State(phase=phase, inputs=job.inputs)}.get)
+    if lifecycle.submit_job(backend, job, "x", again=False, log=print) == "x":
+        return "nothing"
+    return "the rest" if backend.start.call_args.args[0].continues else "all tasks"
+
+
+@pytest.mark.parametrize("code", [MODEL, ["methods=[own_method.py:ours]"], ["plugins=[own_nets]"]])
+def test_a_finished_job_with_own_code_checks_its_rows_again(code):
+    assert repeat([*TARS, *code]) == "the rest"
+    assert repeat([*TARS, *code], "running") == "nothing"
+
+
+def test_a_finished_job_writes_its_report_again_after_another_command():
+    for command, expected in ((RUN, "the rest"), (TARS, "nothing")):
+        append("run/command.txt", f"today {shlex.join(inspect(command).recorded_command)}\n")
+        assert repeat(TARS) == expected
+
+
+def test_successful_tasks_are_repeated_only_if_their_directory_is_lost():
     Path("run/config.yaml").write_text(yaml.safe_dump(inspect(RUN).settings))
-    assert not inspect(RUN).has_lost_results
-    Path("own_method.py").write_text(FILES["own_method.py"])
-    assert inspect(RUN).has_lost_results
+    append("own_method.py", "\ndef ours(model, images, targets):\n    return -images\n")
+    assert repeat(RUN, "stopped") == "the rest"
+    assert repeat(["run", "photos/", "-m", "out=run,never_written"], "stopped") == "the rest"
     shutil.rmtree("run")
-    assert inspect(TARS).has_lost_results
+    assert repeat(RUN, "stopped") == repeat(TARS) == "all tasks"
 
 
 @pytest.mark.parametrize(

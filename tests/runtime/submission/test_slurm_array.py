@@ -178,7 +178,9 @@ def test_an_interrupted_array_on_s3_gives_the_table_of_a_local_run(guide_table, 
     run("--follow")
     assert "#SBATCH --array=0\n" in Path(f"{folder}-2/tasks/job.sh").read_text()
     assert "nothing to compute" in Path(f"{folder}-2/log").read_text()
-    assert "has already succeeded" in run()
+    run()  # Only a job can tell whether a file that the function reads has changed.
+    assert "nothing to compute" in Path(f"{folder}-3/log").read_text()
+    assert not Path(f"{folder}-3/tasks").exists()
     store.get("bucket/all", str(tmp_path / "all"), recursive=True)
     guide_table.assert_equal(tmp_path / "all")
     assert len(read_wandb_runs(tmp_path / "all")) == 1 and not store.find("bucket/all/tasks")
