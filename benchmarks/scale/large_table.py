@@ -169,7 +169,10 @@ class LargeTable:
         )
         self._extend(first, night)
         command = [*self._build_check(night), weights, "cluster.actors=0"]
-        return self._measure("night", command)
+        return {
+            "without boxes": self._measure("night", [*command, "boxes.field=null"]),
+            "with boxes": self._measure("night-boxes", command),
+        }
 
     def measure_edit(self) -> dict[str, Any]:
         """Edit the function, and measure `run` before and after the computation of its new rows.
