@@ -39,7 +39,12 @@ def list_numbers(summary):
     }
 
 
+def approximate_stored(numbers):
+    """Allow for the rounding of earlier releases, which summed the bootstrap's draws in float32."""
+    return pytest.approx(numbers, rel=1e-6, abs=2**-23, nan_ok=True)
+
+
 def assert_has_numbers(summary, stored):
     before, after = list_numbers(stored), list_numbers(summary)
     assert before and len(summary) == len(stored)
-    assert {key: after[key] for key in before} == pytest.approx(before, nan_ok=True)
+    assert {key: after[key] for key in before} == approximate_stored(before)

@@ -248,4 +248,4 @@ def test_a_sweep_and_a_night_tell_reused_heatmaps_from_renewed_ones(project, mon
     run_job_inline("evaluate", *SETTINGS, *methods, "model.weights=pets.pth", "out=run")
     assert run_night() == (0, True)
     write_files("maps", {f"{key}.png.npy": encode_array(-ramp_hw) for key in KEYS})
-    assert run_night() == (2, False)
+    assert run_night() == (1, False)  # All top patches are replaced.

@@ -84,7 +84,7 @@ def test_the_same_run_computes_nothing_and_gives_every_stored_number(computed_ro
         if series[-1] == "blur" and column in ("auc_normalised_low", "auc_normalised_high"):
             assert before[*series, column] == pytest.approx(before[*series, "auc_normalised"])
             corrected[*series, column] = np.nan
-    assert {key: after[key] for key in before} == pytest.approx(before | corrected, nan_ok=True)
+    assert {key: after[key] for key in before} == approximate_stored(before | corrected)
     np.testing.assert_allclose(
         pq.read_table("curves/interactions.parquet")["gain"], gains, atol=1e-4
     )
