@@ -19,6 +19,7 @@ from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.files import DATA_FILTER
 from tests.support.processes import ROOT
+from tests.support.releases import approximate_stored
 
 pytestmark = pytest.mark.thorough
 RUN = (
