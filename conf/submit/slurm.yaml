@@ -1,7 +1,6 @@
 # Run the job on one Slurm node or as an array, and requeue it until it is done.
 _target_: pipeline.runtime.submission.slurm.Slurm
 folder: runs/submitted  # Each job gets a subdirectory here with its script, log and exit status. The nodes must share it.
-tasks: 1  # With more, run or evaluate becomes an array over slices of the images, and a last job joins and reports them. Each job gets the resources below.
 partition: null  # The Slurm partition. null uses the cluster's default.
 account: null  # The Slurm account to charge. null uses your default.
 gpus: 1  # The GPUs to request, each with 4 cores and 16 GB. 0 requests a whole node instead.

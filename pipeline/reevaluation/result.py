@@ -138,7 +138,9 @@ class NightlyResult:
         table = self.build_table().to_text()
         if self.metrics:
             table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
-        details = [table, *self.format_notes(), *self.changes[1:]]
+        listed = self._select_listed_verdicts()
+        reasons = [f"{x.title}: {x.word}, {x.why}" for x in listed if x.word != PASS]
+        details = [table, *self.format_notes(), *self.changes[1:], *reasons]
         return "\n".join([*details, "", *self.format_summary()])
 
     def format_summary(self) -> list[str]:

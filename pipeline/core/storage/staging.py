@@ -174,8 +174,8 @@ def _separate_user_methods(
     metadata: Mapping[str, Any], tables: Sequence[pa.Table]
 ) -> list[list[str]]:
     """List the fingerprints of each part, or nothing if no method is the user's code."""
-    listed = metadata.get("fingerprints", {})
-    methods = metadata.get("config", {}).get("methods") or {}
+    listed, config = metadata.get("fingerprints", {}), metadata.get("config")
+    methods = (isinstance(config, Mapping) and config.get("methods")) or {}
     of_user = {listed[name] for name in listed if names_user_code(methods.get(name))}
     if not of_user:
         return []

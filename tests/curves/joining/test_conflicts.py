@@ -127,10 +127,11 @@ def test_other_method_on_another_version_of_an_image_is_refused():
 
 
 def test_other_box_of_an_image_is_refused():
+    Path("lists").mkdir()  # Other tests would find boxes that lie directly in a folder "test_*".
     for out, method, right in (("a", OURS, 16), ("b", "methods=[gradcam]", 30)):
         lines = [f"{n}.png,2,2,{right if n == 3 else 16},16\n" for n in range(N_IMAGES)]
-        Path("boxes.csv").write_text("".join(["path,xmin,ymin,xmax,ymax\n", *lines]))
-        run(out, method, "metrics=[pointing]", "dataset.boxes=boxes.csv")
+        Path("lists/boxes.csv").write_text("".join(["path,xmin,ymin,xmax,ymax\n", *lines]))
+        run(out, method, "metrics=[pointing]", "dataset.boxes=lists/boxes.csv")
     assert_refused("1 image, such as 3 in photos. Their annotations")
 
 
