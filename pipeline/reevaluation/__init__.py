@@ -10,6 +10,7 @@ The verdict is "pass", "regression" or "inconclusive".
 - `shortcuts` compares the repeated tests of findings.
 - `quantities` collects the differences between explanations, and `box_overlap` adds one of them.
 - `series` aligns these by image, and `confidence` deducts what the model's confidence explains.
+- `collapse` tests that confidence itself.
 - `verdicts` tests the differences against their `tolerances`.
 - `result` formats the outcome with its `causes`, and `history` records it for the `trend`.
 - `nightly` runs these steps and writes the `report`.

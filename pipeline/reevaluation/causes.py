@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from ..core.system.counts import format_count, join_words
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .collapse import CONFIDENCE
 from .verdicts import INCONCLUSIVE, PASS, REGRESSION, QuantityVerdict, combine_verdicts
 
 MAX_CAUSES = 5
@@ -17,6 +18,7 @@ SUBJECT_FORMATS = {
     CLASS_ACCURACY: "The accuracy of the class {}",
     GROUP_ACCURACY: "The accuracy of the group {}",
     METRIC: "The classifier's {}",
+    CONFIDENCE: "The mean probability of the predicted class",
     "flips": "The share of changed predictions (flips)",
     "shortcut": "The growth of the shortcut {}",
 }
@@ -92,6 +94,8 @@ def _describe_kind(group: Sequence[QuantityVerdict], format_method: FormatMethod
         verb = "rose" if worst.now > worst.before else "fell"
         change = f"{verb} from {spell(worst.before)} to {spell(worst.now)}"
     tolerance = f"{100 * worst.tolerance:g} points" if is_share else f"{worst.tolerance:g}"
+    if worst.kind == CONFIDENCE:
+        tolerance = f"{worst.tolerance:.0%} of its lead over chance"
     reason = f", tolerance {tolerance}"
     if worst.word == INCONCLUSIVE:
         reason = f": {worst.why.partition('; ')[0]}"

@@ -37,6 +37,7 @@ from ..errors import UsageError
 from .accuracy import PredictionCheck, PredictionTests
 from .baselines import Baseline, build_baseline
 from .box_overlap import add_box_overlap
+from .collapse import check_confidence
 from .history import HistoryRecord, add_to_history, build_history_record
 from .image_groups import (
     ImageGroups,
@@ -163,6 +164,8 @@ def compare_with_baseline(
             Predictions.read(run, fingerprints.values()).rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
+        if "auc" in options.defaults and (n_classes := night.before.provenance.get("n_classes")):
+            check.quantities.extend(check_confidence(drift, runs, n_classes, units))
     rules = _build_metric_rules(options, baseline, pairs.sides[1])
     quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out(), rules)
     quantities += check.quantities

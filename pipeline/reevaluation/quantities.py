@@ -26,13 +26,14 @@ from ..curves.analysis.row_settings import RowSettings
 from ..curves.comparison.matching import RowType
 from ..curves.report.column_titles import PRESET_TITLES
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
+from .collapse import CONFIDENCE
 from .confidence import compute_gap_loss, compute_single_loss, measure_lift
 from .series import Series, compute_mean, split_drift
 from .tolerances import MEASURE_TOLERANCES, SINGLE_CURVE_TOLERANCE, measure_scale
 from .verdicts import Quantity
 
 OTHER_KINDS = (
-    *("orders", "moved", "flips", "shortcut"),
+    *("orders", "moved", "flips", "shortcut", CONFIDENCE),
     *(ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC),
 )
 

@@ -138,7 +138,7 @@ def test_a_night_finds_a_loss_in_the_last_metric_at_any_scale(unit, without_repo
         status, tested = paper.check("new.pth", "tolerance.flips=null")
         assert [row["kind"] for row in tested if row["word"] != "pass"] == worse
         assert status == (3 if worse else 0)
-    kinds = sorted(row["kind"] for row in tested)
+    kinds = sorted(row["kind"] for row in tested if row["method"])
     assert kinds == ["average_drop", "logit", "orders", "orders", "regions"]
     assert paper.check("new.pth", f"tolerance.metrics.logit={2 * unit}")[0] == 0
     with pytest.raises(UsageError, match="Use one of average_drop, logit, regions"):

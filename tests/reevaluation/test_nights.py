@@ -13,7 +13,7 @@ from pipeline.audits.findings.search import steps
 from pipeline.audits.repair.retests import open_retests, read_checkpoints
 from pipeline.errors import UsageError
 from pipeline.reevaluation import report
-from tests.support import pets
+from tests.support import paper, pets
 from tests.support.commands import run_job_inline
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
@@ -168,3 +168,17 @@ def test_a_night_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes
         assert energies
         assert {(entry["n"], round(entry["mean"], 6)) for entry in energies} == {(8, 0)}
         promote()
+
+
+@pytest.mark.parametrize("points", ["null", "1"])
+def test_only_a_collapse_of_the_confidence_is_a_regression(without_report, points):
+    paper.create_project(10)
+    paper.run("methods=[saliency]", f"curve_points={points}")
+    paper.promote()
+    for factor, causes in ((5, []), (0.6, []), (0.05, ["lost_confidence"])):
+        weights = torch.load("first.pth")
+        torch.save(weights | {x: factor * weights[x] for x in ("5.weight", "5.bias")}, "new.pth")
+        _, tested = paper.check("new.pth")
+        assert [x["kind"] for x in tested if x["word"] == "regression"] == causes
+    (lost,) = (x for x in tested if x["kind"] == "lost_confidence")
+    assert lost["mean"] == pytest.approx(1 - (lost["now"] - 0.5) / (lost["before"] - 0.5))

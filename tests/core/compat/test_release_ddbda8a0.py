@@ -154,5 +154,5 @@ def test_a_new_night_uses_the_copied_baseline_as_it_is(weights, status):
     assert files
     assert run_job_inline(*NIGHT, "out=new", f"model.weights={weights}") == status
     assert json.loads(Path("new/verdict.json").read_text())["images"] == 12
-    assert {x for x, _ in read_quantities("new")} == {x for x, _ in read_quantities("nights")}
+    assert {x for x, _ in read_quantities("new")} >= {x for x, _ in read_quantities("nights")}
     assert read_baseline() == files
