@@ -12,6 +12,7 @@ Row = Mapping[str, Any]
 
 PLUGIN_OVERRIDES = ("plugins=[benchmarks]", "hydra.searchpath=[pkg://benchmarks.reproduction.conf]")
 """They let a job use the classes and the presets of this package."""
+TORCHVISION_MODEL = ("model=timm", "model.name=resnet18.tv_in1k")
 LEVEL_TOLERANCE = 0.25
 """A published level counts as reproduced within this fraction of its value."""
 

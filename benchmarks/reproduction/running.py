@@ -74,7 +74,8 @@ class Measurement:
     def read_rows(self, source: Source, objective: str | None) -> dict[ImageId, Row]:
         """Read the rows of one method, up to the first image of the random order that has none.
 
-        Failed rows are included. `objective` is None for rows without objectives.
+        Failed rows are included. `objective` is None for masks. An image then gets the row of its
+        first trial, in which "trials" holds the rows of all its trials.
 
         Raises:
             UsageError: If the directory has these rows under several settings.
@@ -96,9 +97,11 @@ class Measurement:
                 f"--out={self.out}: The run {source.run.name} has rows of {source.method} with "
                 "different settings. Choose another directory, or move that run away."
             )
-        rows_by_image = {
-            (row["shard"], row["key"]): row for row in rows if row["fingerprint"] in fingerprints
-        }
+        rows_by_image: dict[ImageId, Row] = {}
+        for row in sorted(rows, key=lambda row: row.get("trial", 0)):
+            if row["fingerprint"] in fingerprints:
+                first = rows_by_image.setdefault((row["shard"], row["key"]), row | {"trials": []})
+                first["trials"].append(row)
         images = self.images[source.run]
         if images is None:
             return rows_by_image

@@ -10,9 +10,7 @@ reports the highest probability of the true class while at most 25%, 50%, 75% or
 is visible. It also reports an insertion AUC. As in the authors' code, the hidden pixels are black
 for the four highest probabilities, and have the mean colour for the AUC.
 
-The commands also compute the paper's rows of RISE and HSIC for Table 1, and of Score-CAM and HSIC
-for Table 2, which are not measured here. They use the authors' numbers of samples: 4,000 for RISE
-and 500 for HSIC.
+RISE and HSIC use the authors' numbers of samples, which are 4,000 and 500.
 
 The 10 x 10 cells are sorted by the heatmap's value at their centres, and four consecutive cells
 form a group. For the highest probabilities, the authors give a baseline 50 steps and SMDL one step
@@ -39,6 +37,7 @@ from benchmarks.reproduction.definitions import (
     DELETION_AUC,
     INSERTION_AUC,
     PLUGIN_OVERRIDES,
+    TORCHVISION_MODEL,
     Claim,
     ImageList,
     Line,
@@ -51,6 +50,7 @@ from benchmarks.reproduction.definitions import (
     is_correct,
     is_mistake,
 )
+from benchmarks.reproduction.shrunk_steps import SHRUNK_MEASURE, ShrunkSteps
 from pipeline.curves.analysis.curve_readout import (
     AREA_BUDGETS_PERCENT,
     compute_highest_confidence,
@@ -60,6 +60,8 @@ CORRECT_IMAGES = ImageList(("model=resnet18",), is_correct)
 MISTAKES = ImageList(("model=resnet18",), is_mistake)
 SEARCH = "smdl_no_confidence"
 N_MISTAKES = 100
+N_COSTLY = 30
+"""The number of images for the baselines that cost most in their table."""
 N_DIVISIONS = 20
 N_FACES = 50
 N_RANKING_CHECK = 25
@@ -92,8 +94,8 @@ TABLE1_BASELINES = (
     GRADCAM,
     Baseline("LIME", "lime_slico", 40, (0.0182, -0.0129), ("sharp=true",)),
     Baseline("Kernel SHAP", "kernel_shap_slico", 40, (0.0157, -0.0065), ("sharp=true",)),
-    Baseline("RISE", "rise", 40, (0.0052, -0.0035)),
-    Baseline("HSIC", "hsic_grid8", 40, (0.0419, -0.0034)),
+    Baseline("RISE", "rise", N_COSTLY, (0.0052, -0.0035)),
+    Baseline("HSIC", "hsic_grid8", N_COSTLY, (0.0419, -0.0034)),
 )
 AUTHORS_BASELINES = (
     Baseline("LIME on quickshift", "lime_quickshift", 40, (0.0182, -0.0129)),
@@ -115,8 +117,8 @@ GRADCAM_PP = Baseline(
 )
 TABLE2_BASELINES = (
     GRADCAM_PP,
-    Baseline("Score-CAM", "scorecam", N_MISTAKES, (0.0595, 0.1072, 0.1347, 0.1572, 0.0549)),
-    Baseline("HSIC", "hsic_grid8", N_MISTAKES, (0.0721, 0.1428, 0.1734, 0.2020, 0.0326)),
+    Baseline("Score-CAM", "scorecam", N_COSTLY, (0.0595, 0.1072, 0.1347, 0.1572, 0.0549)),
+    Baseline("HSIC", "hsic_grid8", N_COSTLY, (0.0721, 0.1428, 0.1734, 0.2020, 0.0326)),
 )
 
 
@@ -147,12 +149,23 @@ def _define_run(table: int, baseline: Baseline, methods: list[str], *overrides: 
 
 def _define_table1_lines(run: Run, baseline: Baseline) -> list[Line]:
     """Return the changes of both AUCs with SMDL."""
-    search, reference = Source(run, SEARCH), Source(run, baseline.method)
+    where = {"measure": "auc_probability"}
+    search, reference = Source(run, SEARCH, where), Source(run, baseline.method, where)
     label = f"{baseline.label} + SMDL"
     return [
         Line(label, measure, search, reference, claim_direction(gain), baseline.method)
         for measure, gain in zip(TABLE1_MEASURES, baseline.gains, strict=True)
     ]
+
+
+def _define_shrunk_line(line: Line) -> Line:
+    """Return a line whose stored SMDL orders are scored again as 7 x 7 maps."""
+    metric = f"judge._target_={ShrunkSteps.__module__}.{ShrunkSteps.__name__}"
+    overrides = (*line.source.run.overrides, *PLUGIN_OVERRIDES, metric)
+    source = Source(
+        replace(line.source.run, overrides=overrides), SEARCH, {"measure": SHRUNK_MEASURE}
+    )
+    return replace(line, label=f"{line.label}, shrunk to 7 x 7", source=source)
 
 
 def define_face_table() -> PaperTable:
@@ -169,6 +182,7 @@ def define_face_table() -> PaperTable:
     arguments = ("methods=[moxi_fast,random_0]", "masking=black", "judge=smdl_iclr", "target=label")
     run = Run("moxi", arguments, faces, N_FACES)
     hsic_with_smdl = lines[-1].source
+    lines += [_define_shrunk_line(line) for line in lines if line.measure == INSERTION_AUC]
     lines += [
         Line(f"{label} against HSIC + SMDL", measure, Source(run, method), hsic_with_smdl)
         for method, label in (("moxi_fast", "MoXI"), ("random_0", "Random patches"))
@@ -195,6 +209,16 @@ def _define_table1() -> PaperTable:
         lines += [Line(label, measure, search, reference, part=part) for measure in TABLE1_MEASURES]
     title = "SMDL, Table 1: images that ResNet-18 classifies correctly, against each baseline"
     return PaperTable(title, lines)
+
+
+def _define_other_weights() -> PaperTable:
+    """Return two rows of Table 1 with torchvision's weights, which may resist deletion less."""
+    images, lines = ImageList(TORCHVISION_MODEL, is_correct), []
+    for baseline in (SALIENCY, GRADCAM):
+        run = _define_run(1, baseline, [SEARCH], *TORCHVISION_MODEL)
+        run = replace(run, name=f"{run.name}_torchvision", images=images, n=N_COSTLY)
+        lines += _define_table1_lines(run, baseline)
+    return PaperTable("SMDL, Table 1: torchvision's ResNet-18, against each baseline", lines)
 
 
 def _define_table2_lines(baseline: Baseline, method: str, label: str, part: str) -> list[Line]:
@@ -282,6 +306,7 @@ def _define_divisions() -> PaperTable:
 
 TABLES = {
     "smdl_table1": _define_table1(),
+    "smdl_torchvision": _define_other_weights(),
     "smdl_table2": _define_table2(),
     "smdl_divisions": _define_divisions(),
     "smdl_fast_ranking": _define_ranking_check(),

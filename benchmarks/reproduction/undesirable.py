@@ -1,14 +1,25 @@
-"""Tables 1 and 2 of F-TC and F-NTC (arXiv:1909.12446), with ResNet-18 on ImageNet.
+"""Tables 1 and 2 and Figs. 3 and 4 of F-TC and F-NTC (arXiv:1909.12446), with ResNet-18.
 
-The result is the mask after the last of 200 steps, with the paper's constant learning rate and
-without noise. The paper uses 1,000 images, and also VGG-19. `undesirable_torchvision` takes 100
-random images, and `undesirable_tables` takes 200 uncertain images with `resnet18.a1_in1k`.
+The result is the mask after the last of 200 steps, with the paper's constant learning rate. The
+paper uses 1,000 ImageNet images, and also VGG-19. `undesirable_torchvision` takes 100 random
+images, and `undesirable_tables` takes 200 uncertain images with `resnet18.a1_in1k`.
+
+`undesirable_noise` adds noise to the normalised image at each step, like the public code on which
+the paper probably builds. The masks are then evaluated without noise. `undesirable_trials` repeats
+that optimisation five times, because all trials would be equal without noise. It compares all pairs
+of an image's masks. The paper only shows pictures, so the claim is that its regularisers make the
+masks more similar than the base loss does.
 """
 
 import math
 from dataclasses import replace
+from functools import partial
+
+import numpy as np
 
 from benchmarks.reproduction.definitions import (
+    TORCHVISION_MODEL,
+    Claim,
     ImageList,
     Line,
     Measure,
@@ -21,6 +32,7 @@ from benchmarks.reproduction.definitions import (
     claim_level,
 )
 from pipeline.studies.undesirable.measurements import compute_phi
+from pipeline.studies.undesirable.statistics import SIMILARITY_SIDE_PIXELS, measure_mask_similarity
 
 MAX_PROBABILITY = 0.9
 """Blurring the published 3.6% of an image costs 0.1 in the loss, which the gain must repay."""
@@ -38,7 +50,6 @@ RUN = Run(
     200,
     job="undesirable",
 )
-TORCHVISION_MODEL = ("model=timm", "model.name=resnet18.tv_in1k")
 TORCHVISION_RUN = Run(
     "undesirable_torchvision",
     (*RUN.overrides, *TORCHVISION_MODEL),
@@ -46,6 +57,27 @@ TORCHVISION_RUN = Run(
     100,
     job="undesirable",
 )
+NOISE = 0.2
+N_TRIALS = 5
+NOISY_RUN = replace(
+    TORCHVISION_RUN,
+    name="undesirable_noise",
+    overrides=(
+        *TORCHVISION_RUN.overrides,
+        *(f"methods.{name}.noise={NOISE}" for name in ("f_tc", "f_ntc")),
+    ),
+    n=50,
+)
+TRIALS_RUN = replace(
+    NOISY_RUN,
+    overrides=(
+        *NOISY_RUN.overrides,
+        *("methods=[undesirable_base,f_tc,f_ntc]", f"trials={N_TRIALS}"),
+        *(f"methods.undesirable_base.noise={NOISE}", "methods.undesirable_base.decay=none"),
+    ),
+    n=12,
+)
+"""It shares the directory of `NOISY_RUN`, whose masks are its first trial."""
 PHI = Measure("phi, %", None, lambda row: row["phi"], (-math.inf, 100), digits=1)
 RANDOM_PHI = Measure(
     "phi of random masks of the same area, %",
@@ -66,6 +98,30 @@ def restrict_to_uncertain_images(measure: Measure) -> Measure:
         return measure.read(row) if row["probability_before"] <= MAX_PROBABILITY else None
 
     return replace(measure, name=f"{measure.name}, p <= {MAX_PROBABILITY}", read=read)
+
+
+def read_similarity(index: int, row: Row) -> float | None:
+    """Return the IoU (0) or the correlation (1) of an image's masks, or None if it is undefined."""
+    masks = [trial["mask"] for trial in row["trials"] if trial["status"] == "ok"]
+    if len(masks) < N_TRIALS:
+        return None
+    similarity = measure_mask_similarity(np.float32(masks), side=SIMILARITY_SIDE_PIXELS)[index]
+    return None if math.isnan(similarity) else similarity
+
+
+def build_trials_table() -> PaperTable:
+    """Describe the similarity of repeated masks, with the base loss as the reference."""
+    base = Source(TRIALS_RUN, "undesirable_base")
+    measures = [
+        Measure("IoU of the undesirable pixels", None, partial(read_similarity, 0)),
+        Measure("correlation of the masks", None, partial(read_similarity, 1), (-1, 1)),
+    ]
+    lines = [
+        Line(label, measure, Source(TRIALS_RUN, method), base, Claim("higher", low=0))
+        for measure in measures
+        for method, label in (("f_tc", "F-TC"), ("f_ntc", "F-NTC"))
+    ]
+    return PaperTable(f"F-TC and F-NTC, Figs. 3 and 4: {N_TRIALS} trials with noise", lines)
 
 
 def build_table(run: Run, subject: str) -> PaperTable:
@@ -96,4 +152,6 @@ TABLES = {
     "undesirable_torchvision": build_table(
         TORCHVISION_RUN, "torchvision's ResNet-18, random images"
     ),
+    "undesirable_noise": build_table(NOISY_RUN, f"torchvision's ResNet-18, noise of {NOISE}"),
+    "undesirable_trials": build_trials_table(),
 }
