@@ -14,7 +14,7 @@ import torch
 from PIL import Image
 from timm.data import IMAGENET_DEFAULT_MEAN, IMAGENET_DEFAULT_STD, create_transform
 from torch import Tensor
-from torchvision.transforms import Compose, Grayscale, Resize
+from torchvision.transforms import Compose, Grayscale
 from torchvision.transforms.functional import pil_to_tensor, resize
 
 from ..errors import UsageError
@@ -187,15 +187,11 @@ def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
     if interpolation != NO_ANTIALIAS:
         return cast(Compose, create_transform(**preprocessing, is_training=False)).transforms
     first, *others = _create_timm_steps({**preprocessing, "interpolation": "bilinear"})
-    if not isinstance(first, Resize):
-        raise UsageError(
-            f"model.preprocessing.interpolation={NO_ANTIALIAS}: Use it with the crop_mode squash, "
-            "or with center and a square input."
-        )
-    return [partial(_resize_without_antialias, size=first.size), *others]
+    return [partial(_resize_without_antialias, timm_resize=first), *others]
 
 
-def _resize_without_antialias(image: Image.Image, size: Any) -> Image.Image:
-    """Resize an image as a tensor, because Pillow always smooths it."""
-    pixels_CHW = resize(pil_to_tensor(image), size, antialias=False)
+def _resize_without_antialias(image: Image.Image, timm_resize: Callable) -> Image.Image:
+    """Resize an image to the size that timm would, but as a tensor, because Pillow smooths it."""
+    width, height = timm_resize(Image.new("1", image.size)).size
+    pixels_CHW = resize(pil_to_tensor(image), [height, width], antialias=False)
     return Image.fromarray(pixels_CHW.permute(1, 2, 0).squeeze(2).numpy())

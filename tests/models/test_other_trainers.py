@@ -99,6 +99,24 @@ def test_resizing_without_antialiasing_equals_that_of_opencv():
         assert np.allclose(255 * preprocess(image).permute(1, 2, 0), expected_HWC, atol=0.51)
 
 
+@pytest.mark.parametrize(
+    ("crop_mode", "input_hw", "columns"),
+    [
+        ("center", (10, 10), slice(2, 12)),
+        ("center", (10, 12), slice(1, 13)),
+        ("border", (14, 14), slice(0, 14)),
+    ],
+)
+def test_resizing_without_antialiasing_works_with_every_crop(crop_mode, input_hw, columns):
+    """The check against the labels tries the other crops with the configured interpolation."""
+    config = build_resize_config((3, *input_hw), interpolation=NO_ANTIALIAS)
+    input_CHW = ImagePreprocessor(config | {"crop_mode": crop_mode})(Image.fromarray(PIXELS_HWC))
+    expected_HWC = cv2.resize(PIXELS_HWC.astype(np.float32), (14, 10))[:, columns]
+    padding = (input_hw[0] - len(expected_HWC)) // 2
+    expected_HWC = np.pad(expected_HWC, [(padding, padding), (0, 0), (0, 0)])
+    np.testing.assert_allclose(255 * input_CHW.permute(1, 2, 0), expected_HWC, atol=1.01)
+
+
 def test_a_grey_checkpoint_is_refused_for_its_channel_alone(tmp_path):
     network = torchvision.models.shufflenet_v2_x0_5(num_classes=2)
     network.conv1[0] = torch.nn.Conv2d(1, 24, 3, bias=False)
