@@ -14,6 +14,11 @@ dataset:
   keys: data/imagenet/resnet101_true.txt  # Copy it from datasets/imagenet/generated in the authors' repository.
 model:
   name: resnet101
+  preprocessing:  # The authors resize the whole image with OpenCV.
+    input_size: [3, 224, 224]
+    crop_pct: 1.0
+    crop_mode: squash
+    interpolation: bilinear_no_antialias
 methods:
   smdl_fast: {score: "${methods.smdl_vps.score}"}
 published:

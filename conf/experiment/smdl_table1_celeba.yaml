@@ -13,11 +13,13 @@ model:
   name: resnet101
   weights: data/celeba/recogniser.safetensors  # Supply your own face recognition model. The authors' README links theirs as a Keras file.
   kwargs: {num_classes: 10177}
-  preprocessing:
+  preprocessing:  # The authors resize the whole image of an aligned face with OpenCV.
     input_size: [3, 112, 112]
     mean: [0.5, 0.5, 0.5]
     std: [0.501960784, 0.501960784, 0.501960784]  # Normalises pixel values to (x - 127.5) / 128.
     crop_pct: 1.0
+    crop_mode: squash
+    interpolation: bilinear_no_antialias
 published:
   saliency: {cells: {Deletion ↓: 0.1453, Insertion ↑: 0.4632}}
   saliency_ours: {cells: {Deletion ↓: 0.1254, Insertion ↑: 0.5465}}

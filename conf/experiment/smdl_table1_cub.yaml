@@ -13,6 +13,11 @@ model:
   name: resnet101
   weights: data/cub/resnet101.safetensors  # Supply your own weights, trained on the 200 classes.
   kwargs: {num_classes: 200}
+  preprocessing:  # The authors resize the whole image with OpenCV.
+    input_size: [3, 224, 224]
+    crop_pct: 1.0
+    crop_mode: squash
+    interpolation: bilinear_no_antialias
 judge:
   insertion_steps: 25
 published:

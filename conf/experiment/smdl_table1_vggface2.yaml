@@ -13,11 +13,13 @@ model:
   name: resnet101
   weights: data/vggface2/recogniser.safetensors  # Supply your own face recognition model. The authors' README links theirs as a Keras file.
   kwargs: {num_classes: 8631}
-  preprocessing:
+  preprocessing:  # The authors resize the whole image of an aligned face with OpenCV.
     input_size: [3, 112, 112]
     mean: [0.5, 0.5, 0.5]
     std: [0.501960784, 0.501960784, 0.501960784]  # Normalises pixel values to (x - 127.5) / 128.
     crop_pct: 1.0
+    crop_mode: squash
+    interpolation: bilinear_no_antialias
 methods:
   smdl_iclr: {score: {terms: {effectiveness: {weight: 200.0}, consistency: {weight: 10.0}}}}
 published:

@@ -2,10 +2,13 @@
 
 import csv
 
+import numpy as np
 import pytest
+from PIL import Image
 
 from jobs import evaluate
 from pipeline.analysis.statistics import save_summary
+from pipeline.core.components import build_component
 from pipeline.curves.analysis import paper_tables
 from pipeline.errors import UsageError
 from pipeline.studies.base import build_work, registry
@@ -19,6 +22,16 @@ PUBLISHED = {
     "source": "ICLR 2024, Tables 1 and 2",
 }
 SMALL_MODEL = ("players=patch2", "model=timm", "model.weights=random", "model.name=test_resnet")
+IMAGENET = ((0.485, 0.456, 0.406), (0.229, 0.224, 0.225))
+CLIP = ((0.48145466, 0.4578275, 0.40821073), (0.26862954, 0.26130258, 0.27577711))
+FACES = (127.5 / 255, 128 / 255)
+SMALL_RESNET = ("model.name=resnet10t", "model.weights=random")
+SMALL_CLIP = (
+    "model.name=vit_base_patch32_clip_quickgelu_224.openai",
+    "model.weights=random",
+    "model.kwargs={depth: 1, embed_dim: 24, num_classes: 8}",
+    "model.prototypes=prototypes.npy",
+)
 
 
 def build_settings(*overrides: str) -> dict:
@@ -112,3 +125,41 @@ def test_several_sources_are_listed_with_their_methods(tmp_path):
     ]
     (study,) = registry.summarize_run(SETTINGS | {"out": write_parts(tmp_path, *parts).out})
     assert study.terminal_text.endswith("published: A, Table 1 (moxi); B, Table 2 (rise)")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("experiment", "model", "side", "normalisation", "is_bgr"),
+    [
+        ("smdl_clip", SMALL_CLIP, 224, CLIP, True),
+        ("smdl_clip", (*SMALL_CLIP, "model.preprocessing.rgb_channels=[0,1,2]"), 224, CLIP, False),
+        ("smdl_table1_cub", SMALL_RESNET, 224, IMAGENET, False),
+        ("smdl_table2_cub", SMALL_RESNET, 224, IMAGENET, False),
+        ("smdl_table2_small", SMALL_RESNET, 112, IMAGENET, False),
+        ("smdl_table1_celeba", SMALL_RESNET, 112, FACES, False),
+        ("smdl_table1_vggface2", SMALL_RESNET, 112, FACES, False),
+        (
+            "phasewin_imagenet",
+            ("model.name=resnet18", "model.weights=random"),
+            224,
+            IMAGENET,
+            False,
+        ),
+        ("phasewin_imagenet", ("model=resnet10t", "model.weights=random"), 224, IMAGENET, False),
+    ],
+)
+def test_experiments_prepare_an_image_as_the_authors_do(
+    experiment, model, side, normalisation, is_bgr, tmp_path, monkeypatch, one_thread
+):
+    """The authors' scripts call `cv2.resize` on the whole image. Noise reveals any smoothing."""
+    cv2 = pytest.importorskip("cv2")
+    monkeypatch.chdir(tmp_path)
+    rng = np.random.default_rng(0)
+    np.save("prototypes.npy", rng.normal(size=(3, 8)).astype(np.float32))
+    rgb_HWC = rng.integers(0, 256, (375, 500, 3), np.uint8)
+    settings = evaluate.main.settings([f"experiment={experiment}", *model])
+    input_CHW = build_component(settings["model"]).load().transform(Image.fromarray(rgb_HWC))
+    mean, std = normalisation
+    levels_HWC = 255 * (input_CHW.permute(1, 2, 0).numpy() * std + mean)
+    expected_HWC = cv2.resize(rgb_HWC[..., ::-1] if is_bgr else rgb_HWC, (side, side))
+    np.testing.assert_allclose(levels_HWC, expected_HWC, atol=1.01)  # OpenCV rounds differently.
