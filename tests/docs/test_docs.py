@@ -37,7 +37,7 @@ MANUAL_PAGES = [
     page for page in PAGES if page.parent != reference.PAGES or page.stem in reference.HANDWRITTEN
 ]
 """All pages except the generated reference."""
-OPTIONAL_PACKAGES = {"open_clip", "mypkg", "margins"}
+OPTIONAL_PACKAGES = {"open_clip", "imagebind", "mypkg", "margins"}
 """Packages that a page may import without the project having them."""
 """Matches accounts of past work, which belong in commit messages."""
 
