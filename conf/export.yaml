@@ -4,7 +4,7 @@ defaults:
   - _self_
 
 out: ???  # The run directory, as a path or an fsspec URL such as s3://bucket/run.
-what: heat  # heat (a value for each pixel), order (each pixel's position in the order, from 0, or -1) or overlay (the image with its heatmap).
+what: heat  # heat (a value for each pixel, by rank without a heatmap), gain (the same, but by the gains for a search), order (each pixel's position in the order, from 0, or -1) or overlay (the image with its heatmap).
 format: null  # npy (a file for each image), png (heat in grey, negative values black) or zarr (an array for each method). null means npy, or png for overlays.
 only: []  # The methods to export, such as only=[gradcam,moxi_insertion]. An empty list means all methods.
 to: null  # The destination directory or fsspec URL. null means <out>/maps/<what>_<format>.

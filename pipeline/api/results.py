@@ -10,6 +10,7 @@ from matplotlib.figure import Figure
 
 from ..analysis.report import figures
 from ..attribution.methods import Attribution
+from ..attribution.methods.gain_map import compute_gain_map
 from ..attribution.methods.interaction import StepGains
 from ..attribution.methods.pairs.details import PairDetails
 from ..curves.report.pair_links import describe_pairs, draw_links
@@ -51,7 +52,7 @@ class Explained:
         forwards: The total number of forward passes, including those of the metric.
         gains: For each image and objective, the gain of each step of the order in log-odds, as the
             arrays `gain`, `own` (what the step's player gains alone) and `interaction` (the rest).
-            Every search of MoXI has them. For most other methods, the mappings are empty.
+            MoXI and SMDL have them. For most other methods, the mappings are empty.
         said: The older name of `answer_details`.
         names: The older name of `class_names`.
 
@@ -105,7 +106,7 @@ class Explained:
 
     @property
     def heatmaps_BHW(self) -> np.ndarray:
-        """The heatmap of each image, in which every pixel has the score of its player."""
+        """Each pixel's score from `scores`. For the evidence of a search, use `maps("gain")`."""
         pairs = zip(self.scores, self.regions, strict=True)
         return np.stack([scores_N[regions_HW] for scores_N, regions_HW in pairs])
 
@@ -164,7 +165,7 @@ class Explained:
 
     answer = describe  # The name in earlier releases.
 
-    def maps(self, kind: Literal["rank", "assigned"]) -> np.ndarray:
+    def maps(self, kind: Literal["gain", "rank", "assigned"]) -> np.ndarray:
         """Build heatmaps from the order of the players instead of the method's scores.
 
         If a search stopped early, the players that it did not rank get the lowest value.
@@ -172,6 +173,9 @@ class Explained:
         Args:
             kind: The value of the player at position k of the order.
 
+                - `"gain"`: For a search, the value is the share of the gain that was still missing
+                  before the player's step. Metrics and figures use this map. Other methods give
+                  `heatmaps_BHW`.
                 - `"rank"`: The value is N - k.
                 - `"assigned"`: The values fall from 1 to 0. Each step is the change that the player
                   causes in the target's probability. If one order serves both objectives, both
@@ -183,9 +187,14 @@ class Explained:
         Raises:
             UsageError: If `kind` has any other value.
         """
-        if kind not in ("rank", "assigned"):
-            raise UsageError(f"kind={kind!r}: Use 'rank' or 'assigned'.")
-        compute_values = self._compute_ranks if kind == "rank" else self._compute_assigned_values
+        computations = {
+            "gain": self._compute_gain_map,
+            "rank": self._compute_ranks,
+            "assigned": self._compute_assigned_values,
+        }
+        if kind not in computations:
+            raise UsageError(f"kind={kind!r}: Use 'gain', 'rank' or 'assigned'.")
+        compute_values = computations[kind]
         return np.stack(
             [compute_values(i)[regions_HW] for i, regions_HW in enumerate(self.regions)]
         )
@@ -237,7 +246,7 @@ class Explained:
             is_sufficient_HW = np.isin(self.regions[i], sufficient_players)
             importance_HWC = figures.highlight_image(self.pixels[i] / 255, is_sufficient_HW)
         else:
-            heatmap_HW = self._compute_scores(i)[self.regions[i]]
+            heatmap_HW = self._compute_gain_map(i)[self.regions[i]]
             importance_HWC = overlay_heatmap(self.pixels[i], heatmap_HW)
         links = None
         if details := PairDetails.parse(self.attributions[i][self.objective].details):
@@ -352,6 +361,16 @@ class Explained:
         if attribution.scores_N is not None:
             return attribution.scores_N.float().numpy()
         return (self._compute_ranks(i) / self._count_players(i)).astype(np.float32)
+
+    def _compute_gain_map(self, i: int) -> np.ndarray:
+        """Return the value of each player of one image for `maps("gain")`."""
+        attribution = self.attributions[i][self.objective]
+        gains = self.gains[i].get(self.objective) if self.gains else None
+        if gains is None or attribution.path is None:  # Only a search has a path.
+            return self._compute_scores(i)
+        return compute_gain_map(
+            attribution.order, gains.gain, self.objective, self._count_players(i)
+        )
 
     def _compute_ranks(self, i: int) -> np.ndarray:
         """Return the value of each player of one image for `maps("rank")`."""

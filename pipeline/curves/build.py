@@ -15,6 +15,7 @@ from ..attribution.metrics import Judge
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
 from ..attribution.metrics.model_outputs import describe_model_outputs
+from ..attribution.metrics.player_maps import differs_from_released_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import (
@@ -163,6 +164,9 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
             reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
             own = shared | {"judge": describe_component(judge)} | reading
             own |= describe_model_outputs(judge, model)
+            is_released = name in evaluation.released_maps
+            if differs_from_released_map(judge, methods[name]) and not is_released:
+                own["player_map"] = "revised"
             return compute_row_fingerprints(own, {name: order_fingerprints[name]})[name]
 
         own_methods = {name: method for name, method in methods.items() if name not in left_out}
@@ -182,6 +186,7 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
             curve_masking=curve_masking,
             judge=judge,
             methods=own_methods,
+            released_methods=[x for name, x in methods.items() if name in evaluation.released_maps],
             names=names | {role: get_component_name(x) for role, x in scoring_components.items()},
             fingerprints=fingerprints,
             whole_fingerprints=whole_fingerprints,

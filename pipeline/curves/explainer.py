@@ -17,12 +17,14 @@ from torch import Tensor
 
 from ..attribution.methods import Attribution, Method, compute_interactions
 from ..attribution.methods.base import MethodTraits, use_for_all_objectives
+from ..attribution.methods.gain_map import read_gain_map
 from ..attribution.methods.heatmaps import smooth_token_heatmap
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
 from ..attribution.metrics import Judge
 from ..attribution.metrics.curves import play_curve
 from ..attribution.metrics.estimated import Estimated
 from ..attribution.metrics.full_heatmaps import lacks_heatmap, may_smooth_heatmap, select_heatmap
+from ..attribution.metrics.player_maps import reads_gain_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
 from ..core.components import get_component_name
@@ -76,6 +78,7 @@ class Explainer:
         curve_masking: Hides players while the metric scores an order. A second masking shows
             whether an order only exploits the masking that it was optimised for.
         judge: The metric.
+        released_methods: The methods whose players the metric reads as version 0.3 did.
     """
 
     model: Model
@@ -83,6 +86,7 @@ class Explainer:
     masking: Masking
     curve_masking: Masking
     judge: Judge
+    released_methods: Sequence[Method] = ()
 
     @property
     def prior(self) -> Any:
@@ -145,12 +149,19 @@ class Explainer:
                 continue
             try:
                 if not order.is_scored:
+                    interactions = shared.interactions.get(objective, {})
+                    order = order._replace(columns=order.columns | interactions)
+                    if self._reads_gain_map(method):
+                        order = yield from self._add_interactions(
+                            session, games, method, objective, order, shared.singles
+                        )
+                        last_scored = None  # Each objective has its own map, even of one order.
                     if last_scored is None or not self._is_scored_alike(order, last_scored):
                         scores = yield from self._score_order(
-                            session, games, method, objective, order.attribution
+                            session, games, method, objective, order
                         )
                         last_scored = order
-                    columns = order.columns | shared.interactions.get(objective, {}) | scores
+                    columns = order.columns | scores
                     order = OrderResult(replace(order.attribution, full_heat_HW=None), columns)
                 results[objective] = order = yield from self._add_interactions(
                     session, games, method, objective, order, shared.singles
@@ -162,6 +173,13 @@ class Explainer:
             except Exception as error:
                 results[objective] = error
         return results
+
+    def _reads_gain_map(self, method: Method) -> bool:
+        return reads_gain_map(self.judge, method) and not self.has_released_map(method)
+
+    def has_released_map(self, method: Method) -> bool:
+        """Check whether a method is one of `released_methods`, and not only equal to one."""
+        return any(method is released for released in self.released_methods)
 
     def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:
         """Check whether the metric must give the orders of two objectives the same value."""
@@ -212,9 +230,16 @@ class Explainer:
         games: Mapping[Masking, Game],
         method: Method,
         objective: Objective,
-        attribution: Attribution,
+        order: OrderResult,
     ) -> EngineCoroutine[Row]:
         """Run the metric on an order, and return the metric's columns."""
+        attribution = order.attribution
+        # The map comes from the columns, so that a stored order gets exactly the same value.
+        gains_N = read_gain_map(order.columns, objective) if self._reads_gain_map(method) else None
+        if gains_N is not None:
+            attribution = replace(
+                attribution, scores_N=torch.from_numpy(gains_N), has_gain_map=True
+            )
         metric_input = replace(
             select_heatmap(self.judge, attribution),
             # The outputs that the search saw along its order are only valid under its own masking.
@@ -222,6 +247,7 @@ class Explainer:
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
             method=None if MethodTraits(method).is_stored else method,
             masking=self.masking,
+            has_released_map=self.has_released_map(method),
         )
         scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
         metric = self.judge.metric if isinstance(self.judge, Estimated) else self.judge
@@ -243,7 +269,7 @@ class Explainer:
     ) -> EngineCoroutine[OrderResult]:
         """Return a scored order with the columns `own_value` and `interaction`, under `masking`.
 
-        They need each player's value alone and the values along the order. For a search of MoXI,
+        They need each player's value alone and the values along the order. For MoXI and SMDL,
         whatever is unknown is evaluated. Other methods get the columns only if they cost nothing.
         """
         attribution = order.attribution

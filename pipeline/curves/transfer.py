@@ -15,7 +15,8 @@ from ..attribution.methods import (
     ScoringMethod,
     use_for_all_objectives,
 )
-from ..attribution.methods.base import MethodTraits
+from ..attribution.methods.base import MethodTraits, has_magnitudes
+from ..attribution.methods.gain_map import has_gains
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..core.components.metric_settings import format_metric_key
 from ..core.components.options import Settings
@@ -55,7 +56,9 @@ class PlaceholderMethod(ScoringMethod):
     is_placeholder = True
     objectives: tuple[Objective, ...]
     scored: bool = True
+    has_gains: bool = False
     has_pooled_heatmap: bool = False
+    may_lack_heatmap: bool = False
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Rank the players by index. Only the dry run and `pixel-quorum plan` call this."""
@@ -197,7 +200,9 @@ def build_placeholder_methods(methods: Mapping[str, Method]) -> dict[str, Placeh
     return {
         name: PlaceholderMethod(
             objectives=tuple(method.objectives),
-            scored=MethodTraits(method).scored,
+            scored=has_magnitudes(method),
+            has_gains=has_gains(method),
+            may_lack_heatmap=not MethodTraits(method).has_pooled_heatmap,
             has_pooled_heatmap=has_pooled_heatmap(method),
         )
         for name, method in methods.items()

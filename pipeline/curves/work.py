@@ -31,6 +31,7 @@ from ..attribution.metrics import Judge
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
 from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
+from ..attribution.metrics.player_maps import differs_from_released_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
 from ..core.components.metric_settings import UNNAMED, format_metric_key
@@ -436,8 +437,14 @@ class CurvesWork(Explainer, Work):
         names = {}
         if isinstance(self.judge, UserFunction):
             names = {"judge": self.judge.name, "measure": get_measure_name(self.judge)}
+        player_maps = {
+            name: "released" if self.has_released_map(method) else "revised"
+            for name, method in self.methods.items()
+            if differs_from_released_map(self.judge, method)
+        }
         return {
             "metric_names": names,
+            "player_maps": player_maps,
             "more_is_better": self.metric_directions,
             "metric_traits": traits,
             "metric_list": metric_list,

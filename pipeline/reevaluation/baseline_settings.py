@@ -6,6 +6,7 @@ from typing import Any
 from ..core.components import check_targets
 from ..core.components.metric_settings import replace_metrics
 from ..core.storage import RunDir
+from ..core.storage.provenance import StoredSettings
 from ..errors import UsageError
 from ..studies.base.work import SCHEMA_VERSION
 from .baselines import Baseline
@@ -19,9 +20,9 @@ def list_baseline_evaluations(
 ) -> list[dict[str, Any]]:
     """Return the settings of evaluations that together compute the baseline's rows in `run`.
 
-    Metrics share an evaluation if they have the same methods and the same `curve_points`. The
-    files must have the current schema version, agree in `SHARED_SETTINGS`, and name only allowed
-    classes.
+    Metrics share an evaluation if they have the same methods, `curve_points` and `released_maps`.
+    The files must have the current schema version, agree in `SHARED_SETTINGS`, and name only
+    allowed classes.
     """
     stored = run.select_provenance(set(baseline.fingerprints.values()))
     provenances = [provenance for provenance in stored if provenance.get("config")]
@@ -30,6 +31,11 @@ def list_baseline_evaluations(
         fingerprint: (provenance["config"], name)
         for provenance in provenances
         for name, fingerprint in provenance["fingerprints"].items()
+    }
+    player_maps = {
+        fingerprint: settings.get_player_map(fingerprint)
+        for settings in map(StoredSettings.parse, provenances)
+        for fingerprint in settings.fingerprints.values()
     }
     latest: dict[str, Any] = {**provenances[-1]["config"], "plugins": list(plugins)}
     # The latest command may have had no metric that reads the boxes.
@@ -44,6 +50,9 @@ def list_baseline_evaluations(
         methods = {method: config["methods"][name] for method, (config, name) in own.items()}
         config, _ = next(iter(own.values()))
         changes = {"methods": methods, "curve_points": config.get("curve_points")}
+        changes["released_maps"] = [
+            method for method, value in fingerprints.items() if player_maps[value] == "released"
+        ]
         _, metrics = groups.setdefault(repr(changes), (latest | changes, {}))
         metrics[metric] = config.get("judge")
     evaluations = [replace_metrics(settings, metrics) for settings, metrics in groups.values()]

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from pipeline.curves.report.gallery_tiles import compute_value_heatmap, find_best_prefix
+from pipeline.curves.report.gallery_tiles import find_best_prefix
 from pipeline.studies.base import registry
 from tests.support.files import encode, write_tar
 from tests.support.report_data import decode_numbers, list_items
@@ -136,23 +136,6 @@ def test_best_prefix_is_the_first_nonempty_maximum():
     row = {"probability": [0.9, 0.2, 0.8, 0.8, 0.1], "top1": [True, True, False, False, False]}
     assert find_best_prefix(row) == 2 and find_best_prefix(row, top1=True) == 1
     assert find_best_prefix(row | {"top1": [True, *[False] * 4]}, top1=True) == 0
-
-
-def test_value_heatmap_follows_curve_changes_and_is_zero_for_unranked_players():
-    row = {"order": [2, 0], "n_players": 4, "scores": None, "probability": [0.1, 0.2, 0.7, 0.9]}
-    heat_N = compute_value_heatmap(
-        {"insertion": row}
-    )  # The curve's last point adds all players that the search did not pick.
-    assert heat_N == pytest.approx([0.05, 0, 1, 0])
-    full_row = row | {"order": [2, 0, 1, 3], "probability": [0.1, 0.2, 0.4, 0.4, 0.9]}
-    deletion_row = full_row | {"probability": [0.9, 0.8, 0.8, 0.4, 0.1]}
-    change_K = np.array([0, 0.2, 0.4, 0.8])  # p(S) + 1 - p(V - S) after the first pick
-    expected_K = 0.05 + 0.95 * (1 - change_K.cumsum() / change_K.sum())
-    assert compute_value_heatmap({"insertion": full_row, "deletion": deletion_row})[
-        full_row["order"]
-    ] == pytest.approx(expected_K)
-    scored = row | {"scores": [0.5, -1.0, 3.0, -1.0]}
-    assert compute_value_heatmap({"insertion": scored}) == pytest.approx([0.05, 0, 1, 0])
 
 
 def test_tile_without_a_replayable_curve_shows_its_measure(build_tiles):

@@ -130,17 +130,17 @@ def test_added_metrics_repeat_no_search_and_each_heatmap_once(project):
 
 def test_a_metric_that_does_not_apply_leaves_a_dash_with_the_reason(first_run):
     table, column = read_table("out"), "sparseness over patches"
-    assert "needs scores" in table["moxi_fast"][f"{column}/reason"]
-    assert table["saliency"][f"{column}/n"] == table["moxi_fast"]["pointing/n"] == str(N_IMAGES)
-    assert re.search(r"^MoXI \(fast\) .* - ", first_run[0], re.MULTILINE)
+    assert "needs scores" in table["random_0"][f"{column}/reason"]
+    assert table["moxi_fast"][f"{column}/n"] == table["random_0"]["pointing/n"] == str(N_IMAGES)
+    assert re.search(r"^random .* - ", first_run[0], re.MULTILINE)
     assert "needs scores" in " ".join(first_run[0].split())
 
 
 def test_a_metric_that_applies_to_no_method_keeps_its_column(project):
-    output, _ = run_and_count("methods=[moxi_fast]", "metrics=[entropy,pointing]", "out=out")
+    output, _ = run_and_count("methods=[random_0]", "metrics=[entropy,pointing]", "out=out")
     assert re.search(r"^method +entropy +pointing game ↑", output, re.MULTILINE)
     with pytest.raises(UsageError, match="No metric applies"):
-        run_and_count("methods=[moxi_fast]", "metrics=[entropy]", "out=out")
+        run_and_count("methods=[random_0]", "metrics=[entropy]", "out=out")
 
 
 def test_a_removed_box_fails_only_the_rows_that_need_it(project):
@@ -224,7 +224,7 @@ def test_check_and_plan_take_the_metrics_and_the_maskings(first_run, monkeypatch
     monkeypatch.setattr(plan, "TIMING_BUDGET_S", 1000)
     arguments = (*SETTINGS, "metrics=[regions,sparseness]", "curve_maskings=[blur]")
     checked, planned = capture(check, *arguments), capture(plan, *arguments, "timed_images=1")
-    gap = "sparseness does not apply to moxi_fast"
+    gap = "sparseness does not apply to random_0"
     assert "blur" in checked and gap in checked and gap in planned
     # One heatmap, and three inner points for each of two curves under two maskings.
     assert re.search(rf"^saliency +{N_IMAGES * (1 + 3 * 2 * 2)} ", planned, re.MULTILINE)

@@ -10,19 +10,21 @@ from ...errors import UsageError
 
 IMAGE_COLUMNS = ["dataset", "shard", "key"]
 SKIPPED_COLUMN = "heat"
-"""This column takes much memory and is not drawn."""
+"""This column takes much memory, and most pictures do not need it."""
 ImageId = tuple[str, ...]
 """The dataset, shard and key of an image."""
 
 
-def read_image_rows(run: RunDir, key: str, shard: str | None = None) -> list[dict[str, Any]]:
+def read_image_rows(
+    run: RunDir, key: str, shard: str | None = None, *, with_heat: bool = False
+) -> list[dict[str, Any]]:
     """Read the rows of the image with a given key.
 
     `shard` is needed only if several shards contain the key.
 
     Returns:
-        The image's rows without duplicates, including failed rows. They have every column except
-        `heat`.
+        The image's rows without duplicates, including failed rows. They have every column, but
+        `heat` only on request.
 
     Raises:
         UsageError: If the run is empty, or if no image or more than one image matches.
@@ -50,7 +52,8 @@ def read_image_rows(run: RunDir, key: str, shard: str | None = None) -> list[dic
         )
     (image,) = matches
     part_names = [name for name, images in images_by_part.items() if image in images]
-    return _read_rows(run, part_names, image)
+    columns = [name for name in run.kind.schema.names if with_heat or name != SKIPPED_COLUMN]
+    return _read_rows(run, part_names, image, columns)
 
 
 def _list_images(table: pa.Table) -> set[ImageId]:
@@ -64,9 +67,10 @@ def _get_image_id(row: dict[str, Any]) -> ImageId:
     return tuple(str(row[column]) for column in IMAGE_COLUMNS)
 
 
-def _read_rows(run: RunDir, part_names: list[str], image: ImageId) -> list[dict[str, Any]]:
+def _read_rows(
+    run: RunDir, part_names: list[str], image: ImageId, columns: list[str]
+) -> list[dict[str, Any]]:
     """Read the rows of an image from the result files that are known to contain it."""
-    columns = [name for name in run.kind.schema.names if name != SKIPPED_COLUMN]
     _, _, key = image
     tables = run.map_part_tables(
         columns, lambda _, table: table.filter(pc.equal(table["key"], key)), part_names

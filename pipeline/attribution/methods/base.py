@@ -44,6 +44,9 @@ class Attribution:
         method: The method that produced this result. The evaluation fills it in for the metric.
         masking: The masking that the method used, also filled in for the metric. None means that
             the method and the metric use the same masking.
+        has_gain_map: Whether the evaluation has replaced `scores_N` by a search's gain map.
+        has_released_map: Whether the metric must read the players as version 0.3 did. See
+            `pipeline.attribution.metrics.player_maps`.
     """
 
     order: list[int]
@@ -58,6 +61,8 @@ class Attribution:
     details: dict[str, Any] | None = None
     method: "Method | None" = None
     masking: Any = None
+    has_gain_map: bool = False
+    has_released_map: bool = False
 
 
 Explanation = dict[Objective, Attribution]
@@ -84,7 +89,8 @@ class Method(Protocol):
     - `scores_tokens`: True if its heatmap is constant on each patch of a Vision Transformer.
       Metrics over pixels then read the bilinear enlargement of the patches' values.
     - `has_interactions`: True if its rows must have `own_value` and `interaction`, even if it does
-      not evaluate every single player itself. The default is False.
+      not evaluate every single player itself. The default is False. The heatmap of a search with
+      these columns follows its gains.
     - `uses_run_masking`: False if it never hides players with the run's masking, as a `HeatMap`.
     - `other_maskings`: the further maskings, or their names, that it uses as a fill or a baseline.
       A comparison under several maskings does not count them as unseen.
@@ -143,6 +149,8 @@ class MethodTraits(Traits):
     may_be_coarse = Trait(False)
     enlarges_cells = Trait(False)
     has_interactions = Trait(False)
+    has_gains = Trait[bool | None](None)
+    may_lack_heatmap = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())
 
@@ -150,6 +158,12 @@ class MethodTraits(Traits):
 def count_usual_forwards(method: Method, n_players: int) -> int:
     """Return a method's typical number of forward passes, or else its upper bound."""
     return (MethodTraits(method).usual_forwards or method.most_forwards)(n_players)
+
+
+def has_magnitudes(method: Method) -> bool:
+    """Check whether every result of a method has scores, or else the gains of a search."""
+    traits = MethodTraits(method)
+    return traits.scored or (traits.searches and traits.has_interactions)
 
 
 def compares_many_candidates(method: Method) -> bool:

@@ -290,6 +290,7 @@ class FastSubmodular(Component):
     component_id: ClassVar[str] = "pipeline.methods.fast.FastSubmodular"
 
     searches = True
+    has_interactions = True
     score: Submodular
     # good (aims at the AUC of exact search) | exact (greedy search)
     quality: Literal["good", "exact"] = "good"

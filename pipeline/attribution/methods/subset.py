@@ -16,6 +16,7 @@ from ...inference.game.outputs import THRESHOLD_RULE
 from ...inference.players import compute_assigned_values, compute_two_sided_values
 from ...models import Model
 from ..scores import Score, SetValues
+from ..scores.submodular import Submodular
 from ..scores.target import Target
 from ..searches import Search, SearchResult, Stop
 from ..searches.verified import run_verified_search
@@ -72,8 +73,8 @@ class Subset(Component):
 
     @property
     def has_interactions(self) -> bool:
-        """Whether this is a search of MoXI, whose rows always have interactions."""
-        return isinstance(self.score, Target)
+        """Whether this is a search of MoXI or SMDL, whose rows always have interactions."""
+        return isinstance(self.score, Target | Submodular)
 
     def most_forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: the score's set-up plus the search."""

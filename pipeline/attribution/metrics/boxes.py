@@ -17,7 +17,7 @@ from ...inference.players.bounding_boxes import (
     select_boxes_of_class,
 )
 from ..methods import Attribution
-from .importance import compute_pixel_importance
+from .importance import compute_pixel_importance, get_pointed_regions
 from .localisation import compute_energy, compute_pointing
 from .protocol import Verdict
 from .replay_cache import compute_once
@@ -48,6 +48,16 @@ class Boxes(Component, place="judge"):
     more_is_better: ClassVar[Mapping[str, bool]] = {"pointing": True, "energy": True}
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
+
+    @property
+    def reads_magnitudes(self) -> bool:
+        """Whether the values matter beyond their order."""
+        return not self.reads_peak
+
+    @property
+    def reads_peak(self) -> bool:
+        """Whether this is the pointing game."""
+        return self.measure == "pointing"
 
     @property
     def members(self) -> tuple[str, ...]:
@@ -82,7 +92,8 @@ class Boxes(Component, place="judge"):
         if self.measure == "energy":
             value = compute_energy(heatmap_HW, inside_HW)
         else:
-            value = compute_pointing(heatmap_HW, inside_HW, self.tolerance)
+            regions_HW = get_pointed_regions(attribution, game)
+            value = compute_pointing(heatmap_HW, inside_HW, self.tolerance, regions_HW)
         return {"measure": self.measure, "value": value}
 
     def mark_object(self, sample: Sample, target: int, preprocessing: Mapping[str, Any]) -> Tensor:

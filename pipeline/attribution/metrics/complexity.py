@@ -20,7 +20,7 @@ from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.game import Game, Objective
 from ..methods import Attribution, Method
-from ..methods.base import MethodTraits
+from ..methods.base import has_magnitudes
 from .protocol import Verdict
 
 
@@ -28,8 +28,8 @@ from .protocol import Verdict
 class Complexity(Component, place="judge"):
     """Score how strongly the importance is concentrated on a few players.
 
-    The metric needs scores, which some searches do not produce. The scores of a heatmap are its
-    means over the players, so that all methods are measured at the same resolution.
+    The metric needs scores or the gains of a search. The scores of a heatmap are its means over the
+    players, so that all methods are measured at the same resolution.
     """
 
     component_id: ClassVar[str] = "pipeline.judges.complexity.Complexity"
@@ -40,6 +40,7 @@ class Complexity(Component, place="judge"):
     more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = False
+    reads_magnitudes: ClassVar[bool] = True
 
     def forwards(self, n_players: int) -> int:
         """Return 0 forward passes, because this metric does not run the model."""
@@ -47,7 +48,7 @@ class Complexity(Component, place="judge"):
 
     def fits(self, methods: Mapping[str, Method], n_players: int) -> None:
         """Check that every method produces scores."""
-        unscored = [name for name, method in methods.items() if not MethodTraits(method).scored]
+        unscored = [name for name, method in methods.items() if not has_magnitudes(method)]
         if unscored:
             raise UsageError(
                 f"metrics: The measure {self.measure} needs scores, but {', '.join(unscored)} "

@@ -22,6 +22,8 @@ class Estimated:
 
     component_id: ClassVar[str] = "pipeline.judges.estimated.Estimated"
 
+    reads_magnitudes: ClassVar[bool] = False
+
     metric: Regions | PixelSteps | Srg
     points: int
 

@@ -11,8 +11,9 @@ from ..methods import Attribution
 def compute_player_importance(attribution: Attribution, n_players: int) -> Tensor:
     """Return the method's scores, or scores derived from its order if it has none.
 
-    Without scores, the player at position k of the order gets N - k, counting from k = 0. The
-    float64 result (N,) may be `attribution.scores_N` itself, so do not write to it.
+    For a metric that `reads_magnitudes`, the scores of a search are its gain map. Without scores,
+    the player at position k of the order gets N - k, counting from k = 0. The float64 result (N,)
+    may be `attribution.scores_N` itself, so do not write to it.
     """
     if attribution.scores_N is not None:
         return attribution.scores_N.double()
@@ -35,6 +36,12 @@ def compute_pixel_importance(attribution: Attribution, game: Game) -> Tensor:
     if attribution.heat_hw is not None:
         return upsample_heatmap(attribution.heat_hw, game.regions_HW.shape)
     return compute_player_importance(attribution, game.n_players).float()[game.regions_HW]
+
+
+def get_pointed_regions(attribution: Attribution, game: Game) -> Tensor | None:
+    """Return the player of each pixel if the pointing game takes the middle of a player."""
+    has_heatmap = attribution.heat_hw is not None or attribution.full_heat_HW is not None
+    return None if has_heatmap or attribution.has_released_map else game.regions_HW
 
 
 def is_constant(values: Tensor) -> bool:

@@ -1,24 +1,47 @@
 """Measure how well a heatmap (H, W) agrees with the pixels of an object, a boolean mask (H, W)."""
 
+import numpy as np
 import torch
+from scipy.ndimage import distance_transform_edt
 from torch import Tensor
 
 from .importance import scale_heatmap
 
 
-def compute_pointing(heatmap_HW: Tensor, object_HW: Tensor, tolerance: int) -> float:
+def compute_pointing(
+    heatmap_HW: Tensor, object_HW: Tensor, tolerance: int, regions_HW: Tensor | None = None
+) -> float:
     """Return 1 if the object is within `tolerance` pixels of the first maximum, and otherwise 0.
 
-    This is the pointing game (Zhang et al., ECCV 2016). A constant heatmap points nowhere.
+    This is the pointing game (Zhang et al., ECCV 2016). A constant heatmap points nowhere. With
+    `regions_HW`, it points at the middle of the player that has the maximum.
     """
     heat_HW = heatmap_HW.numpy(force=True)
     row, column = divmod(int(heat_HW.argmax()), heat_HW.shape[1])
     if heat_HW[row, column] == heat_HW.min():
         return 0.0
+    if regions_HW is not None:
+        is_in_player_HW = (regions_HW == regions_HW[row, column]).numpy()
+        row, column = find_middle(is_in_player_HW & (heat_HW == heat_HW[row, column]))
     top, left = max(0, row - tolerance), max(0, column - tolerance)
     near_hw = object_HW.numpy()[top : row + tolerance + 1, left : column + tolerance + 1]
     rows, columns = near_hw.nonzero()
     return float(((top + rows - row) ** 2 + (left + columns - column) ** 2 <= tolerance**2).any())
+
+
+def find_middle(is_inside_HW: np.ndarray) -> tuple[int, int]:
+    """Return the pixel of a region that is farthest from its border.
+
+    The centroid may lie outside a bent or divided region, so it only decides among equal pixels.
+    """
+    pixels_P2 = np.argwhere(is_inside_HW)
+    (top, left), (bottom, right) = pixels_P2.min(0), pixels_P2.max(0)
+    padded_hw = np.pad(is_inside_HW[top : bottom + 1, left : right + 1], 1)
+    depth_P = np.asarray(distance_transform_edt(padded_hw))[padded_hw]
+    # Of the four middle pixels of an even square, the last has the index side // 2.
+    deepest_D2 = pixels_P2[depth_P == depth_P.max()][::-1]
+    row, column = deepest_D2[np.square(deepest_D2 - pixels_P2.mean(0)).sum(1).argmin()]
+    return int(row), int(column)
 
 
 def compute_energy(heatmap_HW: Tensor, object_HW: Tensor) -> float:

@@ -28,12 +28,13 @@ from .protocol import Verdict
 class Mas(Component):
     """Score a curve by how well it follows the magnitudes of the players' scores.
 
-    The curve takes one step per player. For a method without scores, the magnitudes are derived
-    from the ranks in its order.
+    The curve takes one step per player. A search has the magnitudes of its gain map, and an order
+    without gains or scores has those of its ranks.
     """
 
     component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
     reads_pixels: ClassVar[bool] = False
+    reads_magnitudes: ClassVar[bool] = True
 
     def forwards(self, n_players: int) -> int:
         """Return the largest number of forward passes: one per inner point of the curve."""

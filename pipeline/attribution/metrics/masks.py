@@ -28,7 +28,7 @@ from ...inference.players.object_masks import (
     read_scored_mask,
 )
 from ..methods import Attribution
-from .importance import compute_pixel_importance
+from .importance import compute_pixel_importance, get_pointed_regions
 from .labels import read_labels
 from .localisation import (
     compute_average_precision,
@@ -188,6 +188,16 @@ class Masks(MaskReader, Component, place="judge"):
     def __str__(self) -> str:
         return format_with_changed_settings(self, self.measure, omit=("measure", "folder"))
 
+    @property
+    def reads_magnitudes(self) -> bool:
+        """Whether the values matter beyond their order."""
+        return self.background if self.measure == "mask_ap" else not self.reads_peak
+
+    @property
+    def reads_peak(self) -> bool:
+        """Whether this is the pointing game."""
+        return self.measure == "mask_pointing"
+
     def forwards(self, n_players: int) -> int:
         """Return 0 forward passes, because this metric does not run the model."""
         return 0
@@ -200,7 +210,8 @@ class Masks(MaskReader, Component, place="judge"):
         match self.measure:
             case "mask_pointing":
                 heatmap_HW = heatmap_HW.masked_fill(ignored_HW, heatmap_HW[~ignored_HW].min())
-                value = compute_pointing(heatmap_HW, object_HW, self.tolerance)
+                regions_HW = get_pointed_regions(attribution, game)
+                value = compute_pointing(heatmap_HW, object_HW, self.tolerance, regions_HW)
             case "mask_energy":
                 value = compute_energy(heatmap_HW.masked_fill(ignored_HW, 0), object_HW)
             case "mask_ap":

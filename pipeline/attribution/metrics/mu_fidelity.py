@@ -41,6 +41,7 @@ class MuFidelity(Component, place="judge"):
 
     more_is_better: ClassVar[Mapping[str, bool]] = {"mu_fidelity": True}
     has_curve: ClassVar[bool] = False
+    reads_magnitudes: ClassVar[bool] = True
 
     @property
     def reads_pixels(self) -> bool:

@@ -48,6 +48,7 @@ class PixelSteps(CurveMetric):
     deletion_masking: Masking | None = None
 
     reads_pixels: ClassVar[bool] = True
+    reads_magnitudes: ClassVar[bool] = False
 
     def __post_init__(self):
         """Require either both numbers of steps or only `pixels`, with values of at least 1."""

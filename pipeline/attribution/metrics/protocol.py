@@ -21,6 +21,8 @@ class Judge(Protocol):
     - `has_curve`: False if the value does not depend on the objective. The default is True.
     - `reads_pixels`: True if it calls `compute_pixel_importance`, which then returns the heatmap at
       its own resolution. False if it scores the players, so that its results say "over patches".
+    - `reads_magnitudes`: True if it reads more than the order, so that a search gives it the map of
+      its gains as `scores_N`. The default is the value of `reads_pixels`.
     - `reads_heatmap_scale`: True if multiplying the heatmap by a positive number may matter.
     - `reads_labels`: True if it needs the true class, `game.view.sample.label`.
     - `scored_objectives`: The objectives that get a row. The default is both.
@@ -63,6 +65,8 @@ class MetricTraits(Traits):
 
     has_curve = Trait(True)
     reads_pixels = Trait[bool | None](None)
+    reads_magnitudes = Trait[bool | None](None)
+    reads_peak = Trait(False)
     reads_heatmap_scale = Trait(False)
     explains_again = Trait(0)
     follows_order = Trait[Callable[[Objective], bool] | None](None)

@@ -12,7 +12,7 @@ are the maximum over several perturbed images.
 """
 
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar, Literal, NamedTuple
 
@@ -22,9 +22,10 @@ from torch import Tensor
 
 from ...core.components.limits import Component, above, at_least, setting
 from ...errors import UsageError
-from ...inference.game import Game, Objective, Query, VariantGameQuery
+from ...inference.game import Game, Objective, Outputs, Query, VariantGameQuery
 from ...inference.players import View
 from ..methods import Attribution, Explanation, Method
+from ..methods.gain_map import compute_gain_map
 from .importance import compute_player_importance
 from .protocol import Verdict
 from .replay_cache import play_once
@@ -61,6 +62,7 @@ class Stability(Component, place="judge"):
     }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = False
+    reads_magnitudes: ClassVar[bool] = True
 
     @property
     def explains_again(self) -> int:
@@ -129,7 +131,7 @@ class Stability(Component, place="judge"):
         """Run the attribution's method on `samples` noisy copies of the image."""
         assert game.view is not None and attribution.method is not None
         rng = game.rng(self.seed)
-        play = partial(_predict_and_explain, attribution.method)
+        play = partial(_predict_and_explain, attribution.method, attribution.has_gain_map)
         image_norm = denormalize_image(game.view).norm()
         perturbations = []
         for _ in range(self.samples):
@@ -161,11 +163,23 @@ def _compute_relative_change(original_N: Tensor, perturbed_N: Tensor) -> float:
 
 
 def _predict_and_explain(
-    method: Method, game: Game
+    method: Method, with_gain_maps: bool, game: Game
 ) -> Generator[Query, Any, tuple[int, Explanation]]:
     """Return the prediction for a game's image, and the method's explanation of that image."""
     explanation = yield from method.explain(game)
+    if with_gain_maps:
+        explanation = {name: _add_gain_map(x, name, game) for name, x in explanation.items()}
     return _get_prediction(game), explanation
+
+
+def _add_gain_map(attribution: Attribution, objective: Objective, game: Game) -> Attribution:
+    """Replace the scores of a search's result by the gains of the curve that it has followed."""
+    assert attribution.path is not None
+    start, sign = (game.ends[:1], 1) if objective == "insertion" else (game.ends[1:], -1)
+    value_G = Outputs.cat([start, attribution.path]).value_C.double().numpy()
+    gain_S = sign * np.diff(value_G)[: len(attribution.order)]
+    gain_map_N = compute_gain_map(attribution.order, gain_S, objective, game.n_players)
+    return replace(attribution, scores_N=torch.from_numpy(gain_map_N))
 
 
 def _get_prediction(game: Game) -> int:

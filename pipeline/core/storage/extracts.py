@@ -57,6 +57,9 @@ def describe_rows(
     updated = {**metadata, "fingerprints": fingerprints}
     if "wanted" in metadata:
         updated["wanted"] = [row for row in metadata["wanted"] if row[0] in fingerprints]
+    if "player_maps" in metadata:
+        maps = metadata["player_maps"].items()
+        updated["player_maps"] = {name: value for name, value in maps if name in fingerprints}
     if methods := metadata.get("config", {}).get("methods"):
         kept = {name: node for name, node in methods.items() if name in fingerprints}
         updated["config"] = metadata["config"] | {"methods": kept}

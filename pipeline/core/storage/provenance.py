@@ -43,6 +43,8 @@ class Provenance(TypedDict):
         metric_traits: Whether the metric `has_curve`, `is_over_players` and `smooths_heatmaps`.
         metric_list: The metric's place in the setting `metrics`, if the command had that setting.
         metric_names: The columns `judge` and `measure` of a user's function, under its name.
+        player_maps: For each method that the metric reads differently since version 0.3, whether
+            its rows have used the `released` or the `revised` map.
         whole_fingerprints: For the fingerprint of each estimate, that of its whole curves.
     """
 
@@ -61,6 +63,7 @@ class Provenance(TypedDict):
     metric_traits: NotRequired[dict[str, bool]]
     metric_list: NotRequired[StoredMetricList | None]
     metric_names: NotRequired[dict[str, str]]
+    player_maps: NotRequired[dict[str, str]]
     whole_fingerprints: NotRequired[dict[str, str]]
 
 
@@ -75,6 +78,7 @@ class StoredSettings:
     class_names: Sequence[str] | str | None = None
     metric_traits: Mapping[str, bool] = field(default_factory=dict)
     metric_list: StoredMetricList | None = None
+    player_maps: Mapping[str, str] | None = None
     dataset: ComponentSettings = field(default_factory=dict)
     methods: Mapping[str, ComponentSettings] = field(default_factory=dict)
     players: ComponentSettings = field(default_factory=dict)
@@ -86,6 +90,13 @@ class StoredSettings:
     answer: ComponentSettings | None = None
     published: Mapping[str, Any] | None = None
     table: Mapping[str, Any] | None = None
+
+    def get_player_map(self, fingerprint: str) -> str | None:
+        """Return `released` or `revised` for some rows, or None if both maps give their values."""
+        if self.player_maps is None:
+            return "released"
+        names = (name for name, value in self.fingerprints.items() if value == fingerprint)
+        return self.player_maps.get(next(names, ""))
 
     @classmethod
     def parse(cls, provenance: Provenance) -> Self:

@@ -17,6 +17,7 @@ from ...analysis.statistics.stored_rows import StoredRows
 from ...core.components import suggest_names
 from ...core.storage import RunDir
 from ...core.storage.parts import find_distinct_rows, mark_value
+from ...core.storage.provenance import StoredSettings
 from ...core.system.counts import format_count, format_subject
 from ...data.content import (
     HEATMAP_INPUT_PREFIX,
@@ -122,7 +123,28 @@ class MatchedRows:
                 "same stored heatmaps for both models. A heatmap explains one model, so write "
                 "them again for each checkpoint."
             )
+        if methods := self._list_methods_with_two_maps():
+            notes.append(
+                f"warning: Only one run has scored {', '.join(methods)} by the heatmaps of version "
+                "0.3, so some metrics cannot be compared. Repeat that run's command."
+            )
         return notes
+
+    def _list_methods_with_two_maps(self) -> list[str]:
+        """List the methods with pairs of rows of which only one has read the released map."""
+        indices = self.indices_P, self.against_indices_P
+        pairs, _ = find_distinct_pairs(self.sides, indices, ["method", "fingerprint"])
+        sources = [side.run.index_provenance() for side in self.sides]
+        methods = set()
+        for pair in pairs:
+            maps = {
+                StoredSettings.parse(source[fingerprint]).get_player_map(fingerprint)
+                for source, (_, fingerprint) in zip(sources, pair, strict=True)
+                if fingerprint in source
+            }
+            if maps == {"released", "revised"}:
+                methods.add(pair[0][0])
+        return sorted(methods)
 
     def list_block_methods(self) -> list[str]:
         """List the methods whose heatmaps are upsampled bilinearly here, but not in `against`."""

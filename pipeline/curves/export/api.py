@@ -86,7 +86,7 @@ def maps(
 
     Args:
         out: The path or URL of the run directory.
-        what: "heat", "order" or "overlay". The package's docstring describes them.
+        what: "heat", "gain", "order" or "overlay". The package's docstring describes them.
         only: The names of the methods to include. By default, all methods are included.
         size: "input" for the size of the model's input, or "image" for the original size. With
             "image", pixels that the model did not see are NaN in `heat`, -1 in `order`, and
@@ -126,7 +126,7 @@ def export(
 
     Args:
         out: The path or URL of the run directory.
-        what: "heat", "order" or "overlay". The package's docstring describes them.
+        what: "heat", "gain", "order" or "overlay". The package's docstring describes them.
         format: "npy", "png" or "zarr". The default is "png" for overlays and "npy" otherwise.
         only: The names of the methods to include. By default, all methods are included.
         to: The destination directory or fsspec URL. The default is `<out>/maps/<what>_<format>`.

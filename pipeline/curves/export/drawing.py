@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from copy import copy
 from dataclasses import dataclass, field
+from typing import Any
 
 import matplotlib
 import numpy as np
@@ -21,10 +22,12 @@ from ...errors import UsageError
 from ...inference.players import build_blank_view, decode_heatmap, upsample_heatmap
 from ...inference.players.png import decode_regions
 from ...inference.players.protocol import PlayersTraits
+from ..stored_gains import find_gain_map
 
 REQUIRED_COLUMNS = [
     *("dataset", "shard", "key", "method", "objective", "model", "fingerprint", "content"),
     *("status", "prediction", "target", "n_players", "order", "details", "regions", "heat"),
+    *("scores", "own_value", "interaction"),
 ]
 OVERLAY_COLORMAP = matplotlib.colormaps["turbo"]
 OVERLAY_IMAGE_WEIGHT = 0.5
@@ -54,6 +57,7 @@ class MapRenderer:
         self._plugins = plugins
         self._fixed_regions: dict[str, np.ndarray | None] = {}
         self._readers: dict[str, RunImageReader] = {}
+        self._methods: dict[str, Any] = {}
         self._lock = threading.Lock()
 
     def image(
@@ -104,11 +108,24 @@ class MapRenderer:
         return position_N[self._get_regions(row, cache)]
 
     def _draw_heat(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
-        """Return the row's heatmap at the input size, or else a heatmap of its players' ranks."""
+        """Return the row's heatmap at the input size, or else a map of its gains or ranks."""
         if row["heat"] is None:
-            return convert_order_to_heat(row)[self._get_regions(row, cache)]
+            stored = row | {"objective": row.get("row_objective", row["objective"])}
+            heat_N = None if self._what == "heat" else find_gain_map(stored, self._build_method)
+            heat_N = convert_order_to_heat(row) if heat_N is None else heat_N
+            return heat_N[self._get_regions(row, cache)]
         input_hw = self._settings[row["fingerprint"]].preprocessing["input_size"][1:]
         return upsample_heatmap(decode_heatmap(row["heat"]), input_hw).numpy()
+
+    def _build_method(self, row: GalleryRow) -> Any:
+        """Return the method of a row, or raise UsageError."""
+        if (fingerprint := row["fingerprint"]) not in self._methods:
+            stored = self._settings[fingerprint]
+            name = next(name for name, x in stored.fingerprints.items() if x == fingerprint)
+            self._methods[fingerprint] = build_component(
+                stored.methods[name], allowed=self._plugins
+            )
+        return self._methods[fingerprint]
 
     def _draw_overlay(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
         """Blend the blurred heatmap with the image. At the original size, alpha marks the crop."""

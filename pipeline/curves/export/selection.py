@@ -47,6 +47,7 @@ class RowSelection:
         """Read the selected rows in small batches, and yield them image by image.
 
         Each row also has its "folder", and its "objective" is None if all objectives share the map.
+        The stored objective is "row_objective".
 
         Raises:
             RunError: If a result file has disappeared since the rows were selected.
@@ -69,7 +70,8 @@ class RowSelection:
     def _add_folder(self, row: Row) -> Row:
         """Return a copy of a row with the name and the objective of its folder."""
         folder = self.folders[row["fingerprint"], row["objective"]]
-        return row | {"folder": folder.name, "objective": folder.objective}
+        objectives = {"objective": folder.objective, "row_objective": row["objective"]}
+        return row | {"folder": folder.name} | objectives
 
 
 class _PartSummary(NamedTuple):

@@ -16,8 +16,8 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...attribution.methods.pairs.details import PairDetails
 from ...core.storage import RunDir
 from ...errors import UsageError
-from ...inference.players import compute_assigned_values, compute_two_sided_values
 from ..analysis.row_settings import StoredMetric, read_row_settings
+from ..stored_gains import find_gaining_players
 from .pair_links import describe_pairs, draw_links, iter_pair_rows
 
 CURVE_ENCODERS = {
@@ -42,7 +42,7 @@ class BestRegion(TypedDict):
     caption: str
 
 
-SearchFields = dict[str, str | bool | BestRegion | None]
+SearchFields = dict[str, str | BestRegion | None]
 """The fields of a tile that only the order of a search has."""
 
 
@@ -65,21 +65,23 @@ class OrderGallery(Gallery):
 def build_tiles(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Mapping[str, Any]]:
     """Yield one gallery tile for each successful row of the image that `reader` has open.
 
-    The first tile of each order that a search produced also gets a heatmap of the players' values,
-    and for insertion the best region. The rows are sorted so that these come from the curve under
-    the search's own masking, if the run has that curve.
+    The first tile of each order that a search produced also gets its gain map, and for insertion
+    the best region. The rows are sorted so that this region comes from the curve under the search's
+    own masking, if the run has that curve.
     """
-    seen_orders = set()
+    seen_fields = set()
     undrawn_pairs = {row["order_fingerprint"]: details for row, details in iter_pair_rows(rows)}
     for row in sort_rows(rows):
         regions_HW = reader.compute_regions(row)
         search_fields: SearchFields = {"values": None, "region": None}
         # Rows of old releases have no order fingerprint.
         order_id = (row["order_fingerprint"] or row["fingerprint"], *row["order"])
-        if order_id not in seen_orders and _is_search_result(row, reader):
-            seen_orders.add(order_id)
-            search_fields |= _build_search_fields(row, rows, reader)
-        tile = _encode_row(row) | {"regions": reader.register_regions(regions_HW)} | search_fields
+        for name, value in _build_search_fields(row, reader).items():
+            if (name, order_id) not in seen_fields:
+                seen_fields.add((name, order_id))
+                search_fields[name] = value
+        tile = _encode_row(row, reader) | {"regions": reader.register_regions(regions_HW)}
+        tile |= search_fields
         if details := undrawn_pairs.pop(row["order_fingerprint"], None):
             picture = encoding.encode_rgb_image(draw_links(reader.pixels_HWC, regions_HW, details))
             tile["links"] = {"picture": picture, "caption": describe_pairs(details)}
@@ -98,18 +100,21 @@ def sort_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
     )
 
 
-def compute_row_heatmap(row: GalleryRow) -> np.ndarray:
+def compute_row_heatmap(row: GalleryRow, reader: RunImageReader) -> np.ndarray:
     """Compute the heatmap that the gallery shows for a row.
 
     Returns:
         A value from 0 to 1 per player. It highlights the order up to its flip, the step at which
-        the target becomes or stops being the top-1 class. For a class-targeted order, it highlights
-        the players that support the target, which its phase B hid.
+        the target becomes or stops being the top-1 class. Without a flip, a search is drawn by its
+        gains. For a class-targeted order, it highlights the players that support the target, which
+        its phase B hid.
     """
     details = _get_details(row)
     if "phase_a" in details:
         return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
     flip = row["flip"] if curve_follows_order(row) else None
+    if flip is None and (gain_map_N := find_gaining_players(row, reader.build_method)) is not None:
+        return gain_map_N
     return compute_pick_heatmap(row["order"], flip, row["n_players"])
 
 
@@ -122,34 +127,6 @@ def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> 
     picks = order[:flip]
     heatmap_N = np.zeros(n_players)
     heatmap_N[picks] = np.arange(len(picks), 0, -1) / max(1, len(picks))
-    return heatmap_N
-
-
-def compute_value_heatmap(rows: dict[str, GalleryRow]) -> np.ndarray:
-    """Return a heatmap of how much each player of a search's order contributes.
-
-    The contribution is the player's score. Without scores, it is derived from the change that the
-    player causes in the curves. `rows` holds the rows of that order, by objective.
-
-    Returns:
-        An array of shape (N,). Ranked players lie between 0.05 and 1, and unranked players are 0.
-    """
-    row = next(iter(rows.values()))
-    order = row["order"]
-    if row["scores"] is not None:
-        values_N = np.asarray(row["scores"], dtype=np.float64)
-    else:
-        values_G = row["probability"]
-        if "insertion" in rows and "deletion" in rows:
-            values_G = compute_two_sided_values(
-                np.asarray(rows["insertion"]["probability"]),
-                np.asarray(rows["deletion"]["probability"]),
-            )
-        values_N = compute_assigned_values(order, values_G[: len(order) + 1], row["n_players"])
-    lowest = values_N[order].min()
-    value_range = values_N[order].max() - lowest
-    heatmap_N = np.zeros(row["n_players"])
-    heatmap_N[order] = 0.05 + 0.95 * (values_N[order] - lowest) / (value_range or 1.0)
     return heatmap_N
 
 
@@ -212,7 +189,7 @@ def format_caption(row: GalleryRow) -> str:
     return f"flips at {row['flip']} of {row['n_players']} ({percent:.0f}%), {auc}"
 
 
-def _encode_row(row: GalleryRow) -> dict[str, Any]:
+def _encode_row(row: GalleryRow, reader: RunImageReader) -> dict[str, Any]:
     """Encode the fields that every tile has. The curve is included only if it can be replayed.
 
     Fields that do not apply to the row are None.
@@ -230,7 +207,7 @@ def _encode_row(row: GalleryRow) -> dict[str, Any]:
         "area": row["auc_probability"] if row["measure"] in (None, "auc_probability") else None,
         "flip": row["flip"] if follows_order else None,
         "order": encoding.encode_integers(row["order"]),
-        "heat": encoding.encode_unit_uint8(compute_row_heatmap(row)),
+        "heat": encoding.encode_unit_uint8(compute_row_heatmap(row, reader)),
         "pairs": _encode_pairs(row["pairs"]) if shows_matrix else None,
     }
     if follows_order and "phase_a" not in _get_details(row):
@@ -249,20 +226,12 @@ def _summarize_flip(row: GalleryRow) -> str | None:
     return f"{row['flip']} of {row['n_players']}, probability {row['probability'][row['flip']]:.2f}"
 
 
-def _build_search_fields(
-    row: GalleryRow, image_rows: Sequence[GalleryRow], reader: RunImageReader
-) -> SearchFields:
-    """Return the value heatmap and, for insertion, the best region of a search's order."""
-    rows_by_objective = {
-        other["objective"]: other
-        for other in image_rows
-        if other["fingerprint"] == row["fingerprint"] and other["order"] == row["order"]
-    }
-    fields: SearchFields = {
-        "values": encoding.encode_unit_uint8(compute_value_heatmap(rows_by_objective)),
-        "both": len(rows_by_objective) > 1,
-    }
-    if row["objective"] == "insertion":
+def _build_search_fields(row: GalleryRow, reader: RunImageReader) -> SearchFields:
+    """Return the gain map and, for insertion, the best region of a search's order."""
+    fields: SearchFields = {}
+    if (gain_map_N := find_gaining_players(row, reader.build_method)) is not None:
+        fields["values"] = encoding.encode_unit_uint8(gain_map_N)
+    if row["objective"] == "insertion" and _is_search_result(row, reader):
         fields["region"] = describe_best_region(row, reader)
     return fields
 

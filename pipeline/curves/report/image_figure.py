@@ -20,6 +20,7 @@ from ...analysis.statistics.stored_rows import StoredRows
 from ...attribution.methods.interaction import StepGains, split_step_gains
 from ...errors import UsageError
 from ..rows import hide_sampled_curves
+from ..stored_gains import find_gaining_players
 from .gallery_tiles import compute_row_heatmap, format_caption, sort_rows
 from .pair_links import LINKS_LEGEND, describe_pairs, draw_links, iter_pair_rows
 
@@ -64,7 +65,7 @@ def build_panels(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable
     caption = ", ".join(f"{role} {class_name}" for role, class_name in classes.items())
     yield {"title": rows[0]["key"], "caption": caption, "picture_HWC": reader.pixels_HWC}
     for row in sort_rows(rows):
-        heatmap_HW = compute_row_heatmap(row)[reader.compute_regions(row)]
+        heatmap_HW = compute_row_heatmap(row, reader)[reader.compute_regions(row)]
         yield {
             "title": f"{row['title']}, {row['objective']}",
             "caption": format_caption(row),
@@ -182,16 +183,18 @@ class ThumbnailDrawer:
 
     def draw(self, row: GalleryRow) -> dict[str, np.ndarray]:
         """Return small pictures of a row's image and its order, or nothing if it is unreadable."""
-        image = (self._gallery.get_image_reader(row), *_get_image_name(row))
-        order = (*image, row["order_fingerprint"] or row["fingerprint"], *row["order"])
+        reader = self._gallery.get_image_reader(row)
+        image = (reader, *_get_image_name(row))
+        if (heat_N := find_gaining_players(row, reader.build_method)) is None:
+            heat_N = np.zeros(row["n_players"], np.float32)
+            heat_N[row["order"]] = np.linspace(1, 0, len(row["order"]), endpoint=False)
+        order = (*image, row["order_fingerprint"] or row["fingerprint"], heat_N.tobytes())
         if order not in self._orders:
             if not (segmented := read_segmented_image(self._gallery, row)):
                 return {}
             if image not in self._photographs:
                 self._photographs[image] = _make_thumbnail(segmented[0])
-            self._orders[order] = _overlay_order(
-                self._photographs[image], segmented[1], row["order"]
-            )
+            self._orders[order] = _highlight(self._photographs[image], heat_N[segmented[1]])
         return {"photograph": self._photographs[image], "order drawn": self._orders[order]}
 
 
@@ -294,7 +297,7 @@ def _read_first_image_rows(stored_rows: StoredRows, limit: int) -> list[GalleryR
     row_n = np.flatnonzero(stored_rows.ok_N)
     position_n = (np.diff(stored_rows.image_N[row_n], prepend=-1) != 0).cumsum()
     other_columns = ("status", "fingerprint", "method", "order", "regions", "stride")
-    other_columns += ("order_fingerprint",)
+    other_columns += ("order_fingerprint", "n_players", "scores", "own_value", "interaction")
     columns = list(dict.fromkeys((*IMAGE_COLUMNS, *TRACKED_COLUMNS, *other_columns)))
     rows = hide_sampled_curves(stored_rows.read_columns(columns, row_n[position_n <= limit]))
     sort_columns = (*IMAGE_COLUMNS, "method", "objective")
@@ -306,14 +309,10 @@ def _get_image_name(row: GalleryRow) -> tuple[str, ...]:
     return tuple(row[column] for column in IMAGE_COLUMNS)
 
 
-def _overlay_order(
-    thumbnail_hwC: np.ndarray, regions_HW: np.ndarray, order: Sequence[int]
-) -> np.ndarray:
-    """Darken each player of a thumbnail by its rank, so that the first is the brightest."""
-    heat_N = np.zeros(int(regions_HW.max()) + 1, np.float32)
-    heat_N[list(order)] = np.linspace(1, 0, len(order), endpoint=False)
+def _highlight(thumbnail_hwC: np.ndarray, heat_HW: np.ndarray) -> np.ndarray:
+    """Darken a thumbnail where a float32 heatmap from 0 to 1 is low."""
     height, width, _ = thumbnail_hwC.shape
-    heat = Image.fromarray(heat_N[regions_HW]).resize((width, height), Image.Resampling.NEAREST)
+    heat = Image.fromarray(heat_HW).resize((width, height), Image.Resampling.NEAREST)
     picture_hwC = figures.highlight_image(thumbnail_hwC / np.float32(255), np.asarray(heat))
     return (255 * picture_hwC).clip(0, 255).astype(np.uint8)
 

@@ -9,11 +9,12 @@ import pyarrow.compute as pc
 from ...analysis.report import figures
 from ...analysis.report.encoding import encode_rgb_image
 from ...analysis.report.gallery import Gallery
-from ...analysis.report.image_reader import GalleryRow
+from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.image_rows import IMAGE_COLUMNS
 from ...analysis.statistics.stored_rows import StoredRows
 from ...inference.players import compute_rank_scores, decode_heatmap, upsample_heatmap
 from ..analysis.metric_grid import MetricGrid
+from ..stored_gains import find_gain_map
 from .image_figure import read_segmented_image
 
 MAX_IMAGES = 4
@@ -61,14 +62,20 @@ def draw_images_by_methods(
 
 
 def _draw_explanation(gallery: Gallery, row: GalleryRow) -> str | None:
-    """Tint the image by the stored heatmap, or else by the rank of each player."""
-    if not (segmented := read_segmented_image(gallery, row)):
+    if not read_segmented_image(gallery, row):
         return None
-    pixels_HWC, regions_HW = segmented
+    return encode_rgb_image(draw_heatmap(row, gallery.get_image_reader(row)))
+
+
+def draw_heatmap(row: GalleryRow, reader: RunImageReader) -> np.ndarray:
+    """Tint the reader's image by the stored heatmap, a search's gains, or else the ranks."""
+    regions_HW = reader.compute_regions(row)
+    if (gain_map_N := find_gain_map(row, reader.build_method)) is not None:
+        return figures.tint_image(reader.pixels_HWC, gain_map_N[regions_HW])
     if row["heat"] is None:
         heat_HW = compute_rank_scores(row["order"], row["n_players"])[regions_HW]
     else:
         heat_HW = upsample_heatmap(decode_heatmap(row["heat"]), regions_HW.shape).numpy()
     low, high = np.percentile(heat_HW, CLIPPED_PERCENTILES)
     share_HW = ((heat_HW - low) / ((high - low) or 1)).clip(0, 1)
-    return encode_rgb_image(figures.tint_image(pixels_HWC, share_HW))
+    return figures.tint_image(reader.pixels_HWC, share_HW)

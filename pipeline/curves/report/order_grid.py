@@ -1,8 +1,10 @@
-"""Draw a grid of images by methods, with the players coloured by their step (MoXI, Figs. 1 and 4).
+"""Draw grids of images by methods for a paper.
 
-A cell shows the players of an order up to its flip, and darkens the others.
+In the grid of an objective, the players of an order are coloured by their step up to its flip, and
+the others are dark (MoXI, Figs. 1 and 4). The grid of heatmaps has the pictures of the report.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from textwrap import fill, shorten
 from typing import Any
@@ -20,13 +22,17 @@ from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.paper import PAPER_STYLE
 from ...inference.game import OBJECTIVES
 from .gallery_tiles import compute_row_heatmap, curve_follows_order
+from .method_pictures import draw_heatmap
 
 STEP_COLOURS = matplotlib.colormaps["plasma_r"]
 STEP_OPACITY = 0.55
 TITLE_LINE_LENGTH = 18
 MARGIN_HEIGHT_INCHES = 0.85
 """The room for the titles of the columns and for the colour bar."""
+TITLE_HEIGHT_INCHES = 0.4
 Cell = Mapping[str, Any]
+Line = tuple[str, Mapping[str, Cell]]
+"""The class of an image, and its cells by their title."""
 
 
 def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[Cell]:
@@ -42,9 +48,12 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
         drawn_orders.add(order_id)
         step_N = np.zeros(row["n_players"], int)
         step_N[row["order"]] = np.arange(1, len(row["order"]) + 1)
-        step_N[compute_row_heatmap(row) == 0] = 0
+        step_N[compute_row_heatmap(row, reader) == 0] = 0
         yield {
             "title": row["title"],
+            "method": row["method"],
+            "order_fingerprint": order_id[0],
+            "heatmap_HWC": draw_heatmap(row, reader),
             "objective": row["objective"],
             "pixels_HWC": reader.pixels_HWC,
             "step_HW": step_N[reader.compute_regions(row)],
@@ -56,62 +65,87 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
 def draw_order_grids(
     entries: Sequence[GalleryEntry], styles: MethodStyles, width_inches: float
 ) -> Iterator[tuple[str, Figure]]:
-    """Yield the file name and the grid of each objective. The entries come from `build_cells`."""
-    for objective in OBJECTIVES:
+    """Yield the file name and the figure of each grid. The entries come from `build_cells`."""
+    for kind in (*OBJECTIVES, "heatmap"):
         lines = [
             (view.classes.get("target", entry.key), cells)
             for entry in entries
             for view in entry.views
-            if (cells := _select_cells(view.items, objective))
+            if (cells := _select_cells(view.items, kind))
         ]
         if lines:
             with matplotlib.rc_context(PAPER_STYLE):
-                figure = _draw_grid(lines, objective, styles, width_inches)
-            yield f"{objective}_grid", figure
+                if kind == "heatmap":
+                    figure = _draw_heatmaps(lines, styles, width_inches)
+                else:
+                    figure = _draw_steps(lines, kind, styles, width_inches)
+            yield f"{kind}_grid", figure
 
 
-def _select_cells(cells: Sequence[Cell], objective: str) -> dict[str, Cell]:
-    """Return the cells of one objective by the title of their method."""
-    return {cell["title"]: cell for cell in cells if cell["objective"] == objective}
+def _select_cells(cells: Sequence[Cell], kind: str) -> dict[str, Cell]:
+    """Return the cells of one objective, or one heatmap of each method, by their titles."""
+    if kind != "heatmap":
+        return {cell["title"]: cell for cell in cells if cell["objective"] == kind}
+    insertion_last = sorted(cells, key=lambda cell: cell["objective"] == "insertion")
+    chosen = {cell["order_fingerprint"]: cell for cell in insertion_last}.values()
+    # A title may also name a metric, on which no heatmap depends.
+    counts = Counter(cell["method"] for cell in chosen)
+    return {cell["method" if counts[cell["method"]] == 1 else "title"]: cell for cell in chosen}
 
 
-def _draw_grid(
-    lines: Sequence[tuple[str, Mapping[str, Cell]]],
-    objective: str,
-    styles: MethodStyles,
-    width_inches: float,
+def _draw_heatmaps(lines: Sequence[Line], styles: MethodStyles, width_inches: float) -> Figure:
+    titles = sorted({title for _, cells in lines for title in cells})
+    figure, cells = _lay_out(lines, titles, styles, width_inches, TITLE_HEIGHT_INCHES)
+    for axes, cell in cells:
+        axes.imshow(cell["heatmap_HWC"])
+    return figure
+
+
+def _draw_steps(
+    lines: Sequence[Line], objective: str, styles: MethodStyles, width_inches: float
 ) -> Figure:
-    """Draw one line for each image, from its class and its cells by method.
-
-    The method that needs the fewest steps comes first.
-    """
+    """Draw the grid of an objective. The method that needs the fewest steps comes first."""
     steps_by_title: dict[str, list[int]] = {}
     for _, cells in lines:
         for title, cell in cells.items():
             steps_by_title.setdefault(title, []).append(cell["n_steps"])
     titles = sorted(steps_by_title, key=lambda title: (np.mean(steps_by_title[title]), title))
-    last_step = max(int(cell["step_HW"].max()) for _, cells in lines for cell in cells.values())
+    figure, cells = _lay_out(lines, titles, styles, width_inches, MARGIN_HEIGHT_INCHES)
+    last_step = max(int(cell["step_HW"].max()) for _, cell in cells)
     scale = ScalarMappable(Normalize(1, max(2, last_step)), STEP_COLOURS)
+    for axes, cell in cells:
+        _draw_cell(axes, cell, scale)
+    has_flips = all(cell["has_flip"] for _, cell in cells)
+    label = f"step of {objective}" + ", until the prediction changes" * has_flips
+    figure.colorbar(
+        scale, ax=figure.axes, location="bottom", shrink=0.5, pad=0.01, aspect=40, label=label
+    )
+    return figure
 
-    height_inches = len(lines) * width_inches / (1 + len(titles)) + MARGIN_HEIGHT_INCHES
+
+def _lay_out(
+    lines: Sequence[Line],
+    titles: Sequence[str],
+    styles: MethodStyles,
+    width_inches: float,
+    margin_inches: float,
+) -> tuple[Figure, list[tuple[Axes, Cell]]]:
+    """Draw the images and the titles, and return the empty axes of each cell."""
+    height_inches = len(lines) * width_inches / (1 + len(titles)) + margin_inches
     figure = Figure(figsize=(width_inches, height_inches), layout="constrained")
     all_axes = figure.subplots(len(lines), 1 + len(titles), squeeze=False)
+    placed = []
     for (image_axes, *cell_axes), (class_name, cells) in zip(all_axes, lines, strict=True):
         image_axes.imshow(next(iter(cells.values()))["pixels_HWC"])
         image_axes.set_ylabel(figures.escape_math(shorten(class_name, 24, placeholder="...")))
-        for axes, title in zip(cell_axes, titles, strict=True):
-            if title in cells:
-                _draw_cell(axes, cells[title], scale)
+        placed += [
+            (x, cells[key]) for x, key in zip(cell_axes, titles, strict=True) if key in cells
+        ]
     for axes in all_axes.flat:
         axes.set(xticks=[], yticks=[], frame_on=False)
     for axes, title in zip(all_axes[0], ["input", *map(styles.format_title, titles)], strict=True):
         axes.set_title(figures.escape_math(fill(title, TITLE_LINE_LENGTH)))
-    has_flips = all(cell["has_flip"] for _, cells in lines for cell in cells.values())
-    label = f"step of {objective}" + ", until the prediction changes" * has_flips
-    figure.colorbar(
-        scale, ax=all_axes, location="bottom", shrink=0.5, pad=0.01, aspect=40, label=label
-    )
-    return figure
+    return figure, placed
 
 
 def _draw_cell(axes: Axes, cell: Cell, scale: ScalarMappable) -> None:

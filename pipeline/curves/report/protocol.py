@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from ...analysis.statistics.moments import MIN_UNITS
 from ...attribution.methods.base import MethodTraits, uses_masking
 from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
+from ...attribution.methods.gain_map import EXPONENTS
 from ...attribution.methods.random import Random
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...core.system.counts import join_words
@@ -12,6 +13,7 @@ from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
 from .metric_sentences import describe_fill, describe_metrics
 
+POINTING_MEASURES = ("pointing", "mask_pointing")
 CONTROL_DESCRIPTIONS: dict[type, str] = {
     Random: "a random order",
     CenterGaussian: "a Gaussian in the centre whose deviation is {sigma:g} of the side",
@@ -27,7 +29,7 @@ def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
     sentences = [
         *_describe_setup(grid, names),
         *describe_metrics(grid),
-        *_describe_readings(grid),
+        *_describe_readings(aggregate, grid),
         *_describe_statistics(grid, aggregate.confidence),
     ]
     return " ".join(sentences)
@@ -55,13 +57,14 @@ def _describe_setup(grid: MetricGrid, names: Sequence[str]) -> Iterator[str]:
         yield f"For {join_words(masked)}, the hidden parts were {' or '.join(fills)}."
 
 
-def _describe_readings(grid: MetricGrid) -> Iterator[str]:
+def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
     """Say how the metrics have read the results of the methods."""
     if any(column.stored_metric.smooths_heatmaps for column in grid.columns):
         if not all(map(_ranks_players, grid.methods)):
             yield "For metrics over pixels, coarse heatmaps were enlarged bilinearly."
         if any(map(_ranks_players, grid.methods)):
             yield "For a method without a heatmap, each pixel had the score or rank of its patch."
+    yield from _describe_player_maps(aggregate, grid)
     if any(MethodTraits(method.component).has_separate_orders for method in grid.methods):
         curves = "Where a method has an insertion and a deletion order, each curve used its own"
         has_others = any(column.cells and not column.objective for column in grid.columns)
@@ -73,6 +76,29 @@ def _describe_readings(grid: MetricGrid) -> Iterator[str]:
         )
         if any(cell.is_optimised for method in grid.methods for cell in method.cells):
             yield "A search kept the whole curve that it had followed."
+
+
+def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
+    """Name the rules for players that the rows have used, which those of version 0.3 have not."""
+    titles: dict[str, None] = {}
+    points_at_middle = False
+    for method in grid.methods:
+        for column, cell in zip(grid.columns, method.cells, strict=True):
+            fingerprint = cell.summary.get("fingerprint", "")
+            settings = aggregate.settings.get(fingerprint)
+            if settings and settings.stored.get_player_map(fingerprint) == "revised":
+                if column.measure in POINTING_MEASURES:
+                    points_at_middle |= _ranks_players(method)
+                else:
+                    titles[aggregate.styles.format_title(method.title)] = None
+    if titles:
+        yield (
+            f"Where magnitudes matter, each patch of {join_words(list(titles))} had the share of "
+            "the gain in log-odds that was still missing before its step, taken from the insertion "
+            f"curve, or else from the deletion curve to the power of {EXPONENTS['deletion']}."
+        )
+    if points_at_middle:
+        yield "Without a heatmap, the pointing game took the middle of the first patch."
 
 
 def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:

@@ -8,12 +8,14 @@ reports, the mean curves, the comparisons, the locks and the progress were left 
 """
 
 import json
+import shutil
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
 import pixel_quorum
+from pipeline.curves.explainer import Explainer
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
@@ -38,6 +40,7 @@ COMMANDS = {
     "sweep": (*TIMM_NETWORK, "methods=[saliency]", "-m", "masking=zero,blur", "curve_points=4"),
     "edited": (*OWN_NETWORK, "methods=[mine.py:ours,saliency]"),
 }
+ORDERS = ("moxi_fast", "random_0")
 RELEASED_TOLERANCES = ("tolerance.auc=0.02", "tolerance.orders=0.2", "tolerance.moved=0.05")
 NIGHT = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
 
@@ -48,10 +51,17 @@ def stored_runs(without_report):
         yield
 
 
+def is_rescored(method, metric):
+    """Since the release, searches have gain maps, and orders point at the middle of a patch."""
+    is_pointing = "pointing" in str(metric)
+    return (method == "moxi_fast" and "energy" in str(metric)) or (is_pointing and method in ORDERS)
+
+
 def read_values(out):
     return {
         (row["key"], row["fingerprint"], row["order_fingerprint"], row["objective"]): row["value"]
         for row in pq.read_table(f"{out}/results").to_pylist()
+        if not is_rescored(row["method"], row["measure"])
     }
 
 
@@ -63,6 +73,7 @@ def read_metadata(out):
         del entry["versions"], entry["config"]["out"]
         del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.
         entry.pop("working_directory", None)
+        entry.pop("player_maps", None)
     # A user's method now has files of its own.
     return [
         {
@@ -73,6 +84,7 @@ def read_metadata(out):
         }
         for entry in entries
         for method, fingerprint in entry["fingerprints"].items()
+        if not is_rescored(method, entry["config"]["judge"].get("measure"))
     ]
 
 
@@ -82,15 +94,44 @@ def read_quantities(out):
     return {(x["kind"], x["subject"]): x for x in quantities if "random" not in x["subject"]}
 
 
-@pytest.mark.parametrize("out", COMMANDS)
+@pytest.mark.parametrize("out", [out for out in COMMANDS if out != "table"])
 def test_the_same_command_computes_nothing_and_gives_the_stored_numbers(out):
     files, stored = read_row_files(out), pq.read_table(f"{out}/summary.parquet")
     assert files
-    assert Path(out, "finished.json").exists() == (out not in ("table", "edited"))
+    assert Path(out, "finished.json").exists() == (out != "edited")
     for _ in range(2):  # The second command can use what the first has added to finished.json.
         assert run_job_inline("run", *COMMANDS[out], f"out={out}") == 0
         assert read_row_files(out) == files
     assert_has_numbers(pixel_quorum.load_comparison(out, rows="last").aucs, stored)
+
+
+def test_only_the_maps_of_orders_are_scored_again_and_no_method_runs(monkeypatch, capsys):
+    def read_rows():
+        rows = pq.read_table("table/results").to_pylist()
+        return {row["fingerprint"] for row in rows}, sorted(row["seconds"] for row in rows)
+
+    values, (fingerprints, seconds) = read_values("table"), read_rows()
+    shutil.copytree("table", "released")
+    monkeypatch.delattr(Explainer, "_run_method")
+    assert run_job_inline("run", *COMMANDS["table"], "out=table") == 0
+    assert read_values("table") == values
+    new_fingerprints, new_seconds = read_rows()
+    assert len(new_fingerprints - fingerprints) == 5 and new_seconds == seconds
+    capsys.readouterr()
+    assert run_job_inline("compare", "out=table", "against=released", "gallery=0") == 0
+    assert "scored moxi_fast, random_0 by the heatmaps of version 0.3" in capsys.readouterr().out
+
+
+def test_a_night_reads_orders_as_its_baseline_has():
+    baseline = ("baseline=table", "+where.curve_masking=zero", "label_check=skip")
+    assert run_job_inline("reevaluate", *baseline, "out=new", "model.weights=vit.pth") == 0
+    stored, repeated = (
+        {(row["fingerprint"], row["objective"], row["key"]): row for row in rows.to_pylist()}
+        for rows in (pq.read_table(f"{out}/results") for out in ("table", "new"))
+    )
+    assert sum(is_rescored(row["method"], row["measure"]) for row in repeated.values()) >= 5 * 2
+    for name, row in repeated.items():
+        assert row["value"] == pytest.approx(stored[name]["value"], abs=1e-4)
 
 
 @pytest.mark.parametrize(

@@ -38,18 +38,19 @@ class Component:
 class Explanation:
     """The patches from the most important down, and the importance of each pixel.
 
-    A method that only ranks the patches has no `scores_N`.
+    A random order has no `scores_N`. A search has the share of its gain that was still missing.
     """
 
     order: list[int]
     heatmap_HW: np.ndarray
     scores_N: np.ndarray | None = None
     is_searched: bool = False
+    is_over_patches: bool = False
 
     @property
     def stored_heatmap_HW(self) -> np.ndarray:
         """The heatmap as a row stores it, which the built-in metrics read for a small image."""
-        if self.scores_N is None:
+        if self.is_over_patches:
             return self.heatmap_HW
         scaled_HW = torch.from_numpy(self.heatmap_HW / np.abs(self.heatmap_HW).max())
         return scaled_HW.half().double().numpy()
@@ -65,11 +66,17 @@ def run_source(source: str) -> dict:
 def explain(method: Component, sample: Sample) -> Explanation | None:
     """Return None if the method fails on this image."""
     n_patches = sample.setup.grid**2
-    if method.source in ("random_0", SEARCH):
-        is_searched = method.source == SEARCH
-        order = search(sample) if is_searched else list(sample.create_rng().permutation(n_patches))
+    if method.source == "random_0":
+        order = list(sample.create_rng().permutation(n_patches))
         heatmap_HW = (n_patches - np.argsort(order))[sample.patch_HW].astype(float)
-        return Explanation(order, heatmap_HW, is_searched=is_searched)
+        return Explanation(order, heatmap_HW, is_over_patches=True)
+    if method.source == SEARCH:
+        order = search(sample)
+        visible = [np.isin(sample.patch_HW, order[:k]) for k in range(n_patches + 1)]
+        curve = sample.read_outputs(visible, sample.setup.masking, "log_odds")
+        scores_N = weigh_by_missing_gain(order, curve)
+        heatmap_HW = scores_N[sample.patch_HW]
+        return Explanation(order, heatmap_HW, scores_N, is_searched=True, is_over_patches=True)
     try:
         heatmap_HW = compute_heatmap(method, sample).astype(float)
     except ArithmeticError:
@@ -80,6 +87,20 @@ def explain(method: Component, sample: Sample) -> Explanation | None:
     patches = [heatmap_HW[sample.patch_HW == patch] for patch in range(n_patches)]
     scores_N = np.array([pixels.cumsum()[-1] / len(pixels) for pixels in patches])
     return Explanation(list(np.argsort(-scores_N, kind="stable")), heatmap_HW, scores_N)
+
+
+def weigh_by_missing_gain(order, curve, power=1) -> np.ndarray:
+    """Give each patch the share of a rising curve that was missing before its step."""
+    start, n_patches = curve[0], len(order)
+    goal = curve[-1] if curve[-1] > start else max(curve)
+    weights_N = np.zeros(n_patches)
+    for step, patch in enumerate(order):
+        if goal > start:
+            missing = max(0, (goal - max(curve[: step + 1])) / (goal - start)) ** power
+            weights_N[patch] = missing + 1e-9 * (n_patches - step)
+        else:
+            weights_N[patch] = 1 - step / n_patches
+    return weights_N
 
 
 def search(sample: Sample) -> list[int]:

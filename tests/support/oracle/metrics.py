@@ -56,10 +56,11 @@ def score(column: Column, explanation: Explanation, sample: Sample) -> float:
         opacities = [np.ones_like(scaled_HW), scaled_HW]
         before, after = sample.read_outputs(opacities, metric.get("masking", "zero"), "probability")
         return max(0, before - after) / before
-    return score_localisation(metric, heatmap_HW, sample)
+    return score_localisation(metric, explanation, sample)
 
 
-def score_localisation(metric: Component, heatmap_HW: np.ndarray, sample: Sample) -> float:
+def score_localisation(metric: Component, explanation: Explanation, sample: Sample) -> float:
+    heatmap_HW = explanation.stored_heatmap_HW
     has_mask = metric.source.startswith("mask_")
     object_HW = sample.read_mask(metric.get("folder", "masks")) if has_mask else sample.read_box()
     if metric.source.endswith("energy"):
@@ -70,6 +71,9 @@ def score_localisation(metric: Component, heatmap_HW: np.ndarray, sample: Sample
         return (is_high_HW & object_HW).sum() / (is_high_HW | object_HW).sum()
     assert metric.source == "pointing"
     peak = np.unravel_index(heatmap_HW.argmax(), heatmap_HW.shape)
+    if explanation.is_over_patches:
+        corners = np.argwhere(sample.patch_HW == explanation.order[0])[[0, -1]]
+        peak = (corners.sum(0) + 1) // 2
     distance = np.linalg.norm(np.argwhere(object_HW) - peak, axis=1).min()
     return float(distance <= metric.get("tolerance", 15))
 

@@ -105,7 +105,7 @@ function createItemTiles(view, item) {
     tiles.push(createTile(`${method}, pairs`, caption, (canvas) => paintInteractions(canvas, item)));
   }
   if (item.values) {
-    const caption = `brighter where a pick changes the output more${item.both ? ", in insertion and deletion" : ""}`;
+    const caption = "brighter where more of the gain was still missing";
     tiles.push(createTile(`${method}, values`, caption, (canvas) => paintPlayerValues(canvas, view, item, item.values)));
   }
   if (item.region) {

@@ -1,0 +1,31 @@
+"""Read the gain map of a search from a stored row, for pictures and exports."""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import numpy as np
+
+from ..attribution.methods.gain_map import has_gains, read_gain_map
+from ..errors import UsageError
+
+MIN_SHOWN_GAIN = 0.01
+"""A picture that highlights players leaves those with a smaller value dark."""
+MethodBuilder = Callable[[Any], Any]
+"""Returns the method of a row, or raises UsageError if its class may not be imported."""
+
+
+def find_gain_map(row: Mapping[str, Any], build_method: MethodBuilder) -> np.ndarray | None:
+    """Return the value of each player (N,), or None unless the row is that of a search."""
+    if row.get("own_value") is None:
+        return None
+    try:
+        is_search = has_gains(build_method(row))
+    except UsageError:
+        is_search = row["scores"] is None
+    return read_gain_map(row, row["objective"]) if is_search else None
+
+
+def find_gaining_players(row: Mapping[str, Any], build_method: MethodBuilder) -> np.ndarray | None:
+    """Return the same map with 0 for the arbitrary end of the order."""
+    gain_map_N = find_gain_map(row, build_method)
+    return None if gain_map_N is None else gain_map_N * (gain_map_N >= MIN_SHOWN_GAIN)
