@@ -192,6 +192,15 @@ def test_multilabel_binary_and_scalar_curves_end_at_the_module_output():
     assert result.figure().axes[2].get_title() == "output"
 
 
+@pytest.mark.parametrize("masking", ["zero", "blur"])
+def test_the_default_search_explains_a_scalar_output_with_many_patches(masking):
+    result = explain_strictly(build_network(1), X_CHW, output="scalar", grid=8, masking=masking)
+    for attribution in result.attributions[0].values():
+        assert sorted(attribution.order) == list(range(64))
+    best_patches = np.argsort(-result.maps("gain")[0, ::4, ::4].ravel())
+    assert best_patches.tolist() == result.order[0]
+
+
 def snapshot_module(module: nn.Module) -> list:
     """Return all state of a module that a call could change."""
     parts = [

@@ -181,11 +181,11 @@ class Screened(Component, place="search"):
         """Return whether the target is nearly certain with the set, and nearly gone without it.
 
         Only the sides that the score evaluates are checked. The result is False if `saturated` is
-        None.
+        None, and for a scalar output, which has no level of certainty.
         """
-        if self.saturated is None:
-            return False
         shown, left = point.shown, point.left
+        if self.saturated is None or any(x is not None and x.is_scalar for x in (shown, left)):
+            return False
         is_sufficient = shown is None or _get_first_probability(shown) >= self.saturated
         return is_sufficient and (
             left is None or _get_first_probability(left) <= 1 - self.saturated
@@ -193,9 +193,7 @@ class Screened(Component, place="search"):
 
 
 def _get_first_probability(outputs: Outputs) -> float:
-    """Return the target's probability in the first row. A scalar output raises UsageError."""
-    if outputs.is_scalar:
-        return float(outputs.probability_C[0])
+    """Return the target's probability in the first row."""
     return compute_sigmoid(outputs.value_array_C.item(0))
 
 
