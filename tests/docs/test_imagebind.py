@@ -103,8 +103,6 @@ def test_curves_for_texts_and_sounds_equal_a_plain_loop(recipe):
 
 def test_curve_for_a_single_sound_is_its_scaled_similarity(recipe):
     model = recipe.ImageBindClassifier(recipe.network.train(), "audio", recipe.sounds[:1])
-    result = explain(
-        model, "photo.jpg", output="scalar", method="moxi_insertion", transform=recipe.transform
-    )
+    result = explain(model, "photo.jpg", output="scalar", transform=recipe.transform)
     expected = compute_logits(recipe, "audio", result.order[0], "insertion")[:, 0]
     np.testing.assert_allclose(result.curve.output, expected, atol=1e-4)
