@@ -18,6 +18,7 @@ from ..audits.repair.retests import Reference
 from ..core.storage import Storage
 from ..core.storage.provenance import Provenance
 from ..curves.rows import CURVES
+from ..errors import UsageError
 from ..models.saved_program import PROGRAM_PLUGIN
 from .baselines import Baseline
 from .predictions import Predictions
@@ -50,6 +51,17 @@ def enter_baseline_directory(
             yield settings | outputs | inputs | {"model": model}, baseline
     finally:
         sys.path.remove(str(directory))
+
+
+@contextmanager
+def advise_moved_images() -> Iterator[None]:
+    """Name `shards` in an error about the images, as a night lacks the setting that it names."""
+    try:
+        yield
+    except UsageError as error:
+        if str(error).startswith(("dataset.path", "dataset.shards")):
+            error.args = (f"{error} If the baseline's images have moved, add shards=<path>.",)
+        raise
 
 
 def _find_directory(settings: Mapping[str, Any], baseline: Baseline) -> Path | None:

@@ -34,7 +34,7 @@ from .baselines import (
     load_baseline,
 )
 from .checkpoint_model import match_baseline, override_model
-from .locations import enter_baseline_directory
+from .locations import advise_moved_images, enter_baseline_directory
 from .nightly import (
     NightInputs,
     NightlyOptions,
@@ -65,6 +65,7 @@ def check_checkpoint(settings: dict[str, Any]) -> NightlyResult:
             config.baselines, config.baseline, CURVES, config.where, config.plugins
         )
         located, baseline = stack.enter_context(enter_baseline_directory(settings, baseline))
+        stack.enter_context(advise_moved_images())
         baseline = replace(baseline, moved=MovedFiles.from_command(located))
         compare = _compare_curves if baseline.fingerprints else _compare_findings
         result, is_new = compare(located, baseline)

@@ -62,6 +62,9 @@ def test_a_night_works_from_another_directory_and_after_a_move(tmp_path, monkeyp
         paper.check("second.pth", names)
 
     (tmp_path / "project").rename("moved")
+    Path("photos").rmdir()
+    with pytest.raises(UsageError, match="add shards=<path>"):
+        paper.check("first.pth", names)
     moved = ("shards=moved/photos", "dataset.boxes=moved/boxes.csv", "masks.folder=moved/masks")
     assert paper.check("first.pth", names, *moved, "gallery=1", out="later") == expected
     assert 'alt="baseline: ours' in Path("later/report/reevaluation.html").read_text()
