@@ -27,6 +27,7 @@ from .verdicts import MIN_IMAGES, REGRESSION, DecisionRule, Quantity, decide_qua
 
 ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY = "accuracy", "class_accuracy", "group_accuracy"
 METRIC = "metric"
+NO_LABELS_NOTE = "The accuracy is not tested, because no image has a label."
 LABEL_METRICS = ("f1", "auroc")
 """Besides its accuracy on the images with and without it, each of several labels has these."""
 MIN_SUBSET_IMAGES = 4
@@ -130,7 +131,7 @@ class PredictionTests:
             *self._iter_accuracy_quantities(subsets, has_same_weights),
             *self._list_metric_quantities(pairs, sides),
         ]
-        notes = [] if subsets else ["The accuracy is not tested, because no image has a label."]
+        notes = [] if subsets else [NO_LABELS_NOTE]
         if has_improved and self.tolerance["flips"] is not None:
             notes.append(
                 "The accuracy has clearly risen, so only images without a label count towards "

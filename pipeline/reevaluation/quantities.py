@@ -109,6 +109,7 @@ class _MetricTests:
         kind = fullest.metric or ("auc" if is_auc else fullest.stored_measure)
         self._kind = f"own_{kind}" if kind in OTHER_KINDS else kind
         self._suffix = f" ({fullest.metric})" if fullest.metric else ""
+        self._has_both_signs = {entry.sign for entry in series} == {-1, 1}
 
     def iter_quantities(self, is_default: bool) -> Iterator[Quantity]:
         """Yield the quantities of each method, by the default rules or for a given tolerance."""
@@ -125,8 +126,11 @@ class _MetricTests:
         title = PRESET_TITLES.get(self._kind, self._kind.replace("_", " "))
         if self._fullest.is_area and self._kind not in PRESET_TITLES:
             title = f"{series.key.objective} AUC{self._suffix}"
+        elif self._has_both_signs:
+            title = f"{series.key.objective} {title}"
         return replace(
             _build_quantity(self._kind, title, series, loss_N, tolerance),
+            sign=series.sign,
             metric_values=_average_sides(series["against_value"], series["value"]),
             scale=self._scale,
         )

@@ -25,6 +25,7 @@ from .verdicts import PASS, Quantity, QuantityVerdict
 
 TINTED_SHARE = 0.3
 """The pictures show only this share of the players, because the end of an order is arbitrary."""
+ARROWS = {1: "\N{NO-BREAK SPACE}↑", -1: "\N{NO-BREAK SPACE}↓", 0: ""}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -49,16 +50,15 @@ def select_changed_images(
         x for x in verdicts if x.n and not (x.is_only_change and x.word == PASS)
     )
     cause = next((verdict for verdict in ranked if verdict.word != PASS), None)
-    if cause and cause.method:
-        filters = [
-            pc.field("against_fingerprint") == quantities[verdicts.index(cause)].fingerprint,
-            pc.field("moved" if cause.kind == "moved" else "loss") > 0,
-        ]
-    else:
-        method = next((verdict.method for verdict in ranked if verdict.method), "")
-        filters = [pc.field("method") == method]
-        if cause:
-            filters.append(pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True))
+    # The differences of several metrics are not comparable, so only the worst ranks the images.
+    worst = next((quantities[verdicts.index(x)] for x in ranked if x.method), None)
+    filters = [pc.field("against_fingerprint") == worst.fingerprint] if worst else []
+    if cause and cause.kind == "moved":
+        filters.append(pc.field("moved") > max(0.0, cause.mean))
+    elif cause and cause.method:
+        filters.append(pc.field("loss") > 0)
+    elif cause:
+        filters.append(pc.field("flipped") & pc.coalesce(pc.field("against_correct"), True))
     for row_filter in filters:
         drift = selected if len(selected := drift.filter(row_filter)) else drift
     return [(image, rows[:1]) for image, rows in find_most_drifted_images(drift, limit)]
@@ -95,9 +95,7 @@ def build_verdict_section(
         summary=result.summarize(),
         changes=result.changes[1:],
         notes=result.format_notes(),
-        measures=list(
-            dict.fromkeys(x.measure for x in sort_by_severity(result.verdicts) if x.method)
-        ),
+        arrows={x.measure: ARROWS[x.sign] for x in sort_by_severity(result.verdicts) if x.method},
         methods=_tabulate_methods(result),
         quantities=result.build_table(),
         metrics=render_metric_comparison(result.metrics) if result.metrics else "",
@@ -123,6 +121,8 @@ def _build_cell(verdict: QuantityVerdict) -> _Cell:
         return _Cell("-", verdict.word)
     if verdict.before is not None and verdict.now is not None:
         return _Cell(f"{format_value(verdict.before)} → {format_value(verdict.now)}", verdict.word)
+    if verdict.kind == "moved":
+        return _Cell(f"{verdict.mean:z.1%}", verdict.word)
     if not verdict.is_only_change:
         return _Cell(f"{verdict.mean:z.3f}", verdict.word)
     has_changed = verdict.word == PASS and verdict.mean > MIN_REPORTED_CHANGE

@@ -13,7 +13,7 @@ from ..analysis.report.tables import Table, format_number
 from ..analysis.statistics.class_metrics import MetricRecord
 from ..core.storage import Storage
 from ..core.system.markdown_text import escape_markdown
-from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC
+from .accuracy import ACCURACY, CLASS_ACCURACY, METRIC, NO_LABELS_NOTE
 from .baselines import Baseline
 from .causes import describe_causes, describe_changed_orders
 from .verdicts import (
@@ -131,7 +131,8 @@ class NightlyResult:
     def to_text(self) -> str:
         """Return the output for the terminal. Only an audit has few enough tests for tables."""
         if self.baseline.fingerprints:
-            notes = sorted(self.notes, key=lambda note: not note.startswith("warning"))
+            notes = [note for note in self.notes if note != NO_LABELS_NOTE]
+            notes.sort(key=lambda note: not note.startswith("warning"))
             if len(notes) > MAX_PRINTED_NOTES:
                 notes[MAX_PRINTED_NOTES - 1 :] = ["verdict.md and the report have further notes."]
             return "\n".join([*notes, "", *self.format_summary()])
@@ -140,7 +141,8 @@ class NightlyResult:
             table += f"\n\n{build_metric_comparison(self.metrics).to_text()}"
         listed = self._select_listed_verdicts()
         reasons = [f"{x.title}: {x.word}, {x.why}" for x in listed if x.word != PASS]
-        details = [table, *self.format_notes(), *self.changes[1:], *reasons]
+        notes = [note for note in self.format_notes() if note != NO_LABELS_NOTE]
+        details = [table, *notes, *self.changes[1:], *reasons]
         return "\n".join([*details, "", *self.format_summary()])
 
     def format_summary(self) -> list[str]:
@@ -159,6 +161,7 @@ class NightlyResult:
         tested = next((x.word for x in self.verdicts if x.kind == ACCURACY), self.verdict)
         remark = "" if tested == self.verdict else ACCURACY_REMARKS[tested]
         accuracy = [f"{line}{remark}" for line in self.changes[:1]]
+        accuracy += [note for note in self.notes if note == NO_LABELS_NOTE]
         kinds = {x.kind for x in self.verdicts if x.word == self.verdict != PASS}
         # Such a metric does not say which class has lost. An audit prints all changes anyway.
         if METRIC in kinds and CLASS_ACCURACY not in kinds and self.baseline.fingerprints:

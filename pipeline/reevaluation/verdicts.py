@@ -101,6 +101,7 @@ class Quantity:
         unit_n: The unit of each image, or None if the images are independent.
         method: The method, for a quantity about explanations.
         measure: What such a quantity measures, as a phrase for people.
+        sign: For a method's metric, +1 if a higher value is better, and -1 if a lower value is.
         fingerprint: The fingerprint of its rows in the baseline.
         has_margin: Whether it has a default tolerance, and so passes within `PASS_MARGIN`.
         doubt: Why even a significant loss may be harmless, which makes it inconclusive.
@@ -127,6 +128,7 @@ class Quantity:
     unit_n: np.ndarray | None = field(default=None, repr=False)
     method: str = ""
     measure: str = ""
+    sign: int = 0
     fingerprint: str = ""
     has_margin: bool = False
     doubt: str = ""
@@ -176,6 +178,7 @@ class QuantityVerdict:
         lacks_rows: Whether the verdict is inconclusive because rows are missing or have failed.
         method: The method, for a quantity about explanations.
         measure: What such a quantity measures, as a phrase for people.
+        sign: For a method's metric, +1 if a higher value is better, and -1 if a lower value is.
         is_only_change: Whether the quantity describes a change that cannot be a regression.
     """
 
@@ -196,6 +199,7 @@ class QuantityVerdict:
     lacks_rows: bool = False
     method: str = ""
     measure: str = ""
+    sign: int = 0
     is_only_change: bool = False
 
     @property
@@ -335,6 +339,7 @@ def decide_quantity(
         lacks_rows=lacks_rows or (quantity.has_fixed_size and not n),
         method=quantity.method,
         measure=quantity.measure,
+        sign=quantity.sign,
         is_only_change=quantity.is_only_change,
     )
 

@@ -1,5 +1,6 @@
 """Test the default rules for explanations, and the summary, on drift with known values."""
 
+from dataclasses import replace
 from types import SimpleNamespace
 
 import numpy as np
@@ -9,12 +10,13 @@ import pytest
 from pipeline.attribution.metrics.direction import get_direction_sign
 from pipeline.curves.analysis.row_settings import StoredMetric
 from pipeline.curves.comparison.drift import DRIFT_SCHEMA
+from pipeline.reevaluation.accuracy import NO_LABELS_NOTE
 from pipeline.reevaluation.baselines import Baseline
 from pipeline.reevaluation.quantities import MetricRules, collect_quantities
-from pipeline.reevaluation.report import build_verdict_section
+from pipeline.reevaluation.report import build_verdict_section, select_changed_images
 from pipeline.reevaluation.result import NightlyResult
 from pipeline.reevaluation.tolerances import AUTO_TOLERANCES
-from pipeline.reevaluation.verdicts import DecisionRule, decide_quantities
+from pipeline.reevaluation.verdicts import DecisionRule, Quantity, decide_quantities
 
 RULE = DecisionRule(confidence=0.95, resamples=1, seed=0, power=0.8)
 N_IMAGES = 500
@@ -40,8 +42,7 @@ def build_curves(method, insertion, deletion, **more):
     return [build_drift(method, name, *values, **more) for name, values in curves.items()]
 
 
-def decide(tables, top1_areas=(0.8, 0.3), **given):
-    drift = pa.concat_tables(tables)
+def collect(drift, top1_areas=(0.8, 0.3), **given):
     names = {x: x.partition("/")[0] for x in drift["against_fingerprint"].unique().to_pylist()}
     settings = {
         name: SimpleNamespace(
@@ -58,7 +59,12 @@ def decide(tables, top1_areas=(0.8, 0.3), **given):
     rules = MetricRules(
         names=names, top1_areas=areas, settings=settings, defaults=AUTO_TOLERANCES.keys() - given
     )
-    quantities = collect_quantities(drift, AUTO_TOLERANCES | given | {"flips": None}, rules=rules)
+    return collect_quantities(drift, AUTO_TOLERANCES | given | {"flips": None}, rules=rules)
+
+
+def decide(tables, **options):
+    quantities = collect(pa.concat_tables(tables), **options)
+    names = {quantity.method: quantity.fingerprint for quantity in quantities}
     side = Baseline(name="main", run="", fingerprints=names, model="m", weights="w", images=500)
     verdicts = decide_quantities(quantities, RULE)
     return NightlyResult(
@@ -170,3 +176,45 @@ def test_many_regressions_fit_on_a_screen_with_the_worst_first():
         < html.index("0.900 → 0.100")
         < html.index("<details")
     )
+
+
+def test_the_table_says_which_curve_a_cell_shows_and_which_direction_is_better():
+    tables = build_curves("ours", (0.6, 0.7), (0.2, 0.4), measure="mas")
+    tables += build_curves("ours", (0.8, 0.8), (0.2, 0.2), moved=0.037)
+    tables.append(build_drift("ours", "insertion", 0.1, 0.1, measure="average_drop"))
+    result = decide(tables)
+    assert "ours: The deletion MAS rose from 0.200 to 0.400" in result.to_text()
+    html = " ".join(str(build_verdict_section(result, []).html).split())
+    for text in ("insertion MAS ↑", "deletion MAS ↓", "average drop ↓", "0.600 → 0.700", "3.7%"):
+        assert text in html
+    assert "insertion minus deletion AUC (auc_probability) ↑" in html
+
+
+def test_the_summary_says_once_that_the_accuracy_was_not_tested():
+    result = replace(decide(build_curves("ours", (0.8, 0.8), (0.2, 0.2))), notes=[NO_LABELS_NOTE])
+    assert result.format_summary()[1] == NO_LABELS_NOTE
+    assert result.to_text().count(NO_LABELS_NOTE) == 1
+
+
+def list_changed_images(tables, *further_quantities):
+    drift = pa.concat_tables(tables)
+    quantities = [*collect(drift), *further_quantities]
+    images = select_changed_images(drift, quantities, decide_quantities(quantities, RULE), 2)
+    return [(key, rows[0]["measure"]) for (_, key), rows in images]
+
+
+def test_a_metric_with_large_values_does_not_choose_the_changed_images():
+    image_N = np.arange(N_IMAGES)
+    tables = [
+        build_drift("ours", "insertion", 0.9, 0.9 - image_N / 2000, measure="energy", flipped=True),
+        build_drift("ours", "insertion", 0, image_N == 7, measure="pointing", flipped=True),
+    ]
+    flips = Quantity(kind="flips", subject="", tolerance=0.05, values_n=np.ones(N_IMAGES))
+    assert list_changed_images(tables, flips) == [("499", "energy"), ("498", "energy")]
+
+
+def test_the_changed_images_are_those_whose_heatmap_has_left_the_boxes():
+    image_N = np.arange(N_IMAGES)
+    moved_N = np.where(image_N < 100, 0.9, 0.001)
+    drift = build_drift("ours", "insertion", 0.5, 0.5 + image_N / 5000, moved=moved_N)
+    assert [key for key, _ in list_changed_images([drift])] == ["99", "98"]
