@@ -42,6 +42,7 @@ class Directory:
         entries: Those of the scope, or none.
         was_joined_last: Whether the last command was a join.
         join_requests: What the directories of earlier joins were to compute.
+        order_fingerprints: The fingerprint of the orders, by that of the rows.
         parts: The columns of `INDEX_SCHEMA` for each Parquet file, by its name.
         stored: The distinct provenances of these files.
     """
@@ -59,7 +60,8 @@ class Directory:
         self.join_requests = load_requests(run)
         self.outdated = OutdatedRows(run)
         self._distinct: dict[str, Mapping[str, Any]] = {}
-        columns = [*TEXT_COLUMNS, "value", "status"]
+        self.order_fingerprints: dict[str, str] = {}
+        columns = [*TEXT_COLUMNS, "order_fingerprint", "value", "status"]
         self.parts = dict(run.map_part_tables(columns, self._index_part))
         self.stored = list({id(x): x for x in run.map_part_paths(self._read_provenance)}.values())
         self.record = VersionRecord(run)
@@ -76,15 +78,6 @@ class Directory:
     def versions(self) -> list[RowVersion]:
         """The versions of the user's code behind the rows."""
         return [x for x in self.record.current.values() if x.fingerprint in self.fingerprints]
-
-    @cached_property
-    def order_fingerprints(self) -> dict[str, str]:
-        """The fingerprint of the orders, by that of the rows. This reads the files again."""
-        columns = ["fingerprint", "order_fingerprint"]
-        tables = self.run.map_part_tables(
-            columns, lambda _, rows: rows.drop_null().group_by(columns).aggregate([])
-        )
-        return {x[columns[0]]: x[columns[1]] for table in tables for x in table.to_pylist()}
 
     @property
     def requested(self) -> list[Mapping[str, Any]]:
@@ -104,6 +97,9 @@ class Directory:
         return content
 
     def _index_part(self, name: str, rows: pa.Table) -> tuple[str, pa.Table]:
+        names = ["fingerprint", "order_fingerprint"]
+        pairs = rows.select(names).drop_null().group_by(names).aggregate([])
+        self.order_fingerprints.update(zip(*(pairs[x].to_pylist() for x in names), strict=True))
         texts = [pc.fill_null(rows[x], "").combine_chunks() for x in TEXT_COLUMNS]
         is_ok = pc.fill_null(pc.equal(rows["status"], "ok"), False)
         columns = [*map(pc.dictionary_encode, texts), rows["value"], is_ok]

@@ -21,7 +21,6 @@ from ...data import get_dataset_fingerprint_settings
 from ...data.content import HEATMAP_INPUT_PREFIX, IMAGE_INPUT, split_content
 from ...errors import UsageError
 from ...inference.players.protocol import PlayersTraits
-from ..analysis.row_settings import read_row_settings
 from .directories import Directory
 from .index import Column, RowIndex, combine_codes, combine_columns, list_distinct
 from .methods import REPEAT_ADVICE
@@ -119,11 +118,8 @@ class ImageVersions:
     @cached_property
     def _table_column(self) -> Column:
         """The metric and the players of each row. Others may read other annotations."""
-        index = self._index
-        labels = dict(list_distinct(np.ones_like(index.ok_N), index.fingerprint, index.judge))
-        stored: Any = list({id(x): x for x in index.provenance.values()}.values())
-        settings = read_row_settings(stored, labels)
-        return index.fingerprint.map(
+        settings = self._index.settings
+        return self._index.fingerprint.map(
             lambda x: (settings[x].metric.label, settings[x].stored.players.get("_target_"))
         )
 

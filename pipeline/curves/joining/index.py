@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from ...core.storage.parts import dictionary_encode
+from ..analysis.row_settings import RowSettings, read_row_settings
 from .directories import INDEX_SCHEMA, Directory
 
 
@@ -88,6 +89,13 @@ class RowIndex:
         """A stored provenance for each fingerprint. It is empty if no file lists that."""
         found = {x: stored for own in self.directories for _, x, stored in own.iter_results()}
         return {x: found.get(x, {"config": {}}) for x in self.fingerprint.values}
+
+    @cached_property
+    def settings(self) -> dict[str, RowSettings]:
+        """The settings behind each fingerprint, as the joined table would read them."""
+        labels = dict(list_distinct(np.ones_like(self.ok_N), self.fingerprint, self.judge))
+        stored: Any = list({id(x): x for x in self.provenance.values()}.values())
+        return read_row_settings(stored, labels)
 
     @cached_property
     def methods(self) -> dict[str, str]:

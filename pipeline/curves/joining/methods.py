@@ -8,7 +8,7 @@ import json
 import logging
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from itertools import combinations
 from typing import NamedTuple
@@ -25,15 +25,15 @@ from ...core.storage.versions import RowVersion, VersionRecord
 from ...data import get_dataset_fingerprint_settings
 from ...errors import UsageError
 from ...runtime.run.stored_state import PATCHED_ORDERS_FILE
+from ...studies.base.work.fingerprints import select_model_identity
+from ..analysis.row_settings import RowSettings
 from .directories import Directory
 from .index import RowIndex
 
 logger = logging.getLogger(__name__)
 
-COMPUTATION_SETTINGS = (
-    *("model", "players", "masking", "curve_masking", "judge", "curve_points"),
-    *("target", "answer", "orders"),
-)
+ORDER_SETTINGS = ("players", "masking", "target", "answer", "orders")
+RELEASE_CAUSE = "Its settings are equal, but another release or other files have computed it."
 REPEAT_ADVICE = "Repeat the command of the outdated directory, or leave it out."
 
 _Versions = dict[str, dict[str, set[str]]]
@@ -71,8 +71,15 @@ class MethodVersions:
         }
         self.unconfirmed: set[str] = set()
         target = index.target
+        # With `overwrite`, a run follows, which removes the target's rows of an earlier release.
+        self._computations = {
+            x: _list_computations(x, index.settings)
+            for x in (index.sources if overwrite else index.directories)
+        }
         for source in index.sources:
             _check_rows_match_trials(source, index.methods)
+            if not overwrite:
+                _check_one_release(source, self._computations[source], index.methods)
         shelves = {
             name
             for x in index.sources
@@ -80,8 +87,9 @@ class MethodVersions:
             for name in x.record.shelved
         }
         edited = {version.fingerprint for version in target.versions if version.shelf in shelves}
+        edited |= self._find_superseded()
         replaced: set[str] = set()
-        for conflict in self._iter_conflicts(index.sources if overwrite else index.directories):
+        for conflict in self._iter_conflicts():
             first, second, fingerprints, subject, cause = conflict
             if first is not target or not (overwrite or fingerprints & edited):
                 raise UsageError(
@@ -132,7 +140,18 @@ class MethodVersions:
             target.record.save()
         self._save_patched_orders()
 
-    def _iter_conflicts(self, of_one_release: Sequence[Directory]) -> Iterator[_Conflict]:
+    def _find_superseded(self) -> set[str]:
+        """Return the target's fingerprints that the source from which they came has replaced."""
+        target = self._index.target
+        joined = {(request.location, request.fingerprint) for request in target.join_requests}
+        return {
+            fingerprint
+            for first, second, _, fingerprints in _iter_differences(self._computations)
+            for fingerprint in fingerprints
+            if first is target and (second.location, fingerprint) in joined
+        }
+
+    def _iter_conflicts(self) -> Iterator[_Conflict]:
         directories, methods = self._index.directories, self._index.methods
         code = {directory: _list_code_versions(directory) for directory in directories}
         for first, second, name, fingerprints in _iter_differences(code):
@@ -144,10 +163,7 @@ class MethodVersions:
             yield _Conflict(first, second, fingerprints, name, cause)
         yield from self._compare_trials()
         for versions, cause in (
-            (
-                {x: _list_computations(x) for x in of_one_release},
-                "Its settings are equal, but another release or other files have computed it.",
-            ),
+            (self._computations, RELEASE_CAUSE),
             (
                 {x: self._list_patches(x) for x in directories if any(self._patched.values())},
                 "A patch has changed its gradients in one of them.",
@@ -243,6 +259,18 @@ def _check_rows_match_trials(source: Directory, methods: Mapping[str, str]) -> N
             )
 
 
+def _check_one_release(
+    source: Directory, computations: _Versions, methods: Mapping[str, str]
+) -> None:
+    """Refuse a source in which a new release has not yet removed the rows that it replaces."""
+    for fingerprints in computations.values():
+        if len(fingerprints) > 1:
+            raise UsageError(
+                f"join: {source.name} has two versions of {methods[min(fingerprints)]}. "
+                f"{RELEASE_CAUSE} Let its command finish, or repeat the command of the older rows."
+            )
+
+
 def _iter_differences(
     versions: Mapping[Directory, _Versions],
 ) -> Iterator[tuple[Directory, Directory, str, set[str]]]:
@@ -262,18 +290,27 @@ def _list_code_versions(directory: Directory) -> _Versions:
     return versions
 
 
-def _list_computations(directory: Directory) -> _Versions:
-    """Treat fingerprints as the versions of their settings, which a release may compute anew."""
+def _list_computations(directory: Directory, settings: Mapping[str, RowSettings]) -> _Versions:
+    """Treat fingerprints as the versions of their settings, which a release may compute anew.
+
+    A table has one cell for the orders of a method under a metric. Rows compete for that cell if
+    their orders have the same fingerprint, however they were spelled, or else the same settings.
+    """
     versions: _Versions = defaultdict(dict)
     for method, fingerprint, provenance in directory.iter_results():
         config = provenance["config"]
-        engine = config.get("engine") or {}
-        computation = [
+        engine, model = config.get("engine") or {}, {"_target_": "", **config.get("model", {})}
+        scoring = [settings[fingerprint].metric.label, config.get("curve_masking")]
+        order_settings = [
             config.get("methods", {}).get(method, fingerprint),
-            *map(config.get, COMPUTATION_SETTINGS),
+            *map(config.get, ORDER_SETTINGS),
+            *(model["_target_"], model.get("name"), select_model_identity(model)),
             get_dataset_fingerprint_settings(config.get("dataset", {})),
-            *map(engine.get, ("precision", "ranking")),
+            *(engine.get("precision"), engine.get("ranking") or "fp32"),
             *map(provenance.get, ("weights_hash", "preprocessing")),
         ]
-        versions[compute_fingerprint(computation)][fingerprint] = {fingerprint}
+        # The fingerprint of borrowed orders does not tell which model has scored them.
+        order = None if config.get("orders") else directory.order_fingerprints.get(fingerprint)
+        for identity in filter(None, (order_settings, order)):
+            versions[compute_fingerprint([identity, scoring])][fingerprint] = {fingerprint}
     return versions

@@ -9,6 +9,7 @@ import pytest
 
 from pipeline.api import load_comparison
 from pipeline.attribution.methods.gradcam import GradCam
+from pipeline.attribution.metrics.regions import Regions
 from pipeline.core.storage import Storage, open_rows
 from pipeline.core.storage.scope import list_join_gaps
 from pipeline.curves.joining import join_runs
@@ -135,11 +136,48 @@ def test_other_box_of_an_image_is_refused():
     assert_refused("1 image, such as 3 in photos. Their annotations")
 
 
-def test_method_of_another_release_is_refused(monkeypatch):
-    run("a", "methods=[gradcam]", "dataset.slice=0/2")
-    monkeypatch.setattr(GradCam, "version", GradCam.version + 1)
+def raise_version(monkeypatch, component: type) -> None:
+    monkeypatch.setattr(component, "version", getattr(component, "version", 1) + 1, raising=False)
+
+
+@pytest.mark.parametrize("changed", [GradCam, Regions])
+def test_rows_of_another_release_are_refused_under_any_label_of_the_model(changed, monkeypatch):
+    run("a", "methods=[gradcam]", "dataset.slice=0/2", "model.label=theirs")
+    raise_version(monkeypatch, changed)
     run("b", "methods=[gradcam]", "dataset.slice=1/2")
     assert_refused("two versions of gradcam. Its settings are equal")
+
+
+def test_metric_of_another_release_is_refused_for_a_function_at_another_path(monkeypatch):
+    Path("theirs").mkdir()
+    shutil.copy("mine.py", "theirs/mine.py")
+    run("a", "methods=[theirs/mine.py:ours]")
+    raise_version(monkeypatch, Regions)
+    run("b", OURS)
+    assert_refused("two versions of ours. Its settings are equal")
+
+
+def test_join_follows_a_source_into_a_new_release_once_its_old_rows_are_gone(monkeypatch):
+    run_slices(BOTH)
+    join_runs("all", ["part-*"])
+    old_rows = read_rows("all")
+    raise_version(monkeypatch, Regions)
+    run("single", BOTH)
+    with pytest.raises(UsageError, match="all and single have two versions"):
+        join_runs("all", ["single"])
+    with monkeypatch.context() as patch:  # The run stops before it removes the old rows.
+        patch.setattr("pipeline.core.storage.rewrite.supersede_fingerprints", lambda *_: 0)
+        run("part-0", BOTH, "dataset.slice=0/2")
+    with pytest.raises(UsageError, match="part-0 has two versions"):
+        join_runs("all", ["part-*"])
+    assert read_rows("all") == old_rows
+
+    run_slices(BOTH)
+    result = join_runs("all", ["part-0"])
+    assert result.edited == ["ours", "random_0"] and "dataset.slice=1/2" in result.gaps[0]
+    assert not join_runs("all", ["part-1"]).gaps
+    assert read_rows("all") == read_rows("single")
+    assert_nothing_to_compute("all", BOTH)
 
 
 def test_patched_gradients_stay_recorded_and_are_not_mixed_with_others():
