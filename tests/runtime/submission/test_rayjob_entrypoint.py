@@ -5,7 +5,6 @@ import os
 import re
 import subprocess
 import sys
-from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -19,20 +18,20 @@ from tests.support.submissions import build_preset_backend
 
 pytestmark = pytest.mark.slow
 
-OLDEST_RAY = re.findall(r"ray\[default\]>=([\d.]+)", (ROOT / "pyproject.toml").read_text())[0]
+FIRST, LIMIT = re.findall(r'ray\[default\]>=(.+),<(.+?)"', (ROOT / "pyproject.toml").read_text())[0]
+REQUIREMENTS = {"oldest": f"ray=={FIRST}", "newest": f"ray<{LIMIT}"}
 
 
-@pytest.fixture(scope="module", params=[OLDEST_RAY, version("ray")])
+@pytest.fixture(scope="module", params=REQUIREMENTS)
 def head(request, tmp_path_factory):
     folder = tmp_path_factory.mktemp("cluster")
-    if request.param != version("ray"):
-        install = ["install", "--no-deps", "--no-compile", f"--target={folder}/packages"]
-        subprocess.run([sys.executable, "-m", "pip", *install, f"ray=={request.param}"], check=True)
+    install = ["install", "--no-deps", "--no-compile", f"--target={folder}/packages"]
+    subprocess.run([sys.executable, "-m", "pip", *install, REQUIREMENTS[request.param]], check=True)
     head = Head(folder)
     head.env |= {"PYTHONPATH": f"{folder}/packages:{ROOT}", "RAY_AUTH_MODE": "token"}
     head.env["RAY_AUTH_TOKEN"] = os.urandom(32).hex()
     try:
-        assert request.param in head.run("python -c 'import ray; print(ray.__version__)'").stdout
+        assert f"{folder}/packages" in head.run("python -c 'import ray; print(ray)'").stdout
         head.start("ray start --head --dashboard-host=127.0.0.1")
         yield head
     finally:
