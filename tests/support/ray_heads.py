@@ -52,6 +52,9 @@ class Head:
             "PATH": f"{scripts}:{os.environ['PATH']}",
             "PYTHONPATH": "",
             "RAY_worker_niceness": "0",
+            # On a busy machine, the head would otherwise go on without its dashboard.
+            "RAY_DASHBOARD_STARTUP_TIMEOUT_S": "300",
+            "RAY_DASHBOARD_SUBPROCESS_MODULE_WAIT_READY_TIMEOUT": "300",
             "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": "0",  # This keeps the node on loopback.
         }
         (folder / "bin").mkdir()
