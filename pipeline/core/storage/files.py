@@ -79,6 +79,7 @@ class Storage:
             names = sorted(map(posixpath.basename, self.fs.ls(self.path(*parts), detail=False)))
         except FileNotFoundError:
             return []
+        names = [name for name in names if name]  # A bucket may list the folder's own marker.
         if include_temporary:
             return names
         return [name for name in names if not TEMPORARY_NAME_PATTERN.fullmatch(name)]

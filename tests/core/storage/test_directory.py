@@ -41,6 +41,13 @@ def test_files_carry_schema_and_provenance(tmp_path):
         assert METADATA_KEY in schema.metadata
 
 
+def test_the_marker_of_a_folder_is_not_one_of_its_entries(tmp_path, monkeypatch):
+    run = RunDir(str(tmp_path), CURVES)
+    monkeypatch.setattr(run.fs, "ls", lambda path, **_: [f"{path}/", f"{path}/first.json"])
+    assert run.list_names("wandb-runs") == ["first.json"]
+    assert run.list_names("wandb-runs", include_temporary=True) == ["first.json"]
+
+
 def test_failed_write_leaves_no_file(tmp_path, monkeypatch):
     run = RunDir(str(tmp_path), CURVES)
 
