@@ -184,15 +184,26 @@ def test_wandb_keeps_no_settings_and_no_hooks(unused_wandb, without_report, monk
 
 
 @pytest.mark.thorough
-def test_a_call_inside_the_trial_of_an_agent_logs_its_own_runs(unused_wandb, monkeypatch):
+def test_wandb_keeps_no_hooks_beside_a_disabled_run(unused_wandb, without_report):
+    with wandb.init(mode="disabled") as training:
+        hooks = (sys.exit, sys.excepthook)
+        compare("random_0", "tracking=offline")
+        assert (sys.exit, sys.excepthook) == hooks and wandb.run is training
+    assert list(Path("run/wandb").glob("offline-run-*"))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("workers", [0, pytest.param(1, marks=pytest.mark.slow)])
+def test_a_call_inside_the_trial_of_an_agent_logs_its_own_runs(workers, unused_wandb, monkeypatch):
     Path("trial.yaml").write_text("wandb_version: 1\nagents_rate:\n  value: 3\n")
     variables = {"SWEEP_ID": "s", "RUN_ID": "t", "PROJECT": "p", "SWEEP_PARAM_PATH": "trial.yaml"}
     for name, value in variables.items():
         monkeypatch.setenv(f"WANDB_{name}", value)
     with wandb.init():
-        compare("random_0", "tracking=offline", "tracking.project=ours")
+        compare("random_0", "tracking=offline", "tracking.project=ours", workers=workers)
     runs = [read_wandb_run(folder)["run"][0] for folder in Path("run/wandb").glob("offline-run-*")]
     assert [run["project"] for run in runs] == ["ours"] * 2
+    assert len({"t", *(run["run_id"] for run in runs)}) == 3
     assert "sweep_id" not in str(runs) and "agents_rate" not in str(runs)
     with wandb.init() as trial:
         assert (trial.id, trial.sweep_id, trial.config["agents_rate"]) == ("t", "s", 3)

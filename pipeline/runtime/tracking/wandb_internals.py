@@ -53,7 +53,7 @@ def shut_down_service() -> bool:
         return True
     import wandb
 
-    if wandb.run is not None or any(_CALLERS_SERVICES):
+    if (wandb.run is not None and not wandb.run.disabled) or any(_CALLERS_SERVICES):
         return False
     with suppress(Exception, SystemExit):
         if not _CALLERS_SERVICES:
