@@ -12,6 +12,7 @@ from hydra.errors import HydraException
 from ...errors import UsageError
 from ..sweep import Axis, Combination, Sweep
 from ..sweep.grid import iterate_combinations
+from .function_choices import list_file_references
 from .hydra_settings import reject_hydra_plugins
 from .override_values import split_at_commas
 from .yaml_files import SEARCH_PATH_PREFIX, hydra_context
@@ -92,6 +93,8 @@ def _parse_axis(text: str, parser: OverridesParser) -> Axis | None:
         return _build_interval_axis(key, sweep)
     if isinstance(sweep, ChoiceSweep) and any(type(value) is float for value in sweep.list):
         return Axis(option=key, values=split_at_commas(value_text))  # This keeps 1.10 as typed.
+    if list_file_references([text], {}):  # Hydra would escape the colon of mine.py:ours.
+        return Axis(option=key, values=split_at_commas(value_text))
     return Axis(option=key, values=[*override.sweep_string_iterator()])
 
 
