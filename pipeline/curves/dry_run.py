@@ -15,6 +15,7 @@ import numpy as np
 import torch
 
 from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
+from ..attribution.methods.user_calls import UserCallProgram
 from ..attribution.metrics import Judge, Verdict
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
@@ -165,19 +166,22 @@ def _answer_first_requests(
             request = coroutine.send(reply)
         except StopIteration:
             return
+        program = _unwrap(request.program)
+        if isinstance(program, UserCallProgram):  # A function may be the prior of some players.
+            return
         reply = yield request
-        if _computes_heatmaps(request.program):
+        if isinstance(program, HeatmapProgram):
             # The heatmap of a synthetic image may be constant, which a method would reject.
             (heatmap_HW,) = reply.answer
             ramp_HW = torch.arange(heatmap_HW.numel()).view(heatmap_HW.shape).float()
             reply = reply._replace(answer=[ramp_HW])
 
 
-def _computes_heatmaps(program: object) -> bool:
-    """Return whether a program of the engine, or the program that it wraps, computes heatmaps."""
+def _unwrap(program: object) -> object:
+    """Return a program of the engine, or the innermost program that it wraps."""
     while isinstance(program, ProgramWrapper):
         program = program.program
-    return isinstance(program, HeatmapProgram)
+    return program
 
 
 def run_for_setting(setting: str, engine: Engine, coroutine: EngineCoroutine[Result]) -> Result:
