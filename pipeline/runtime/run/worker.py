@@ -73,6 +73,7 @@ class Worker:
         self._lifetime = ExitStack()  # It ends with this process, which serves one command.
         self._lifetime.enter_context(share_listings())
         self._lifetime.enter_context(skip_breakpoints())
+        give_sigterm_to_children()  # The user's code may build the network.
         self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
 
     async def examine(
