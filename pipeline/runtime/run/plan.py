@@ -94,6 +94,8 @@ class Plan:
         borrows_orders: Whether the orders are those of another run directory.
         retries_failed: Whether failed rows count as missing.
         completes_rows: Whether rows without their `required_column` count as missing.
+        follows_user_code: Whether the command has had any of the user's methods or metrics, whose
+            patches of libraries outlast their own run.
         code: The version of each of the user's functions and plugins, by its name.
         trials: The trials that decide whether stored rows are current, by their keys.
     """
@@ -104,6 +106,7 @@ class Plan:
     borrows_orders: bool = False
     retries_failed: bool = False
     completes_rows: bool = True
+    follows_user_code: bool = False
     code: Mapping[str, CodeVersion] = field(default_factory=dict)
     trials: Mapping[str, PlannedTrial] = field(default_factory=dict)
 

@@ -165,7 +165,7 @@ def drop_block_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iter
 
 def record_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Warn of a patch that falsifies gradients, and list the orders, since no fingerprint can."""
-    may_be_patched = plan.code or stored.patched_orders
+    may_be_patched = plan.code or plan.follows_user_code or stored.patched_orders
     methods = {
         result.order_fingerprint: result.method
         for result in plan.results

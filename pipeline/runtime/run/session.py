@@ -162,6 +162,7 @@ class RunSession(ExitStack):
         self.study = StudyRuns(study, record, record_scope, on_worklist, on_scope, images)
         self.stop = stop
         self._complete_rows = complete_rows
+        self._has_had_user_code = False
         self.first_images: Collection[tuple[str, str]] = ()
 
         self.model = DriverModel()
@@ -314,7 +315,10 @@ class RunSession(ExitStack):
         return merge_outcomes(self.study.outcomes, sum(counts_by_out, RowCounts()))
 
     def _open_sites(self, run: _Run, work: "Work") -> "Sites":
-        """Decide where the user's code is tried. Nothing is started or called yet."""
+        """Decide where the user's code is tried. Nothing is started or called yet.
+
+        A worker also answers for later runs without such code, because it keeps any patch.
+        """
         from .examination_sites import LocalSite, Sites, WorkerSite
         from .examiner import iter_placed_subjects
         from .local_pool import choose_local_device
@@ -323,7 +327,8 @@ class RunSession(ExitStack):
         device = choose_local_device(run.options) if is_in_process else "cpu"
         local = LocalSite(self.model.open_examiner(run.settings, work, device), is_in_process)
         subjects = iter_placed_subjects(run.settings, work)
-        if is_in_process or all(subject.role == "network" for _, subject in subjects):
+        self._has_had_user_code |= any(subject.role != "network" for _, subject in subjects)
+        if is_in_process or not self._has_had_user_code:
             return Sites(functions=local, network=local)
         wait_for_pool = partial(self._workers.wait_for_pool, run.settings)
         return Sites(WorkerSite(run.study.name, run.settings, wait_for_pool, self.stop), local)
@@ -345,8 +350,12 @@ class RunSession(ExitStack):
 
     def _open_rows(self, run: _Run, plan: Plan) -> CurrentRows:
         """Pair a plan with the locked run directory."""
-        retries = run.options.retry == "failed"
-        plan = replace(plan, retries_failed=retries, completes_rows=self._complete_rows)
+        plan = replace(
+            plan,
+            retries_failed=run.options.retry == "failed",
+            completes_rows=self._complete_rows,
+            follows_user_code=self._has_had_user_code,
+        )
         return CurrentRows(self._locked.open_reader(run.directory), plan, _log)
 
     def _conclude_if_already_complete(self, run: _Run, plan: Plan) -> Outcome | None:

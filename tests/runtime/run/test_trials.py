@@ -101,6 +101,10 @@ def with_children(model, images, targets, is_signalled=False):
     assert forked.exitcode == started.wait() == -signal.SIGTERM
     return images.std(1)
 
+def network_with_children():
+    with_children(None, torch.zeros(1, 2), None)
+    return network()
+
 def crashing(model, images, targets):
     os._exit(1)
 
@@ -236,6 +240,17 @@ def test_repeat_calls_a_function_once_and_a_declared_version_never(capsys):
 
 
 @pytest.mark.thorough
+def test_repeat_calls_a_function_once_although_it_also_groups_the_players(capsys):
+    settings = [word for word in paper.SETTINGS if not word.startswith("players")]
+    settings += ["model.weights=first.pth", "methods=[trial_code.py:hooking]", "out=run"]
+    settings += ["players=saliency_groups", "players.cells=4", "players.prior=${methods.hooking}"]
+    for _ in range(2):
+        capsys.readouterr()
+        assert run_job_inline("evaluate", *settings) == 0
+    assert capsys.readouterr().out.count("called") == 1
+
+
+@pytest.mark.thorough
 def test_undone_edit_restores_its_rows_although_the_last_digits_differ():
     before = run(LEARNED[0])
     Path("method.txt").write_text("-1")
@@ -274,6 +289,26 @@ def test_patch_that_only_a_worker_applies_gets_a_warning(version, forked_process
     assert json.loads(Path("run/code/patched-orders.json").read_text())
 
 
+@pytest.mark.thorough
+@pytest.mark.parametrize("actors", [0, pytest.param(1, marks=pytest.mark.slow)])
+def test_patch_of_an_earlier_cell_gets_a_warning(actors, monkeypatch, capsys, request):
+    sweep = ("-m", "methods=[trial_code.py:patching],[saliency]")
+    if actors:
+        request.getfixturevalue("forked_processes")
+        status, output = run_on_ray(*sweep)
+        assert status == 0, output
+    else:
+        with monkeypatch.context() as patches:
+            patches.setattr(nn.Tanh, "forward", nn.Tanh.forward)
+            paper.run(*OWN_NETWORK, *sweep, job="evaluate")
+        output = capsys.readouterr().out
+    assert output.count("A patch of Tanh") == 1, output
+    right = run(*OWN_NETWORK, "methods=[saliency]", out="fresh")[0]
+    values = run(*OWN_NETWORK, "methods=[saliency]")[0]
+    assert "saliency: The rows had patched gradients" in capsys.readouterr().out
+    assert {key: values[key] for key in right} == pytest.approx(right, abs=1e-6)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "expected_status", "phrases"),
@@ -300,6 +335,12 @@ def test_function_can_terminate_its_children_in_an_embedded_ray():
     status, output = run_on_ray(
         "methods=[trial_code.py:with_children]", "methods.with_children.is_signalled=true"
     )
+    assert status == 0, output
+
+
+@pytest.mark.slow
+def test_builder_of_the_network_can_terminate_its_children_in_an_embedded_ray():
+    status, output = run_on_ray("methods=[random_0]", "model.name=trial_code.network_with_children")
     assert status == 0, output
 
 
