@@ -14,7 +14,7 @@ from ...inference.players import compute_rank_scores
 from .base import MethodTraits
 from .interaction import split_step_gains
 
-EXPONENTS = {"insertion": 1, "deletion": 3}
+EXPONENTS = {"insertion": 1, "deletion": 4}
 """Under deletion, the log-odds keep falling long after the probability has vanished. On the guide's
 images, these powers of the share are the closest to the missing share of the probability."""
 RANK_STEP = 2.0**-21
