@@ -555,6 +555,10 @@ class CurvesWork(Explainer, Work):
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
         """Decode an image and select its target, or raise ValueError."""
         image = self.prepare_image(ref, [], {})
+        if image.regions_HW is None and subject.role == "network":
+            # The driver tries the network, and must not compute the heatmap of `players.prior`.
+            image = image._replace(regions_HW=self.blank_regions_HW, masking_states={})
+            self.begin_masking(image, self.curve_masking)
         engine = Engine(self.model, counts_flops=False)
         (opened,) = engine.run([self._open_image(image, {})], in_flight=1)
         list(engine.run([self._open_games(image, opened)], in_flight=1))

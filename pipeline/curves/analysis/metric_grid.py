@@ -245,7 +245,16 @@ class _GridBuilder:
                 seeds = self._rows.list_seeds(summary["fingerprint"])
                 row_ids = [(seed, objective) for seed in seeds if (seed, objective) in self._facts]
                 orders = (self._facts[row_id].order_fingerprint or row_id[0] for row_id in row_ids)
-                cells[frozenset(orders)] = self._build_cell(row_ids)
+                method, stored = (
+                    frozenset(orders),
+                    self._rows.settings[summary["fingerprint"]].stored,
+                )
+                # Rows of version 0.3 remain beside their successors until a run has replaced them.
+                if (
+                    method not in cells
+                    or stored.get_player_map(summary["fingerprint"]) != "released"
+                ):
+                    cells[method] = self._build_cell(row_ids)
         summary = next((x for x in cells.values() if x.n), next(iter(cells.values()))).summary
         settings = self._rows.settings[summary["fingerprint"]]
         metric = settings.metric

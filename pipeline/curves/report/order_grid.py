@@ -27,6 +27,7 @@ from .method_pictures import draw_heatmap
 STEP_COLOURS = matplotlib.colormaps["plasma_r"]
 STEP_OPACITY = 0.55
 TITLE_LINE_LENGTH = 18
+CHARACTERS_PER_INCH = 14
 MARGIN_HEIGHT_INCHES = 0.85
 """The room for the titles of the columns and for the colour bar."""
 TITLE_HEIGHT_INCHES = 0.4
@@ -52,6 +53,7 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
         yield {
             "title": row["title"],
             "method": row["method"],
+            "is_free": not row["evaluations"],
             "order_fingerprint": order_id[0],
             "heatmap_HWC": draw_heatmap(row, reader),
             "objective": row["objective"],
@@ -94,7 +96,9 @@ def _select_cells(cells: Sequence[Cell], kind: str) -> dict[str, Cell]:
 
 
 def _draw_heatmaps(lines: Sequence[Line], styles: MethodStyles, width_inches: float) -> Figure:
-    titles = sorted({title for _, cells in lines for title in cells})
+    """Draw the grid of heatmaps. The controls, which make no forward pass, come last."""
+    is_free = {title: cell["is_free"] for _, cells in lines for title, cell in cells.items()}
+    titles = sorted(is_free, key=lambda title: (is_free[title], title))
     figure, cells = _lay_out(lines, titles, styles, width_inches, TITLE_HEIGHT_INCHES)
     for axes, cell in cells:
         axes.imshow(cell["heatmap_HWC"])
@@ -143,8 +147,9 @@ def _lay_out(
         ]
     for axes in all_axes.flat:
         axes.set(xticks=[], yticks=[], frame_on=False)
+    line_length = min(TITLE_LINE_LENGTH, CHARACTERS_PER_INCH * width_inches / (1 + len(titles)))
     for axes, title in zip(all_axes[0], ["input", *map(styles.format_title, titles)], strict=True):
-        axes.set_title(figures.escape_math(fill(title, TITLE_LINE_LENGTH)))
+        axes.set_title(figures.escape_math(fill(title, max(1, int(line_length)))))
     return figure, placed
 
 

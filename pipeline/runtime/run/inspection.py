@@ -1,6 +1,7 @@
 """Answer the questions of `reconcile` that need the model, the user's code or the images."""
 
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -13,7 +14,7 @@ from ...studies.base.work import Work
 from . import steps
 from .examination_sites import Sites
 from .examiner import Examiner
-from .settings import ModelOptions
+from .settings import ModelOptions, RunOptions
 from .staleness import compare_with_samples
 from .stored_state import RowSource
 from .user_code import UserCode
@@ -30,7 +31,7 @@ class Inspector:
     run: RunDir
     work: Work
     code: UserCode
-    options: ModelOptions
+    options: RunOptions
     sites: Sites
 
     def answer(
@@ -51,8 +52,10 @@ class Inspector:
                 fingerprint = parts[number].fingerprints[method]
                 is_coarse = partial(Examiner.has_coarse_heatmap, part=number, method=method)
                 evidence.is_coarse[fingerprint] = site.ask(is_coarse, f"methods.{method}")
-            case steps.AskFingerprints(source):
-                evidence.fingerprints[source.key] = self._rebuild_fingerprints(source)
+            case steps.AskFingerprints(source, shares_orders):
+                evidence.fingerprints[source.key] = self._rebuild_fingerprints(
+                    source, shares_orders
+                )
             case _:
                 raise TypeError(f"{type(question).__name__} is not a question.")
 
@@ -74,7 +77,7 @@ class Inspector:
             f"methods.{method}",
         )
 
-    def _rebuild_fingerprints(self, source: RowSource) -> Mapping[str, str]:
+    def _rebuild_fingerprints(self, source: RowSource, shares_orders: bool) -> Mapping[str, str]:
         """Return the fingerprint that each method in some stored settings would get today.
 
         The result is empty for another model, and for settings that are invalid today.
@@ -83,10 +86,11 @@ class Inspector:
         stored = upgrade_settings(read_options(ModelOptions, config).model or {})
         current = upgrade_settings(self.options.model)
         is_same = all(stored.get(name) == current.get(name) for name in MODEL_SOURCE_SETTINGS)
-        if not is_same or source.weights_hash != model.weights_hash:
+        if not (is_same or shares_orders) or source.weights_hash != model.weights_hash:
             return {}
         settings = {**config, "plugins": list(self.options.plugins), "published": {}, "table": None}
-        try:
-            return registry.build_work(self.run.kind.study, settings, model=model).fingerprints
-        except (UsageError, KeyError):
-            return {}
+        moved = [settings | {"dataset": self.options.dataset}] if shares_orders else []
+        for candidate in [settings, *moved]:
+            with suppress(UsageError, KeyError):
+                return registry.build_work(self.run.kind.study, candidate, model=model).fingerprints
+        return {}

@@ -206,7 +206,12 @@ def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) ->
     others = {group.fingerprint for group in stored.groups} - planned
     sources = [x for x in stored.sources if x.config and others & {*x.fingerprints.values()}]
     if unknown := [source for source in sources if source.key not in evidence.fingerprints]:
-        yield from map(steps.AskFingerprints, unknown)
+        orders = {result.order_fingerprint for result in plan.results}
+        sharing = {x.fingerprint for x in stored.groups if x.order_fingerprint in orders}
+        for source in unknown:
+            yield steps.AskFingerprints(
+                source, not sharing.isdisjoint(source.fingerprints.values())
+            )
         return
     successors = {
         old: new

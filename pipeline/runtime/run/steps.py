@@ -129,9 +129,15 @@ class AskHeatmap(Step):
 
 @dataclass(frozen=True)
 class AskFingerprints(Step):
-    """Ask which fingerprints the settings of some stored rows have today."""
+    """Ask which fingerprints the settings of some stored rows have today.
+
+    Attributes:
+        shares_orders: Whether the rows have planned orders. They then have the plan's model and
+            data set, even if these files have moved.
+    """
 
     source: RowSource
+    shares_orders: bool = False
 
 
 @dataclass(frozen=True)

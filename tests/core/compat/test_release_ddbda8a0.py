@@ -8,6 +8,7 @@ reports, the mean curves, the comparisons, the locks and the progress were left 
 """
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -120,6 +121,21 @@ def test_only_the_maps_of_orders_are_scored_again_and_no_method_runs(monkeypatch
     capsys.readouterr()
     assert run_job_inline("compare", "out=table", "against=released", "gallery=0") == 0
     assert "scored moxi_fast, random_0 by the heatmaps of version 0.3" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("moved", ["pets", "vit.pth"])
+def test_the_table_has_the_new_maps_after_an_input_has_moved(moved):
+    Path("elsewhere").mkdir()
+    shutil.move(moved, "elsewhere")
+    arguments = [re.sub(f"(^|=){moved}", rf"\1elsewhere/{moved}", x) for x in COMMANDS["table"]]
+    n_rows = len(pq.read_table("table/results"))
+    tables = []
+    for out in ("table", "new"):
+        assert run_job_inline("run", *arguments, f"out={out}") == 0
+        table = pixel_quorum.load_comparison(out).table.to_pylist()
+        tables.append({row["method"]: row["mask_energy"] for row in table})
+    assert tables[0] == pytest.approx(tables[1], abs=1e-4)
+    assert len(pq.read_table("table/results")) == n_rows
 
 
 def test_a_night_reads_orders_as_its_baseline_has():

@@ -113,7 +113,7 @@ def test_rows_without_a_trial_are_kept_only_if_the_code_reproduces_them():
 def test_rows_of_an_earlier_release_are_superseded_only_after_a_finished_run():
     source = RowSource("key", {"model": {}}, fingerprints={"ours": "g"})
     state = make_state(OWN, OTHER_METRIC, sources=[source])
-    assert decide(make_plan(), state, "after_run") == [steps.AskFingerprints(source)]
+    assert decide(make_plan(), state, "after_run") == [steps.AskFingerprints(source, True)]
     for moment, today, expected in [
         ("after_run", "f", [steps.Supersede({"g": "f"})]),
         ("after_run", "g", []),

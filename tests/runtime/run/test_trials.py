@@ -14,9 +14,11 @@ from PIL import Image
 from torch import nn
 from torchvision.models import VisionTransformer
 
+from jobs import evaluate
 from pipeline.api.references import compute_reference
 from pipeline.core.storage import Storage, open_rows
 from pipeline.core.storage.trials import compare_trials, read_trials
+from pipeline.curves.build import build_curves_work
 from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.models.library_patches import list_library_patches
@@ -248,6 +250,12 @@ def test_repeat_calls_a_function_once_although_it_also_groups_the_players(capsys
         capsys.readouterr()
         assert run_job_inline("evaluate", *settings) == 0
     assert capsys.readouterr().out.count("called") == 1
+
+    work = build_curves_work(evaluate.main.settings(settings))
+    *_, network = work.iter_trial_subjects(evaluate.main.settings(settings))
+    assert network.role == "network"
+    work.read_trial_image(next(work.iter_spread_refs(1)), network)
+    assert "called" not in capsys.readouterr().out, "The driver would have run the function."
 
 
 @pytest.mark.thorough
