@@ -47,3 +47,28 @@ def test_the_bands_of_many_images_and_of_their_few_mistakes_match_a_bootstrap(
         band = curves["probability"]
         assert band.mean_G == pytest.approx(y_nG.mean(0))
         assert (np.abs([band.low_G, band.high_G] - bounds_2G) < np.ptp(bounds_2G, 0) / 12).all()
+
+
+def test_many_images_with_failures_get_the_interval_of_a_pooled_ratio_and_of_a_constant(tmp_path):
+    rng = np.random.default_rng(0)
+    whole_n = rng.integers(1, 1000, 2 * MIN_UNITS)
+    part_n = rng.binomial(whole_n, rng.beta(0.5, 2, len(whole_n)) * whole_n / 1000)
+    is_ok_n = np.arange(len(whole_n)) % 3 > 0
+    failed = {"status": "failed", "error": "ValueError", "value": None, "counts": None}
+    rows = [
+        make_curve_row(str(i), "f", value=part / whole, counts=[part, whole], auc_top1=0.1)
+        | ({} if is_ok_n[i] else failed)
+        for i, (part, whole) in enumerate(zip(part_n.tolist(), whole_n.tolist(), strict=True))
+    ]
+    run = write_parts(tmp_path, (rows, make_provenance("f")))
+    (group,) = aggregate_curves(run, AggregationOptions(grid=2, resamples=2)).groups
+    summary, part_n, whole_n = group.summary, part_n[is_ok_n], whole_n[is_ok_n]
+
+    weights_Rn = rng.exponential(size=(2000, len(whole_n)))
+    bounds = np.quantile(weights_Rn @ part_n / (weights_Rn @ whole_n), [0.025, 0.975])
+    assert (summary["n"], summary["failed"]) == (is_ok_n.sum(), (~is_ok_n).sum())
+    assert summary["value"] == pytest.approx(part_n.sum() / whole_n.sum())
+    assert [summary["value_low"], summary["value_high"]] == pytest.approx(
+        bounds, abs=np.ptp(bounds) / 20
+    )
+    assert summary["auc_top1_low"] == summary["auc_top1_high"] == pytest.approx(0.1)
