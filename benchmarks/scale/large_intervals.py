@@ -1,24 +1,42 @@
 """Simulate how often the statistics of large runs err, at a nominal level of 5%.
 
     python -m benchmarks.large_intervals
+    python -m benchmarks.large_intervals --data /data/imagenet-val
 
 The populations have just enough units for the intervals from moments. `mean` is the interval of a
 table, `curve` that of a curve's point, and `test` the paired test. `rank` counts the data sets that
 put one of two equally good methods, behind a third, ahead with a probability above 97.5%.
+
+`--data` instead explains just enough different crops with the tiny network of `large_run`, and
+compares each interval from moments with a plain bootstrap of the stored rows.
 """
 
 import argparse
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import numpy as np
+import pyarrow.parquet as pq
 
+from benchmarks.scale import large_run
+from benchmarks.support.commands import measure_command
 from pipeline.analysis.statistics.intervals import estimate_mean
 from pipeline.analysis.statistics.means import Sample, estimate_means, suits_moments
 from pipeline.analysis.statistics.moments import MIN_UNITS, Moments, is_nearly_normal
 from pipeline.analysis.statistics.standings import compute_standings
+from pipeline.core.storage import RunDir
+from pipeline.curves.analysis.aggregate import aggregate_curves
+from pipeline.curves.analysis.curve_sums import CURVE_COLUMNS
+from pipeline.curves.rows import CURVES
+from pipeline.studies.base import AggregationOptions
 
 RESAMPLES = 2000
+REFERENCE_RESAMPLES = 10_000
+CHOICES = (
+    "methods=[input_x_gradient]",
+    "metrics=[regions,average_drop,confidence_increase,sparseness]",
+)
 IMAGES = np.arange(MIN_UNITS)
 CLUSTERS = np.repeat(np.arange(2500), 1 + np.arange(2500) % 4)
 Draw = Callable[[np.random.Generator], np.ndarray]
@@ -60,16 +78,69 @@ def find_errors(values_Tn: np.ndarray, unit_n: np.ndarray) -> dict[str, list[boo
     return errors
 
 
+def compute_rows(photographs: Path, out: Path) -> Path:
+    """Compute the missing rows of `MIN_UNITS` different crops, and return their run directory."""
+    large_run.write_crops(photographs, out / "crops", MIN_UNITS)
+    command = ["jobs.evaluate", str(out / "crops"), f"dataset.limit={MIN_UNITS}", *CHOICES]
+    command += [*large_run.list_model_settings(28), "cluster.actors=0", f"out={out / 'run'}"]
+    measure_command(large_run.ROOT, command, out / "evaluate.log")
+    return out / "run"
+
+
+def iter_intervals(run: Path, seed: int) -> Iterator[tuple[str, np.ndarray, np.ndarray]]:
+    """Yield the name, the stored values (n, K) and our bounds (2, K) of each mean and curve."""
+    options = AggregationOptions(seed=seed, resamples=20, plugins=["benchmarks"])
+    for group in aggregate_curves(RunDir(str(run), CURVES), options).groups:
+        summary = group.summary
+        filters = [(name, "=", summary[name]) for name in ("fingerprint", "objective")]
+        rows = pq.read_table(run / "results", filters=[*filters, ("status", "=", "ok")]).to_pandas()
+        yield (
+            summary["measure"],
+            rows["value"].fillna(rows["auc_probability"]).to_numpy()[:, None],
+            np.array([[summary["value_low"]], [summary["value_high"]]]),
+        )
+        for name in CURVE_COLUMNS if rows["fraction"].notna().all() else ():
+            points = zip(rows["fraction"], rows[name], strict=True)
+            yield (
+                f"curve of {name}",
+                np.array([np.interp(group.fraction_G, x_P, y_P) for x_P, y_P in points]),
+                np.array([group.curves[name].low_G, group.curves[name].high_G]),
+            )
+
+
+def compare_with_bootstrap(run: Path) -> dict[str, list[float]]:
+    """Return how far the bounds from moments are from a bootstrap's, in units of its width."""
+    weights_Rn = np.random.default_rng(0).dirichlet(np.ones(MIN_UNITS), REFERENCE_RESAMPLES)
+    distances: dict[str, list[float]] = {}
+    for (name, values_nK, bounds_2K), (*_, reseeded_2K) in zip(
+        iter_intervals(run, seed=0), iter_intervals(run, seed=1), strict=True
+    ):
+        # Bounds that depend on the seed come from our own bootstrap. A constant has no width.
+        is_compared_K = (bounds_2K == reseeded_2K).all(0) & (np.ptp(values_nK, 0) > 0)
+        expected_2k = np.quantile(weights_Rn @ values_nK[:, is_compared_K], [0.025, 0.975], axis=0)
+        distance_k = np.abs(bounds_2K[:, is_compared_K] - expected_2k).max(0)
+        distances.setdefault(name, []).extend(distance_k / np.ptp(expected_2k, 0))
+    return distances
+
+
 def main() -> None:
-    """Print the error rates for each population."""
+    """Print the error rates for each population, or the distances for each kind of real value."""
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--trials", type=int, default=2000, help="The number of data sets.")
-    n_trials = parser.parse_args().trials
+    parser.add_argument("--data", type=Path, help="A directory of tars with photographs.")
+    parser.add_argument("--out", type=Path, default=Path("runs/large-intervals"))
+    options = parser.parse_args()
+    if options.data:
+        run = compute_rows(options.data, options.out.resolve())
+        for name, distances in compare_with_bootstrap(run).items():
+            largest = max(distances, default=math.nan)
+            print(f"{name}: {len(distances)} intervals, at most {largest:.1%} of the width apart")
+        return
     for name, (draw, unit_n) in POPULATIONS.items():
         rng = np.random.default_rng(0)
-        errors = find_errors(np.stack([draw(rng) for _ in range(n_trials)]), unit_n)
+        errors = find_errors(np.stack([draw(rng) for _ in range(options.trials)]), unit_n)
         rates = [f"{kind} {np.mean(x):.1%} of {len(x)}" for kind, x in errors.items() if x]
         print(f"{name}: {', '.join(rates)}", flush=True)
 
