@@ -149,11 +149,11 @@ def test_rank_and_assigned_maps_give_every_pixel_a_value(tiny_model):
         assert [assigned_BHW[i][result.regions[i] == p][0] for p in range(4)] == list(expected)
     budget_method = Subset(score=Target(), search=Greedy(), stop="budget", budget=2)
     stopped = explain(tiny_model, x_BCHW, method=budget_method, grid=2, masking="black")
-    for kind in ("rank", "assigned"):
+    for kind in ("gain", "rank", "assigned"):
         map_HW = stopped.maps(kind)[0]
         is_ranked_HW = np.isin(stopped.regions[0], stopped.order[0])
         assert map_HW[is_ranked_HW].min() > map_HW[~is_ranked_HW].max()
-    with pytest.raises(UsageError, match="kind='heat': Use 'rank' or 'assigned'"):
+    with pytest.raises(UsageError, match="kind='heat': Use 'gain', 'rank' or 'assigned'"):
         result.maps("heat")
 
 
