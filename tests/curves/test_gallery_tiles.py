@@ -16,6 +16,7 @@ SUBSET = {
     "search": {"_target_": "pipeline.searches.greedy.Greedy"},
 }
 PIXEL_STEPS = {"_target_": "pipeline.attribution.metrics.pixel_steps.PixelSteps", "pixels": 224}
+GAINS = {"own_value": [1.0] * 4, "interaction": [0.0] * 4}
 SETTINGS = {"subset": "all", "grid": 5, "resamples": 20, "confidence": 0.95, "seed": 0}
 
 
@@ -55,21 +56,22 @@ def list_regions(tiles: list[dict]) -> list[dict]:
 
 def test_order_shared_by_both_objectives_has_one_heatmap_and_region(build_tiles):
     rows = [
-        make_curve_row("a", "f", "search", objective=objective)
+        make_curve_row("a", "f", "search", objective=objective, **GAINS)
         for objective in ("insertion", "deletion")
     ]
     tiles = build_tiles(*rows)
     assert [tile["objective"] for tile in tiles] == ["insertion", "deletion"]
     assert [tile["values"] is not None for tile in tiles] == [True, False]
     assert len(list_regions(tiles)) == 1
-    assert tiles[0]["both"]
+    values_N = decode_numbers(tiles[0]["values"], "u1")[rows[0]["order"]]
+    assert values_N / 255 == pytest.approx([1, 0.75, 0.5, 0.25], abs=0.01)
     assert not list_regions(tiles)[0]["cured"]
 
 
 def test_different_orders_each_have_a_heatmap(build_tiles):
     orders = {"insertion": [0, 1, 2, 3], "deletion": [3, 1, 2, 0]}
     rows = [
-        make_curve_row("a", "f", "search", objective=objective, order=order)
+        make_curve_row("a", "f", "search", objective=objective, order=order, **GAINS)
         for objective, order in orders.items()
     ]
     tiles = build_tiles(*rows)
@@ -80,7 +82,7 @@ def test_different_orders_each_have_a_heatmap(build_tiles):
 def test_heatmap_and_region_come_from_the_search_masking(build_tiles):
     row = make_curve_row("a", "f", "search", order_fingerprint="o", probability=[0, 1, 0, 0, 0.5])
     blur_columns = {"fingerprint": "e", "curve_masking": "blur", "probability": [0, 0, 0, 0, 1]}
-    tiles = build_tiles(row | blur_columns, row)
+    tiles = build_tiles(row | GAINS | blur_columns, row | GAINS)
     assert sum(tile["values"] is not None for tile in tiles) == 1
     (region,) = list_regions(tiles)
     assert region["caption"] == "25% of the pixels: probability 1.000, 0.500 for the whole image"

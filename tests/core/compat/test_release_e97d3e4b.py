@@ -12,6 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import pixel_quorum
+from pipeline.curves.explainer import Explainer
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.releases import assert_has_numbers, read_row_files, unpack_release
@@ -39,7 +40,26 @@ def stored_runs():
         yield
 
 
-@pytest.mark.parametrize("out", COMMANDS)
+def read_values(out):
+    """Return the values, except those of MoXI's heatmap, which now follows its gains."""
+    return {
+        (row["key"], row["fingerprint"], row["objective"]): row["value"]
+        for row in pq.read_table(f"{out}/results").to_pylist()
+        if row["method"] != "moxi_fast" or row["measure"] == "auc_probability"
+    }
+
+
+def test_the_same_command_scores_only_the_heatmap_of_the_search_again(monkeypatch, without_report):
+    stored = pq.read_table("metrics/summary.parquet")
+    assert run_job_inline("aggregate", "out=metrics", "plugins=[tests]", "gallery=0") == 0
+    assert_has_numbers(pq.read_table("metrics/summary.parquet"), stored)
+    values, n_rows = read_values("metrics"), len(pq.read_table("metrics/results"))
+    monkeypatch.delattr(Explainer, "_run_method")
+    assert run_job_inline("run", *SETUP, *COMMANDS["metrics"], "out=metrics") == 0
+    assert read_values("metrics") == values and len(pq.read_table("metrics/results")) == n_rows
+
+
+@pytest.mark.parametrize("out", ["estimates", "edited"])
 def test_the_same_command_computes_nothing_and_gives_the_stored_numbers(out, without_report):
     files = read_row_files(out)
     assert run_job_inline("run", *SETUP, *COMMANDS[out], f"out={out}") == 0
@@ -49,10 +69,6 @@ def test_the_same_command_computes_nothing_and_gives_the_stored_numbers(out, wit
 
 
 def test_a_new_run_gives_the_stored_values(without_report):
-    def read_values(out):
-        rows = pq.read_table(f"{out}/results").to_pylist()
-        return {(row["key"], row["fingerprint"], row["objective"]): row["value"] for row in rows}
-
     run_job_inline("run", *SETUP, *COMMANDS["metrics"], "out=new")
     assert read_values("new") == pytest.approx(read_values("metrics"), abs=1e-4)
 

@@ -448,7 +448,7 @@ def test_file_names_are_valid_and_never_collide():
             "format=npy: .* cannot store what=overlay. Use format=png",
         ),
         (["what=order", "format=png"], "Use format=npy or zarr"),
-        (["what=maps"], "what=maps: The value must be one of heat, order, overlay"),
+        (["what=maps"], "what=maps: The value must be one of heat, gain, order, overlay"),
         (["only=[grad_cam]"], "only: The run has no rows of grad_cam. Use one of gradcam"),
         (["out=/nowhere"], "has no rows. Run `pixel-quorum run` first"),
     ],

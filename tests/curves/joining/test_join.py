@@ -125,7 +125,7 @@ def test_other_models_and_metrics_give_the_tables_of_one_directory():
 
 
 def test_table_explains_a_gap_that_only_one_source_knows():
-    for out, method in (("a", "gradcam"), ("b", "moxi_fast")):
+    for out, method in (("a", "gradcam"), ("b", "random_0")):
         run(out, f"methods=[{method}]", "metrics=[regions,sparseness]")
     assert "The measure sparseness needs scores" in repr(load_comparison(["a", "b"]))
 
