@@ -132,7 +132,7 @@ def test_a_metric_that_does_not_apply_leaves_a_dash_with_the_reason(first_run):
     table, column = read_table("out"), "sparseness over patches"
     assert "needs scores" in table["random_0"][f"{column}/reason"]
     assert table["moxi_fast"][f"{column}/n"] == table["random_0"]["pointing/n"] == str(N_IMAGES)
-    assert re.search(r"^random .* - ", first_run[0], re.MULTILINE)
+    assert re.search(r"^Random .* - ", first_run[0], re.MULTILINE)
     assert "needs scores" in " ".join(first_run[0].split())
 
 
