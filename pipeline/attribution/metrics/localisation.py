@@ -2,7 +2,6 @@
 
 import numpy as np
 import torch
-from scipy.ndimage import distance_transform_edt
 from torch import Tensor
 
 from .importance import scale_heatmap
@@ -34,6 +33,8 @@ def find_middle(is_inside_HW: np.ndarray) -> tuple[int, int]:
 
     The centroid may lie outside a bent or divided region, so it only decides among equal pixels.
     """
+    from scipy.ndimage import distance_transform_edt  # Most workers never need SciPy.
+
     pixels_P2 = np.argwhere(is_inside_HW)
     (top, left), (bottom, right) = pixels_P2.min(0), pixels_P2.max(0)
     padded_hw = np.pad(is_inside_HW[top : bottom + 1, left : right + 1], 1)
