@@ -14,6 +14,7 @@ from pipeline import explain
 from pipeline.analysis.report import figures
 from pipeline.attribution.methods.gain_map import EXPONENTS
 from pipeline.attribution.methods.subset import Subset
+from pipeline.attribution.metrics.stability import Stability
 from pipeline.core.storage import open_rows
 from pipeline.curves.export import maps
 from pipeline.curves.rows import CURVES
@@ -155,6 +156,17 @@ def test_a_tracker_shows_only_the_patches_that_gain():
     row, *_ = read_rows("run", method="moxi_fast", key=sample["key"], objective="insertion")
     is_bright = sample["order drawn"].max(2) > 50  # Dark pixels range from 23 to 50.
     assert np.array_equal(is_bright, compute_expected_map(row) >= 0.01)
+
+
+@pytest.mark.parametrize("method", ["moxi_insertion", "moxi_deletion", "smdl"])
+def test_stability_compares_two_gain_maps(method):
+    # Without any effect of the noise, a gain map would still differ from the other side's ranks.
+    metric = Stability(samples=1, radius=1e-9)
+    transform = Compose([ToTensor(), Normalize(0.5, 0.5)])
+    result = explain(
+        pets.network(), "pets/cat/000.png", None, method, 4, metric=metric, transform=transform
+    )
+    assert result.curve.value == pytest.approx(0, abs=1e-4)
 
 
 def test_python_offers_the_map_beside_the_released_arrays():

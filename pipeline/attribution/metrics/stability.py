@@ -168,7 +168,9 @@ def _predict_and_explain(
     """Return the prediction for a game's image, and the method's explanation of that image."""
     explanation = yield from method.explain(game)
     if with_gain_maps:
-        explanation = {name: _add_gain_map(x, name, game) for name, x in explanation.items()}
+        explanation = explanation.copy()
+        for objective in explanation:
+            explanation[objective] = _add_gain_map(explanation[objective], objective, game)
     return _get_prediction(game), explanation
 
 
