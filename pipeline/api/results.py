@@ -366,7 +366,8 @@ class Explained:
         """Return the value of each player of one image for `maps("gain")`."""
         attribution = self.attributions[i][self.objective]
         gains = self.gains[i].get(self.objective) if self.gains else None
-        if gains is None or attribution.path is None:  # Only a search has a path.
+        # A method that scores single players has gains too, but is no search and has no path.
+        if gains is None or (attribution.path is None and attribution.scores_N is not None):
             return self._compute_scores(i)
         return compute_gain_map(
             attribution.order, gains.gain, self.objective, self._count_players(i)

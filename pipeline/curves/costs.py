@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
+from ..attribution.metrics.player_maps import add_gain_map, reads_gain_map
 from ..core.components import get_component_name
 from ..core.counters import Counters
 from ..core.system.error_messages import end_sentence, format_one_line
@@ -475,7 +476,10 @@ def _rehearse(
     for objective, attribution in explanation.items():
         # The metric can reuse the outputs along a search only if both use the same masking.
         path = attribution.path if work.masking == work.curve_masking else None
-        metric = work.judge.judge(replace(attribution, path=path, method=method), objective, game)
+        scored = attribution
+        if reads_gain_map(work.judge, method):
+            scored, _ = yield from session.play(add_gain_map(scored, objective, game), work.masking)
+        metric = work.judge.judge(replace(scored, path=path, method=method), objective, game)
         columns, cost = yield from session.play(metric, work.masking)
         totals.seconds += cost.seconds
         rows.append((replace(attribution, full_heat_HW=None), columns))

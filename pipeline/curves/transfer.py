@@ -15,8 +15,8 @@ from ..attribution.methods import (
     ScoringMethod,
     use_for_all_objectives,
 )
-from ..attribution.methods.base import MethodTraits, has_magnitudes
-from ..attribution.methods.gain_map import has_gains
+from ..attribution.methods.base import MethodTraits
+from ..attribution.methods.gain_map import has_gains, has_magnitudes
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ..core.components.metric_settings import format_metric_key
 from ..core.components.options import Settings
@@ -159,6 +159,11 @@ class TransferWork(CurvesWork):
             return (
                 f"The run {run} has an order of {method_name} for another image or label with this "
                 "key. Use the same data as that run, or compute its orders again."
+            )
+        if stored_row["own_value"] is None and self._reads_gain_map(self.methods[method_name]):
+            return (
+                f"The run {run} did not store the gains of {method_name}, which this metric reads. "
+                "Repeat that run's command, which adds them without a search."
             )
         if image.regions_HW is None:
             return (

@@ -1,9 +1,11 @@
 """Metrics, pictures, exports and Python read one heatmap of a search, which follows its gains."""
 
 import csv
+import shutil
 from pathlib import Path
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import torch
@@ -122,6 +124,26 @@ def test_stored_orders_get_the_same_values_without_a_search(monkeypatch, without
 
     assert read_energy("later") == pytest.approx(read_energy("run"), abs=1e-6)
     assert read_energy("other") == read_energy("later")
+
+
+def test_orders_without_their_gains_are_not_scored_by_rank_on_another_model(without_report):
+    shutil.copytree("run", "old")
+    for path in Path("old/results").glob("*.parquet"):
+        rows = pq.read_table(path)
+        field = rows.schema.field("own_value")
+        empty = pa.nulls(len(rows), field.type)
+        pq.write_table(rows.set_column(rows.schema.get_field_index(field.name), field, empty), path)
+    other_model = ("model.kwargs.grass=0.5", "orders=old", "metrics=[energy]", "max_failed=1")
+    assert run_job_inline("evaluate", *RUN, *other_model, "out=refused") == 0
+    for row in read_rows("refused"):
+        assert ("did not store the gains" in str(row["error"])) == (row["method"] in SEARCHES)
+
+
+def test_plan_rehearses_a_metric_that_needs_the_gains(capsys):
+    arguments = ("methods=[moxi_fast]", "metrics=[sparseness]", "timed_images=1", "out=planned")
+    assert run_job_inline("plan", *RUN, *arguments) == 0
+    output = capsys.readouterr()
+    assert "moxi_fast" in output.out and "needs scores" not in output.out + output.err
 
 
 def test_only_the_export_of_gains_has_the_new_map():

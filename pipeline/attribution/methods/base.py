@@ -149,7 +149,7 @@ class MethodTraits(Traits):
     may_be_coarse = Trait(False)
     enlarges_cells = Trait(False)
     has_interactions = Trait(False)
-    has_gains = Trait[bool | None](None)
+    has_gains = Trait(False)
     may_lack_heatmap = Trait(False)
     uses_run_masking = Trait[bool | None](None)
     other_maskings = Trait[Sequence[Any]](())
@@ -158,12 +158,6 @@ class MethodTraits(Traits):
 def count_usual_forwards(method: Method, n_players: int) -> int:
     """Return a method's typical number of forward passes, or else its upper bound."""
     return (MethodTraits(method).usual_forwards or method.most_forwards)(n_players)
-
-
-def has_magnitudes(method: Method) -> bool:
-    """Check whether every result of a method has scores, or else the gains of a search."""
-    traits = MethodTraits(method)
-    return traits.scored or (traits.searches and traits.has_interactions)
 
 
 def compares_many_candidates(method: Method) -> bool:

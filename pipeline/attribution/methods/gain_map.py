@@ -22,9 +22,14 @@ RANK_STEP = 2.0**-21
 
 
 def has_gains(method: Any) -> bool:
-    """Check whether a method's results may have a gain map."""
-    declared = MethodTraits(method).has_gains
-    return MethodTraits(method).searches if declared is None else declared
+    """Check whether a method is a search whose rows have their gains under every metric."""
+    traits = MethodTraits(method)
+    return traits.has_gains or (traits.searches and traits.has_interactions)
+
+
+def has_magnitudes(method: Any) -> bool:
+    """Check whether every result of a method has scores, or else gains."""
+    return MethodTraits(method).scored or has_gains(method)
 
 
 def compute_gain_map(

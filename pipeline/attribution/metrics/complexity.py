@@ -20,7 +20,7 @@ from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.game import Game, Objective
 from ..methods import Attribution, Method
-from ..methods.base import has_magnitudes
+from ..methods.gain_map import has_magnitudes
 from .protocol import Verdict
 
 

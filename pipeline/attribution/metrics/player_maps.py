@@ -4,10 +4,18 @@ Up to version 0.3, a search was read by its ranks or scores, and the pointing ga
 the first player. These are the released maps, which a night keeps if its baseline has used them.
 """
 
+from collections.abc import Generator
+from dataclasses import replace
 from typing import Any
 
+import numpy as np
+import torch
+
+from ...inference.game import Game, Objective, Query
+from ..methods import Attribution
 from ..methods.base import MethodTraits
-from ..methods.gain_map import has_gains
+from ..methods.gain_map import compute_gain_map, has_gains
+from .curves import play_curve
 from .protocol import MetricTraits
 
 
@@ -23,3 +31,15 @@ def differs_from_released_map(judge: Any, method: Any) -> bool:
     traits = MethodTraits(method)
     may_lack_heatmap = traits.may_lack_heatmap or not traits.has_pooled_heatmap
     return reads_gain_map(judge, method) or (MetricTraits(judge).reads_peak and may_lack_heatmap)
+
+
+def add_gain_map(
+    attribution: Attribution, objective: Objective, game: Game
+) -> Generator[Query, Any, Attribution]:
+    """Replace the scores of a search that has no row by the gain map of its curve."""
+    order = attribution.order
+    curve = yield from play_curve(order, game.n_players, objective, game.ends, attribution.path)
+    change_S = np.diff(curve.value_C.double().numpy())[: len(order)]
+    gain_S = change_S if objective == "insertion" else -change_S
+    gain_map_N = compute_gain_map(order, gain_S, objective, game.n_players)
+    return replace(attribution, scores_N=torch.from_numpy(gain_map_N), has_gain_map=True)

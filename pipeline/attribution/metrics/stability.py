@@ -12,7 +12,7 @@ are the maximum over several perturbed images.
 """
 
 from collections.abc import Generator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, ClassVar, Literal, NamedTuple
 
@@ -22,11 +22,11 @@ from torch import Tensor
 
 from ...core.components.limits import Component, above, at_least, setting
 from ...errors import UsageError
-from ...inference.game import Game, Objective, Outputs, Query, VariantGameQuery
+from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.players import View
 from ..methods import Attribution, Explanation, Method
-from ..methods.gain_map import compute_gain_map
 from .importance import compute_player_importance
+from .player_maps import add_gain_map
 from .protocol import Verdict
 from .replay_cache import play_once
 
@@ -170,18 +170,10 @@ def _predict_and_explain(
     if with_gain_maps:
         explanation = explanation.copy()
         for objective in explanation:
-            explanation[objective] = _add_gain_map(explanation[objective], objective, game)
+            explanation[objective] = yield from add_gain_map(
+                explanation[objective], objective, game
+            )
     return _get_prediction(game), explanation
-
-
-def _add_gain_map(attribution: Attribution, objective: Objective, game: Game) -> Attribution:
-    """Replace the scores of a search's result by the gains of the curve that it has followed."""
-    assert attribution.path is not None
-    start, sign = (game.ends[:1], 1) if objective == "insertion" else (game.ends[1:], -1)
-    value_G = Outputs.cat([start, attribution.path]).value_C.double().numpy()
-    gain_S = sign * np.diff(value_G)[: len(attribution.order)]
-    gain_map_N = compute_gain_map(attribution.order, gain_S, objective, game.n_players)
-    return replace(attribution, scores_N=torch.from_numpy(gain_map_N))
 
 
 def _get_prediction(game: Game) -> int:
