@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from benchmarks.paper_claims import papers
-from benchmarks.reproduction import running, smdl
+from benchmarks.reproduction import running, smdl, undesirable
 from benchmarks.reproduction.definitions import (
     ImageList,
     Line,
@@ -214,3 +214,23 @@ def test_a_run_computes_exactly_the_methods_that_its_table_reads(name):
 def test_the_shapley_table_reads_its_measures_from_whole_curves(name, top1, expected):
     measures = {line.measure.name: line.measure for line in papers.TABLES["moxi_shapley"].lines}
     assert measures[name].read({"top1": top1}) == expected
+
+
+@pytest.mark.thorough
+def test_faces_score_only_the_search_on_shrunk_ranks():
+    lines = [line for line in smdl.define_face_table().lines if "shrunk" in line.label]
+    assert len(lines) == len(smdl.FACE_BASELINES)
+    metrics = []
+    for source in lines[0].sources:
+        settings = import_module("jobs.evaluate").main.settings(source.run.overrides)
+        metrics.append(build_component(settings["judge"], allowed=settings["plugins"]))
+    assert [type(metric).__name__ for metric in metrics] == ["ShrunkSteps", "PixelSteps"]
+    assert [metric.insertion_steps for metric in metrics] == [10, 10]
+
+
+def test_trials_are_compared_only_if_all_have_succeeded():
+    top, left = [0.0, 0.0, 1.0, 1.0], [0.0, 1.0, 0.0, 1.0]
+    trials = [{"status": "ok", "mask": mask} for mask in (top, top, top, left, left)]
+    # Four of the ten pairs are equal, and the others are uncorrelated.
+    assert undesirable.read_similarity(1, {"trials": trials}) == pytest.approx(0.4)
+    assert undesirable.read_similarity(1, {"trials": [*trials[1:], {"status": "failed"}]}) is None
