@@ -363,7 +363,7 @@ class Explained:
         return (self._compute_ranks(i) / self._count_players(i)).astype(np.float32)
 
     def _compute_gain_map(self, i: int) -> np.ndarray:
-        """Return the value of each player of one image for `maps("gain")`."""
+        """Return image i's heatmap over players: a search's gain map, or else the scores."""
         attribution = self.attributions[i][self.objective]
         gains = self.gains[i].get(self.objective) if self.gains else None
         # A method that scores single players has gains too, but is no search and has no path.

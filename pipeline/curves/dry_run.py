@@ -178,7 +178,7 @@ def _answer_first_requests(
 
 
 def _unwrap(program: object) -> object:
-    """Return a program of the engine, or the innermost program that it wraps."""
+    """Strip all `ProgramWrapper` layers, and return the engine program inside them."""
     while isinstance(program, ProgramWrapper):
         program = program.program
     return program

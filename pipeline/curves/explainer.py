@@ -178,7 +178,7 @@ class Explainer:
         return reads_gain_map(self.judge, method) and not self.has_released_map(method)
 
     def has_released_map(self, method: Method) -> bool:
-        """Check whether a method is one of `released_methods`, and not only equal to one."""
+        """Check whether a method must be scored by the heatmap rules of version 0.3."""
         return any(method is released for released in self.released_methods)
 
     def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:

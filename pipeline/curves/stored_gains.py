@@ -15,7 +15,7 @@ MethodBuilder = Callable[[Any], Any]
 
 
 def find_gain_map(row: Mapping[str, Any], build_method: MethodBuilder) -> np.ndarray | None:
-    """Return the value of each player (N,), or None unless the row is that of a search."""
+    """Return a stored search's importance of each player (N,), or None for other methods."""
     if row.get("own_value") is None:
         return None
     try:
@@ -26,6 +26,6 @@ def find_gain_map(row: Mapping[str, Any], build_method: MethodBuilder) -> np.nda
 
 
 def find_gaining_players(row: Mapping[str, Any], build_method: MethodBuilder) -> np.ndarray | None:
-    """Return the same map with 0 for the arbitrary end of the order."""
+    """Return a stored search's gain map with the values below `MIN_SHOWN_GAIN` set to 0."""
     gain_map_N = find_gain_map(row, build_method)
     return None if gain_map_N is None else gain_map_N * (gain_map_N >= MIN_SHOWN_GAIN)

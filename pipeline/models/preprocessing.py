@@ -191,7 +191,7 @@ def _create_timm_steps(preprocessing: Mapping[str, Any]) -> list[Callable]:
 
 
 def _resize_without_antialias(image: Image.Image, timm_resize: Callable) -> Image.Image:
-    """Resize an image to the size that timm would, but as a tensor, because Pillow smooths it."""
+    """Resize bilinearly to timm's target size, without the antialiasing that Pillow applies."""
     width, height = timm_resize(Image.new("1", image.size)).size
     pixels_CHW = resize(pil_to_tensor(image), [height, width], antialias=False)
     return Image.fromarray(pixels_CHW.permute(1, 2, 0).squeeze(2).numpy())

@@ -55,7 +55,7 @@ def enter_baseline_directory(
 
 @contextmanager
 def advise_moved_images() -> Iterator[None]:
-    """Name `shards` in an error about the images, as a night lacks the setting that it names."""
+    """Add the advice to set `shards=` to errors about a baseline's missing images."""
     try:
         yield
     except UsageError as error:

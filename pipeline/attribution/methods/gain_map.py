@@ -22,20 +22,20 @@ RANK_STEP = 2.0**-21
 
 
 def has_gains(method: Any) -> bool:
-    """Check whether a method is a search whose rows have their gains under every metric."""
+    """Check whether a method is a search that stores how much each step changes the log-odds."""
     traits = MethodTraits(method)
     return traits.has_gains or (traits.searches and traits.has_interactions)
 
 
 def has_magnitudes(method: Any) -> bool:
-    """Check whether every result of a method has scores, or else gains."""
+    """Check whether a method says how important each player is, and not only their order."""
     return MethodTraits(method).scored or has_gains(method)
 
 
 def compute_gain_map(
     order: Sequence[int], gain_S: np.ndarray, objective: str, n_players: int
 ) -> np.ndarray:
-    """Return the float32 values (N,), which fall strictly along the order from 1 to almost 0.
+    """Turn each step's gain into player importances (N,), which fall strictly from 1 to near 0.
 
     An order that stops early, or whose end is no gain, leads to its best point instead. Players
     that it leaves out get 0. An order that never gains has nothing but its ranks.

@@ -51,12 +51,12 @@ class Boxes(Component, place="judge"):
 
     @property
     def reads_magnitudes(self) -> bool:
-        """Whether the values matter beyond their order."""
+        """Whether the metric depends on the heatmap's values, and not only on their ranking."""
         return not self.reads_peak
 
     @property
     def reads_peak(self) -> bool:
-        """Whether this is the pointing game."""
+        """Whether the metric reads only the position of the heatmap's maximum."""
         return self.measure == "pointing"
 
     @property

@@ -27,7 +27,7 @@ def reads_gain_map(judge: Any, method: Any) -> bool:
 
 
 def differs_from_released_map(judge: Any, method: Any) -> bool:
-    """Check whether a metric may give a method another value than it would on the released map."""
+    """Check whether a metric may score a method differently from version 0.3."""
     traits = MethodTraits(method)
     may_lack_heatmap = traits.may_lack_heatmap or not traits.has_pooled_heatmap
     return reads_gain_map(judge, method) or (MetricTraits(judge).reads_peak and may_lack_heatmap)
@@ -36,7 +36,7 @@ def differs_from_released_map(judge: Any, method: Any) -> bool:
 def add_gain_map(
     attribution: Attribution, objective: Objective, game: Game
 ) -> Generator[Query, Any, Attribution]:
-    """Replace the scores of a search that has no row by the gain map of its curve."""
+    """Return a search's result with the gain map of its curve as `scores_N`."""
     order = attribution.order
     curve = yield from play_curve(order, game.n_players, objective, game.ends, attribution.path)
     change_S = np.diff(curve.value_C.double().numpy())[: len(order)]

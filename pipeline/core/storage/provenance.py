@@ -92,7 +92,11 @@ class StoredSettings:
     table: Mapping[str, Any] | None = None
 
     def get_player_map(self, fingerprint: str) -> str | None:
-        """Return `released` or `revised` for some rows, or None if both maps give their values."""
+        """Say which heatmap rules scored a fingerprint's rows.
+
+        `released` means the rules of version 0.3, and `revised` means gain maps and pointing at
+        a player's middle. None means that both give the same values.
+        """
         if self.player_maps is None:
             return "released"
         names = (name for name, value in self.fingerprints.items() if value == fingerprint)

@@ -131,7 +131,7 @@ class MatchedRows:
         return notes
 
     def _list_methods_with_two_maps(self) -> list[str]:
-        """List the methods with pairs of rows of which only one has read the released map."""
+        """List the methods that only one run has scored by the heatmap rules of version 0.3."""
         indices = self.indices_P, self.against_indices_P
         pairs, _ = find_distinct_pairs(self.sides, indices, ["method", "fingerprint"])
         sources = [side.run.index_provenance() for side in self.sides]

@@ -141,7 +141,7 @@ class MethodVersions:
         self._save_patched_orders()
 
     def _find_superseded(self) -> set[str]:
-        """Return the target's fingerprints that the source from which they came has replaced."""
+        """Return the fingerprints of rows joined earlier that their source has since replaced."""
         target = self._index.target
         joined = {(request.location, request.fingerprint) for request in target.join_requests}
         return {

@@ -68,7 +68,7 @@ def _draw_explanation(gallery: Gallery, row: GalleryRow) -> str | None:
 
 
 def draw_heatmap(row: GalleryRow, reader: RunImageReader) -> np.ndarray:
-    """Tint the reader's image by the stored heatmap, a search's gains, or else the ranks."""
+    """Overlay a row's heatmap, gain map or ranks on the reader's current image, as (H, W, 3)."""
     regions_HW = reader.compute_regions(row)
     if (gain_map_N := find_gain_map(row, reader.build_method)) is not None:
         return figures.tint_image(reader.pixels_HWC, gain_map_N[regions_HW])

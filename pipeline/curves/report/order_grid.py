@@ -85,7 +85,7 @@ def draw_order_grids(
 
 
 def _select_cells(cells: Sequence[Cell], kind: str) -> dict[str, Cell]:
-    """Return the cells of one objective, or one heatmap of each method, by their titles."""
+    """Pick one image's cells for the insertion, deletion or heatmap grid, by column title."""
     if kind != "heatmap":
         return {cell["title"]: cell for cell in cells if cell["objective"] == kind}
     insertion_last = sorted(cells, key=lambda cell: cell["objective"] == "insertion")

@@ -79,7 +79,7 @@ def _describe_readings(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator
 
 
 def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Iterator[str]:
-    """Name the rules for players that the rows have used, which those of version 0.3 have not."""
+    """Yield the protocol's sentences on gain maps and pointing, if the rows have used them."""
     titles: dict[str, None] = {}
     points_at_middle = False
     for method in grid.methods:
