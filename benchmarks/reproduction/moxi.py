@@ -11,7 +11,8 @@ per image, so `moxi_shapley` has 49 patches, with exact and complete searches.
 
 The Vision Transformers are timm's `vit_tiny_patch16_224.augreg_in21k_ft_in1k` and
 `vit_base_patch16_224.augreg2_in21k_ft_in1k`. The authors load `WinKawaks/vit-tiny-patch16-224`, and
-we have not checked that its weights equal those of our ViT-T/16.
+we have not checked that its weights equal those of our ViT-T/16. These tables resize with timm's
+bicubic filter, whereas the authors' processor and the preset `moxi_fig3_vit_tiny` are bilinear.
 
 Fig. 6 is one point of the paper's curves, with ImageNet-C's fog of severity 5, and needs the extra
 `corruptions`. The orders are found with tokens removed, so no method has seen the fog.

@@ -18,7 +18,10 @@ dataset:
   keys: data/imagenet/correct-vit_tiny.txt  # `pixel-quorum select` writes this file.
 model:
   name: vit_tiny_patch16_224.augreg_in21k_ft_in1k
-  preprocessing: {crop_pct: 1.0, crop_mode: squash}  # Resize without cropping, as the checkpoint's processor does.
+  preprocessing:  # The authors resize the whole image with the ViTImageProcessor of transformers.
+    crop_pct: 1.0
+    crop_mode: squash
+    interpolation: bilinear
 table:
   title: CVPR 2024, accuracy of Fig. 3
   source: what the paper prints

@@ -163,3 +163,14 @@ def test_experiments_prepare_an_image_as_the_authors_do(
     levels_HWC = 255 * (input_CHW.permute(1, 2, 0).numpy() * std + mean)
     expected_HWC = cv2.resize(rgb_HWC[..., ::-1] if is_bgr else rgb_HWC, (side, side))
     np.testing.assert_allclose(levels_HWC, expected_HWC, atol=1.01)  # OpenCV rounds differently.
+
+
+@pytest.mark.thorough
+def test_moxis_experiment_prepares_an_image_as_the_authors_processor_does(one_thread):
+    transformers = pytest.importorskip("transformers")
+    image = Image.fromarray(np.random.default_rng(0).integers(0, 256, (375, 500, 3), np.uint8))
+    small_vit = ("model.weights=random", "model.kwargs={depth: 1}")
+    settings = evaluate.main.settings(["experiment=moxi_fig3_vit_tiny", *small_vit])
+    input_CHW = build_component(settings["model"]).load().transform(image)
+    (expected_CHW,) = transformers.ViTImageProcessor()(image, return_tensors="pt")["pixel_values"]
+    np.testing.assert_allclose(input_CHW, expected_CHW, atol=1.01 / 127.5)  # This is one level.
