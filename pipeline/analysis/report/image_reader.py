@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from ...core.components import build_component
+from ...core.storage.provenance import StoredSettings
 from ...data import SampleRef
 from ...data.classes.class_matching import load_imagenet_spellings
 from ...data.shard_index import ShardIndex
@@ -160,17 +161,9 @@ class RunImageReader:
         return self._region_names[id(regions_HW)][1]
 
     def build_method(self, row: GalleryRow) -> Any:
-        """Build the explanation method that produced a row.
-
-        It is cached by fingerprint, because a later run may give the same method another name.
-        """
-        provenance = self._provenance[row["fingerprint"]]
-        name = next(
-            name
-            for name, fingerprint in provenance["fingerprints"].items()
-            if fingerprint == row["fingerprint"]
-        )
-        return self._build_component(provenance["config"]["methods"][name])
+        """Build the explanation method that produced a row."""
+        stored = StoredSettings.parse(self._provenance[row["fingerprint"]])
+        return self._build_component(stored.get_method(row["fingerprint"]))
 
     @property
     def class_names(self) -> Sequence[str]:

@@ -99,8 +99,15 @@ class StoredSettings:
         """
         if self.player_maps is None:
             return "released"
-        names = (name for name, value in self.fingerprints.items() if value == fingerprint)
-        return self.player_maps.get(next(names, ""))
+        return self.player_maps.get(self._find_name(fingerprint))
+
+    def get_method(self, fingerprint: str) -> ComponentSettings:
+        """Return the settings of the method that computed a fingerprint's rows."""
+        return self.methods[self._find_name(fingerprint)]
+
+    def _find_name(self, fingerprint: str) -> str:
+        """Return this file's name for a fingerprint, or "". Other files may use another name."""
+        return next((name for name, x in self.fingerprints.items() if x == fingerprint), "")
 
     @classmethod
     def parse(cls, provenance: Provenance) -> Self:

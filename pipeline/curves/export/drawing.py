@@ -120,11 +120,8 @@ class MapRenderer:
     def _build_method(self, row: GalleryRow) -> Any:
         """Return the method of a row, or raise UsageError."""
         if (fingerprint := row["fingerprint"]) not in self._methods:
-            stored = self._settings[fingerprint]
-            name = next(name for name, x in stored.fingerprints.items() if x == fingerprint)
-            self._methods[fingerprint] = build_component(
-                stored.methods[name], allowed=self._plugins
-            )
+            settings = self._settings[fingerprint].get_method(fingerprint)
+            self._methods[fingerprint] = build_component(settings, allowed=self._plugins)
         return self._methods[fingerprint]
 
     def _draw_overlay(self, row: GalleryRow, cache: ImageCache) -> np.ndarray:
