@@ -101,21 +101,29 @@ def sort_rows(rows: Sequence[GalleryRow]) -> list[GalleryRow]:
 
 
 def compute_row_heatmap(row: GalleryRow, reader: RunImageReader) -> np.ndarray:
-    """Compute the heatmap that the gallery shows for a row.
+    """Return `compute_step_heatmap`, or the gains of a search whose prediction never changes."""
+    if "phase_a" not in _get_details(row) and get_flip(row) is None:
+        gain_map_N = find_gaining_players(row, reader.build_method)
+        if gain_map_N is not None:
+            return gain_map_N
+    return compute_step_heatmap(row)
 
-    Returns:
-        A value from 0 to 1 per player. It highlights the order up to its flip, the step at which
-        the target becomes or stops being the top-1 class. Without a flip, a search is drawn by its
-        gains. For a class-targeted order, it highlights the players that support the target, which
-        its phase B hid.
+
+def compute_step_heatmap(row: GalleryRow) -> np.ndarray:
+    """Highlight a row's order up to its flip, or whole without one, by values from 0 to 1 (N,).
+
+    For a class-targeted order, it highlights the players that support the target, which its phase B
+    hid.
     """
     details = _get_details(row)
     if "phase_a" in details:
         return compute_pick_heatmap(row["order"][details["phase_a"] :], None, row["n_players"])
-    flip = row["flip"] if curve_follows_order(row) else None
-    if flip is None and (gain_map_N := find_gaining_players(row, reader.build_method)) is not None:
-        return gain_map_N
-    return compute_pick_heatmap(row["order"], flip, row["n_players"])
+    return compute_pick_heatmap(row["order"], get_flip(row), row["n_players"])
+
+
+def get_flip(row: GalleryRow) -> int | None:
+    """Return the step of the order at which the target becomes or stops being the top-1 class."""
+    return row["flip"] if curve_follows_order(row) else None
 
 
 def compute_pick_heatmap(order: list[int], flip: int | None, n_players: int) -> np.ndarray:

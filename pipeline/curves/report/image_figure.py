@@ -33,7 +33,8 @@ LINKS_HEIGHT_INCHES = 4.5
 TITLE_LINE_LENGTH = 42
 PANELS_CAPTION = (
     "The bright players are those that an order inserts or deletes up to its flip, the first "
-    "brightest. Without a flip, all are drawn. Patches are numbered row by row from 0."
+    "brightest. Without a flip, a search is drawn by its gains, and another order whole. Patches "
+    "are numbered row by row from 0."
 )
 
 TRACKED_COLUMNS = (

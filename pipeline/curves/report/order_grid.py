@@ -21,7 +21,7 @@ from ...analysis.report.image_reader import GalleryRow, RunImageReader
 from ...analysis.report.method_styles import MethodStyles
 from ...analysis.report.paper import PAPER_STYLE
 from ...inference.game import OBJECTIVES
-from .gallery_tiles import compute_row_heatmap, curve_follows_order
+from .gallery_tiles import compute_step_heatmap, curve_follows_order, get_flip
 from .method_pictures import draw_heatmap
 
 STEP_COLOURS = matplotlib.colormaps["plasma_r"]
@@ -49,7 +49,7 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
         drawn_orders.add(order_id)
         step_N = np.zeros(row["n_players"], int)
         step_N[row["order"]] = np.arange(1, len(row["order"]) + 1)
-        step_N[compute_row_heatmap(row, reader) == 0] = 0
+        step_N[compute_step_heatmap(row) == 0] = 0
         yield {
             "title": row["title"],
             "method": row["method"],
@@ -60,7 +60,8 @@ def build_cells(rows: Sequence[GalleryRow], reader: RunImageReader) -> Iterable[
             "pixels_HWC": reader.pixels_HWC,
             "step_HW": step_N[reader.compute_regions(row)],
             "n_steps": int(np.count_nonzero(step_N)),
-            "has_flip": curve_follows_order(row),
+            "follows_order": curve_follows_order(row),
+            "has_flip": get_flip(row) is not None,
         }
 
 
@@ -119,8 +120,8 @@ def _draw_steps(
     scale = ScalarMappable(Normalize(1, max(2, last_step)), STEP_COLOURS)
     for axes, cell in cells:
         _draw_cell(axes, cell, scale)
-    has_flips = all(cell["has_flip"] for _, cell in cells)
-    label = f"step of {objective}" + ", until the prediction changes" * has_flips
+    follows_orders = all(cell["follows_order"] for _, cell in cells)
+    label = f"step of {objective}" + ", until the prediction changes" * follows_orders
     figure.colorbar(
         scale, ax=figure.axes, location="bottom", shrink=0.5, pad=0.01, aspect=40, label=label
     )
@@ -158,8 +159,9 @@ def _draw_cell(axes: Axes, cell: Cell, scale: ScalarMappable) -> None:
     pixels_HWC, step_HW = cell["pixels_HWC"], cell["step_HW"]
     tinted_HWC = (1 - STEP_OPACITY) * pixels_HWC + STEP_OPACITY * scale.to_rgba(step_HW)[..., :3]
     axes.imshow(np.where(step_HW[..., None] > 0, tinted_HWC, 0.35 * pixels_HWC).clip(0, 1))
-    if not cell["has_flip"]:
+    if not cell["follows_order"]:
         return
+    text = str(cell["n_steps"]) if cell["has_flip"] else "never"
     box = {"facecolor": "black", "edgecolor": "none", "pad": 1}
     position = {"transform": axes.transAxes, "ha": "right", "va": "bottom"}
-    axes.text(0.98, 0.02, str(cell["n_steps"]), color="white", bbox=box, **position)
+    axes.text(0.98, 0.02, text, color="white", bbox=box, **position)
