@@ -51,6 +51,7 @@ class GridCell:
         summary: The row of summary.parquet, which is that of the first seed for pooled seeds.
         mark: The result of `decide_marks`.
         is_optimised: Whether the method has searched on this curve, under the same masking.
+        has_released_map: Whether it follows heatmap rules of version 0.3 that have changed since.
         beats_controls: Whether it is significantly better than all controls, or None if untested.
         is_weak: Whether the grid has controls, and the method is not shown to beat them.
         contradicted_by: The fingerprints of the methods over which it leads only by its images.
@@ -65,6 +66,7 @@ class GridCell:
     n_failed: int = 0
     mark: Mark | None = None
     is_optimised: bool = False
+    has_released_map: bool = False
     beats_controls: bool | None = None
     is_weak: bool = False
     contradicted_by: frozenset[str] = frozenset()
@@ -356,7 +358,7 @@ class _GridBuilder:
         summary["method"] = self._summaries[first_id]["method"]
         summary["failed"] = max(self._summaries[row_id]["failed"] for row_id in row_ids)
         errors = sum((self._facts[row_id].errors for row_id in row_ids), Counter[str]())
-        quantity = self._rows.quantity
+        quantity, fingerprint = self._rows.quantity, first_id[0]
         return GridCell(
             summary=summary,
             mean=summary[quantity],
@@ -365,6 +367,7 @@ class _GridBuilder:
             n=summary["n"],
             n_failed=summary["failed"],
             is_optimised=self._is_optimised(summary),
+            has_released_map=self._rows.settings[fingerprint].has_released_map(fingerprint),
             reason=max(sorted(errors), key=errors.__getitem__, default=None),
         )
 

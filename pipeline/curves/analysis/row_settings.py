@@ -14,6 +14,7 @@ from ...attribution.metrics.direction import Directions, is_most_important_first
 from ...attribution.metrics.estimated import Estimated, apply_curve_points
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.pixel_steps import PixelSteps
+from ...attribution.metrics.player_maps import differs_from_released_map
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, compute_fingerprint, describe_component
@@ -86,6 +87,15 @@ class RowSettings:
         with suppress(UsageError, AttributeError):
             return build_component(self.method_settings, allowed=self.plugins)
         return None
+
+    def has_released_map(self, fingerprint: str) -> bool:
+        """Check whether the rows follow heatmap rules of version 0.3 that have changed since."""
+        if self.stored.get_player_map(fingerprint) != "released" or self.method is None:
+            return False
+        with suppress(UsageError, AttributeError, OSError):
+            metric = build_component(self.metric.settings, "judge", self.plugins)
+            return differs_from_released_map(metric, self.method)
+        return False
 
 
 def read_row_settings(

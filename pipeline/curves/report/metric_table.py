@@ -22,7 +22,7 @@ from ...attribution.metrics.confidence import Confidence
 from ...attribution.metrics.masks import Masks
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.stability import Stability
-from ...core.system.counts import format_count
+from ...core.system.counts import format_count, join_words
 from ...core.system.error_messages import end_sentence
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
 from ..analysis.best_method import BestMethod
@@ -280,6 +280,11 @@ class MetricTable:
             yield "* is the best." if is_text else "The best is bold."
         if any(cell.is_optimised for cell in cells):
             yield f"{OPTIMISED_MARK} marks a curve that the method's search has optimised."
+        released = [x for x in self.grid.methods if any(cell.has_released_map for cell in x.cells)]
+        if names := join_words([*map(self._name, released)]):
+            yield f"For {names}, some values follow the heatmap rules of version 0.3."
+            if is_text:
+                yield "To score the stored orders again, repeat the command that computed them."
 
     def _name(self, method: GridMethod) -> str:
         return self.aggregate.styles.format_title(method.title)

@@ -123,6 +123,18 @@ def test_only_the_maps_of_orders_are_scored_again_and_no_method_runs(monkeypatch
     assert "scored moxi_fast, random_0 by the heatmaps of version 0.3" in capsys.readouterr().out
 
 
+def test_a_table_says_which_values_still_follow_the_released_maps(capsys):
+    def print_table(*command):
+        assert run_job_inline(*command) == 0
+        return " ".join(capsys.readouterr().out.split())
+
+    note = re.compile(r"For ([^.]*), some values follow the heatmap rules of version 0\.3")
+    (names,) = note.findall(print_table("aggregate", "out=table"))
+    assert "MoXI" in names and "saliency" not in names.lower()
+    assert not note.search(print_table("aggregate", "out=listed"))
+    assert not note.search(print_table("run", *COMMANDS["table"], "out=table"))
+
+
 @pytest.mark.parametrize("moved", ["pets", "vit.pth"])
 def test_the_table_has_the_new_maps_after_an_input_has_moved(moved):
     Path("elsewhere").mkdir()
