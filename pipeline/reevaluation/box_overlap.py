@@ -1,7 +1,7 @@
 """Measure the fraction of a heatmap inside an object's boxes, and how much of it has moved out.
 
-The heatmap is the method's stored heatmap, or else the players' scores, or else their ranks.
-Negative values count as zero. The boxes are read from each sample in the same way as for the
+The heatmap is the method's stored heatmap or a search's gain map, or else the players' scores or
+ranks. Negative values count as zero. The boxes are read from each sample in the same way as for the
 metrics `pointing` and `energy`.
 """
 
@@ -25,6 +25,7 @@ from ..attribution.metrics import compute_player_importance
 from ..core.storage import RunDir
 from ..core.storage.parts import find_distinct_rows
 from ..core.system.counts import format_count
+from ..curves.stored_gains import find_gain_map
 from ..data.members import read_sample_members
 from ..inference import players
 from ..inference.players.bounding_boxes import rasterise_boxes, read_labelled_boxes
@@ -33,6 +34,7 @@ IMAGES_PER_READ = 2048
 """The number of images whose heatmaps are in memory at once."""
 IMAGE_COLUMNS = ("shard", "key")
 ATTRIBUTION_COLUMNS = ("fingerprint", "n_players", "order", "scores", "heat", "regions")
+GAIN_COLUMNS = ("objective", "own_value", "interaction")
 Row = dict[str, Any]
 ImageId = tuple[str, str]
 """The shard and key of an image."""
@@ -79,8 +81,11 @@ def add_box_overlap(
 
     for start in range(0, len(changed), IMAGES_PER_READ):
         portion = changed[start : start + IMAGES_PER_READ]
+        portion_pairs = np.concatenate([pairs for _, pairs in portion])
+        # The rows of early releases have no gains, and both sides of a pair need the same reading.
+        has_gains = np.logical_and(*(meter.find_gains(portion_pairs) for meter in meters))
         for meter in meters:
-            meter.read_attributions(np.concatenate([pairs for _, pairs in portion]))
+            meter.read_attributions(portion_pairs, has_gains)
         for image, pairs in portion:
             try:
                 inside_2P[:, pairs] = [meter.measure(image, pairs, field, form) for meter in meters]
@@ -121,11 +126,26 @@ class _OverlapMeter:
         annotations = json.loads(read_sample_members(ref, ["json"])["json"])
         return isinstance(annotations, dict) and bool(annotations.get(field))
 
-    def read_attributions(self, pairs: np.ndarray) -> None:
-        """Read the heatmaps of some pairs, in place of those that were read before."""
+    def find_gains(self, pairs: np.ndarray) -> np.ndarray:
+        """Return whether the row of each pair stores what each step of its order has gained."""
+        row_n, index = np.unique(self._source_P[pairs], return_inverse=True)
+        rows = self._stored_rows.read_columns(["own_value"], row_n)
+        return np.asarray(rows["own_value"].is_valid())[index]
+
+    def read_attributions(self, pairs: np.ndarray, has_gains: np.ndarray) -> None:
+        """Read the heatmaps of some pairs, in place of those that were read before.
+
+        Where `has_gains` is set for a pair, a search gets its gain map as its scores.
+        """
         row_n = np.unique(self._source_P[pairs])
-        rows = self._stored_rows.read_columns(ATTRIBUTION_COLUMNS, row_n)
-        self._attributions = dict(zip(row_n.tolist(), rows.to_pylist(), strict=True))
+        rows = self._stored_rows.read_columns([*ATTRIBUTION_COLUMNS, *GAIN_COLUMNS], row_n)
+        gaining = set(self._source_P[pairs[has_gains]].tolist())
+        self._attributions = {}
+        for source, row in zip(row_n.tolist(), rows.to_pylist(), strict=True):
+            gain_map_N = find_gain_map(row, self.reader.build_method) if source in gaining else None
+            if gain_map_N is not None:
+                row["scores"] = gain_map_N.tolist()
+            self._attributions[source] = {name: row[name] for name in ATTRIBUTION_COLUMNS}
 
     def measure(self, image: ImageId, pairs: np.ndarray, field: str, form: str) -> list[float]:
         """Return the fraction of each heatmap in the boxes, or NaN if no pixel is positive.

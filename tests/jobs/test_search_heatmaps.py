@@ -9,6 +9,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import torch
+from matplotlib.axes import Axes
 from PIL import Image
 from torchvision.transforms import Compose, Normalize, ToTensor
 
@@ -56,6 +57,15 @@ def in_project(project, monkeypatch):
 def read_rows(out, **where):
     rows = pq.read_table(f"{out}/results").to_pylist()
     return [row for row in rows if where.items() <= row.items()]
+
+
+def copy_without(column, out):
+    shutil.copytree("run", out)
+    for path in Path(out, "results").glob("*.parquet"):
+        rows = pq.read_table(path)
+        field = rows.schema.field(column)
+        empty = pa.nulls(len(rows), field.type)
+        pq.write_table(rows.set_column(rows.schema.get_field_index(column), field, empty), path)
 
 
 def enlarge(values):
@@ -127,16 +137,47 @@ def test_stored_orders_get_the_same_values_without_a_search(monkeypatch, without
 
 
 def test_orders_without_their_gains_are_not_scored_by_rank_on_another_model(without_report):
-    shutil.copytree("run", "old")
-    for path in Path("old/results").glob("*.parquet"):
-        rows = pq.read_table(path)
-        field = rows.schema.field("own_value")
-        empty = pa.nulls(len(rows), field.type)
-        pq.write_table(rows.set_column(rows.schema.get_field_index(field.name), field, empty), path)
+    copy_without("own_value", "old")
     other_model = ("model.kwargs.grass=0.5", "orders=old", "metrics=[energy]", "max_failed=1")
     assert run_job_inline("evaluate", *RUN, *other_model, "out=refused") == 0
     for row in read_rows("refused"):
         assert ("did not store the gains" in str(row["error"])) == (row["method"] in SEARCHES)
+
+
+@pytest.mark.parametrize("has_gains", [True, False])
+def test_a_night_measures_the_map_in_the_boxes_unless_its_baseline_has_no_gains(has_gains):
+    baseline, out = ("run", "night") if has_gains else ("early", "early_night")
+    if not has_gains:
+        copy_without("own_value", baseline)
+    changes = ("+model.kwargs.grass=0.5", "plugins=[tests,torch]", "+where.method=[moxi_fast]")
+    status = run_job_inline(
+        "reevaluate", f"baseline={baseline}", *changes, f"out={out}", "gallery=0"
+    )
+    assert status in (0, 3, 4)
+    (path,) = Path(out).rglob("drift.parquet")
+    pairs = pq.read_table(path).to_pylist()
+    rows = {(x["key"], x["objective"]): x for x in read_rows(out, measure="energy")}
+    assert len(rows) == 3 * 2
+    for pair in pairs:
+        row, box = rows[pair["key"], pair["objective"]], read_box(pair["key"])
+        (before, *_) = read_rows("run", **{x: row[x] for x in ("key", "method", "objective")})
+        ranks = [enlarge(GRID**2 - np.argsort(x["order"])) for x in (row, before)]
+        expected = [x[box].sum() / x.sum() for x in ranks]
+        if has_gains:
+            heatmap = compute_expected_map(before)
+            expected = [row["value"], heatmap[box].sum() / heatmap.sum()]
+        assert [pair["inside"], pair["against_inside"]] == pytest.approx(expected, rel=2e-3)
+
+
+def test_the_grid_of_steps_counts_no_patches_for_a_prediction_that_never_changes(monkeypatch):
+    arguments = ("methods=[moxi_fast]", "metrics=[regions]", "target=0", "out=unflipped")
+    assert run_job_inline("run", *RUN, *arguments) == 0
+    flips = [row["flip"] for row in read_rows("unflipped")]
+    assert None in flips
+    texts = []
+    monkeypatch.setattr(Axes, "text", lambda _, x, y, text, **__: texts.append(text))
+    assert run_job_inline("figures", "formats=[png]", "dpi=50", "out=unflipped") == 0
+    assert sorted(texts) == sorted("never" if flip is None else str(flip) for flip in flips)
 
 
 def test_plan_rehearses_a_metric_that_needs_the_gains(capsys):
