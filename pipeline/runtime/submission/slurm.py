@@ -131,6 +131,8 @@ class Slurm(Component, Backend):
         try:
             output = _slurm("sbatch", "--test-only", *options, stdin=script)
         except RunError as error:
+            if self.gpus and "Invalid generic resource" in str(error):
+                raise RunError(f"{error} On a cluster without GPUs, set submit.gpus=0.") from None
             if "node configuration is not available" not in str(error):
                 raise
             raise RunError(

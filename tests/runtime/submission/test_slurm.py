@@ -145,6 +145,8 @@ def test_invalid_requests_are_rejected_before_queueing(submit_script, tmp_path):
         submit_script("", "submit.partition=nowhere")
     with pytest.raises(RunError, match="--dry-run shows what the job requests"):
         submit_script("", "submit.options=['--mem=9T']")
+    with pytest.raises(RunError, match=r"without GPUs, set submit\.gpus=0"):
+        submit_script("", "submit.gpus=1")
     assert list(tmp_path.iterdir()) == []
     scheduler = build_preset_backend("slurm", "submit.gpus=0")
     slow = Job(name="x", overrides=[], settings={"cluster": {"grace_s": 300.0}}, metadata={})
