@@ -34,6 +34,7 @@ MAX_LISTED_CLASSES = 10
 ACCURACY_REMARKS = {PASS: " This passes.", INCONCLUSIVE: " This alone is inconclusive."}
 """They end the sentence on the accuracy if another quantity has caused a worse verdict."""
 MAX_ADVISED_IMAGES = 50_000
+FLIPS_NOTE = "By default, only unlabelled images count as flips."
 MAX_PRINTED_NOTES = 6
 MAX_PRINTED_IMAGES = 2
 
@@ -121,12 +122,16 @@ class NightlyResult:
         return others + classes[:MAX_LISTED_CLASSES]
 
     def format_notes(self) -> list[str]:
-        """Return the notes, and a sentence on the classes that the table leaves out."""
+        """Return the notes, after sentences on what the table leaves out."""
+        notes = list(self.notes)
+        kinds = {verdict.kind: verdict.word for verdict in self.verdicts}
+        if ACCURACY in kinds and kinds.get("flips") == PASS:
+            notes.insert(0, FLIPS_NOTE)
         n_classes = sum(verdict.kind == CLASS_ACCURACY for verdict in self.verdicts)
-        if n_classes <= MAX_LISTED_CLASSES:
-            return list(self.notes)
-        listed = f"The {MAX_LISTED_CLASSES} worst of {n_classes} tested classes are listed."
-        return [f"{listed} verdict.json has all classes.", *self.notes]
+        if n_classes > MAX_LISTED_CLASSES:
+            listed = f"The {MAX_LISTED_CLASSES} worst of {n_classes} tested classes are listed."
+            notes.insert(0, f"{listed} verdict.json has all classes.")
+        return notes
 
     def to_text(self) -> str:
         """Return the output for the terminal. Only an audit has few enough tests for tables."""
@@ -171,10 +176,7 @@ class NightlyResult:
     def _list_remarks(self) -> list[str]:
         lines = describe_changed_orders(self.verdicts, self.styles.format_title)
         if any(x.kind == "flips" and x.word == self.verdict != PASS for x in self.verdicts):
-            lines.append(
-                "By default, only unlabelled images count as flips. tolerance.flips=null allows "
-                "any number."
-            )
+            lines.append(f"{FLIPS_NOTE} tolerance.flips=null allows any number.")
         if self.verdict != REGRESSION and self.possible_loss and not self._has_same_weights:
             lines.append(
                 "These images could have missed a loss of accuracy of up to "

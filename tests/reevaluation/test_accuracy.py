@@ -260,3 +260,10 @@ def test_unlabelled_flips_of_a_run_are_a_regression_only_after_a_breakdown(chang
 def test_flips_do_not_hold_back_a_small_labelled_run():
     labels = [0, 1] * 10
     assert judge(labels, labels, labels, excuses_flips=True).verdict == "pass"
+
+
+def test_the_table_says_why_changed_predictions_are_no_flips():
+    labels = [0, 1] * 10
+    result = judge(labels, labels[::-1], labels, excuses_flips=True)
+    assert {x.kind: x.word for x in result.verdicts}["flips"] == "pass"
+    assert "only unlabelled images count as flips" in " ".join(result.format_notes())
