@@ -26,6 +26,7 @@ from .baselines import (
     read_pointer,
     write_pointer,
 )
+from .verdicts import MIN_IMAGES
 
 
 def promote_baseline(settings: dict[str, Any]) -> None:
@@ -77,6 +78,11 @@ def _promote(config: ReevaluateConfig) -> None:
     )
     for warning in describe_unfinished_run(baseline):
         print(warning)
+    if baseline.images < MIN_IMAGES:
+        print(
+            f"warning: With fewer than {MIN_IMAGES} images, even a broken checkpoint is only "
+            "inconclusive. Run the baseline's command on more images, and promote it again."
+        )
 
 
 def describe_unfinished_run(baseline: Baseline) -> list[str]:

@@ -43,7 +43,8 @@ def test_a_promotion_waits_for_the_lock_and_warns_of_missing_rows(monkeypatch, c
 
     monkeypatch.setattr(Lock, "_wait_for_holder", finish_run)
     paper.promote()
-    assert "is unfinished" not in capsys.readouterr().out
+    output = capsys.readouterr().out
+    assert "is unfinished" not in output and "With fewer than 8 images" in output
     assert json.loads(Path("baselines/main.json").read_text())["images"] == 4
 
 
