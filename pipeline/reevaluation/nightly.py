@@ -156,15 +156,18 @@ def compare_with_baseline(
         tolerance = {**tolerance, "flips": None}  # The check of the classifier counts them.
         tests = _build_prediction_tests(options, baseline, night)
         units = tests.groups.units
+        now = Predictions.read(run, fingerprints.values())
         check = _check_classifier(
             options,
             tests,
             (baseline, checkpoint),
             night,
-            Predictions.read(run, fingerprints.values()).rows,
+            now.rows,
             lambda earlier: RunDir(options.out, kind).read(COLUMNS, weights=earlier.weights),
         )
-        if "auc" in options.defaults and (n_classes := night.before.provenance.get("n_classes")):
+        # The baselines of the first releases have not stored this number.
+        n_classes = night.before.provenance.get("n_classes") or now.provenance.get("n_classes")
+        if "auc" in options.defaults and n_classes:
             check.quantities.extend(check_confidence(drift, runs, n_classes, units))
     rules = _build_metric_rules(options, baseline, pairs.sides[1])
     quantities = collect_quantities(drift, tolerance, units, pairs.count_left_out(), rules)

@@ -40,7 +40,9 @@ class Predictions(NamedTuple):
         """Read the label and the prediction of each image from the rows with these fingerprints."""
         rows = run.read(COLUMNS, fingerprint=list(fingerprints))
         rows = rows.group_by(COLUMNS, use_threads=False).aggregate([])
-        return cls(rows, run.select_provenance(fingerprints)[-1])
+        # The parts have no meaningful order, and those of earlier releases lack some entries.
+        provenances = run.select_provenance(fingerprints)
+        return cls(rows, {key: value for stored in provenances for key, value in stored.items()})
 
     @classmethod
     def from_retest(cls, out: str, checkpoint: Checkpoint) -> Self:

@@ -58,6 +58,8 @@ MIN_IMAGES = 8
 """Fewer images give no verdict, because they do not show the spread of the differences."""
 MAX_IMAGES_NEEDED = 10_000_000
 """If more images would be needed, the mean is considered to be equal to the tolerance."""
+ROUNDING_TOLERANCE = 1e-5
+"""Another processor or batch size can change a value by this fraction of its typical size."""
 PASS_MARGIN = 2
 """With `has_margin`, an interval may reach this multiple of the tolerance."""
 PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
@@ -283,7 +285,8 @@ def decide_quantity(
     sd = float(values_n.std(ddof=1)) if n > 1 else math.nan
     low, high = compute_mean_interval(quantity, rule)
     n_needed: int | None = None
-    if quantity.has_same_rows and n and not values_n.any():
+    is_unchanged = (np.abs(values_n) <= ROUNDING_TOLERANCE * quantity.scale).all()
+    if quantity.has_same_rows and n and is_unchanged:
         verdict = PASS
         reason = "the checkpoint, the settings and the images are the same as in the baseline"
     elif quantity.has_fixed_size:

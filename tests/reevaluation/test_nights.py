@@ -4,6 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
+import pyarrow.parquet as pq
 import pytest
 import timm
 import torch
@@ -11,8 +12,12 @@ from timm.models._hub import save_for_hf
 
 from pipeline.audits.findings.search import steps
 from pipeline.audits.repair.retests import open_retests, read_checkpoints
+from pipeline.core.storage import RunDir
+from pipeline.core.storage.parts import METADATA_KEY
+from pipeline.curves.rows import CURVES
 from pipeline.errors import UsageError
 from pipeline.reevaluation import report
+from pipeline.reevaluation.predictions import Predictions
 from tests.support import paper, pets
 from tests.support.commands import run_job_inline
 
@@ -170,15 +175,50 @@ def test_a_night_scores_the_same_boxes_whatever_its_checkpoint_calls_the_classes
         promote()
 
 
+def scale_logits(factor: float) -> None:
+    """Write `new.pth`, which makes the same predictions as `first.pth` with another confidence."""
+    weights = torch.load("first.pth")
+    torch.save(weights | {x: factor * weights[x] for x in ("5.weight", "5.bias")}, "new.pth")
+
+
 @pytest.mark.parametrize("points", ["null", "1"])
 def test_only_a_collapse_of_the_confidence_is_a_regression(without_report, points):
     paper.create_project(10)
     paper.run("methods=[saliency]", f"curve_points={points}")
     paper.promote()
     for factor, causes in ((5, []), (0.6, []), (0.05, ["lost_confidence"])):
-        weights = torch.load("first.pth")
-        torch.save(weights | {x: factor * weights[x] for x in ("5.weight", "5.bias")}, "new.pth")
+        scale_logits(factor)
         _, tested = paper.check("new.pth")
         assert [x["kind"] for x in tested if x["word"] == "regression"] == causes
     (lost,) = (x for x in tested if x["kind"] == "lost_confidence")
     assert lost["mean"] == pytest.approx(1 - (lost["now"] - 0.5) / (lost["before"] - 0.5))
+
+
+def forget_number_of_classes(part: Path) -> None:
+    """Give a part the provenance of the first releases."""
+    table = pq.read_table(part)
+    provenance = json.loads(table.schema.metadata[METADATA_KEY])
+    del provenance["n_classes"]
+    pq.write_table(table.replace_schema_metadata({METADATA_KEY: json.dumps(provenance)}), part)
+
+
+def test_a_collapse_is_found_against_a_baseline_of_the_first_releases(without_report):
+    paper.create_project(10)
+    paper.run("methods=[saliency]")
+    for part in Path("run/results").glob("*.parquet"):
+        forget_number_of_classes(part)
+    paper.promote()
+    scale_logits(0.05)
+    status, tested = paper.check("new.pth")
+    assert status == 3
+    assert [x["kind"] for x in tested if x["word"] == "regression"] == ["lost_confidence"]
+
+
+@pytest.mark.parametrize("older", [0, -1])
+def test_a_part_of_the_first_releases_hides_nothing_that_another_part_has_stored(older):
+    paper.create_project(2)
+    paper.run("methods=[saliency]", job="evaluate")
+    paper.run("methods=[random_0]", job="evaluate")
+    forget_number_of_classes(sorted(Path("run/results").glob("*.parquet"))[older])
+    run = RunDir("run", CURVES)
+    assert Predictions.read(run, run.index_provenance()).provenance["n_classes"] == 2

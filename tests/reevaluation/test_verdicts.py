@@ -62,6 +62,20 @@ def test_only_identical_rows_pass_with_too_few_images():
     )
 
 
+@pytest.mark.parametrize(
+    ("difference", "scale", "expected"),
+    [
+        (1.5e-7, 1.0, "pass"),
+        (-1.5e-4, 1000.0, "pass"),
+        (1e-3, 1.0, "inconclusive"),
+        (1.5e-7, 1e-6, "inconclusive"),
+    ],
+)
+def test_rounding_does_not_count_as_a_change_of_identical_rows(difference, scale, expected):
+    quantity = build_quantity([0, difference, 0], 0.03 * scale, has_same_rows=True, scale=scale)
+    assert decide_quantity(quantity, RULE).word == expected
+
+
 def test_zero_flips_pass_only_with_enough_images():
     verdict = decide_quantity(build_quantity([0] * 8, 0.05, is_binary=True), RULE)
     assert verdict.word == "inconclusive" and (verdict.low, verdict.mean) == (0, 0)
