@@ -3,7 +3,7 @@
 The command reads <out>/curves.parquet and writes to <out>/figures. Each objective gets a figure
 that is one column wide, and both objectives together get a figure that is two columns wide. Each
 objective also gets a grid of images by methods, in which the players are coloured by their step.
-The tables for a paper are in <out>/tables.
+A further grid shows the heatmaps. The tables for a paper are in <out>/tables.
 
     pixel-quorum figures out=runs/mine
     pixel-quorum figures out=runs/mine 'keys=[cat/12,dog/3]'

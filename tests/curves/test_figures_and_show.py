@@ -64,7 +64,7 @@ def test_figures_are_reproducible_in_every_format_and_width(aggregated_run, caps
                 for quantity in ("probability", "top1")
             ),
             *(f"{quantity}_double" for quantity in ("probability", "top1")),
-            *("insertion_grid", "deletion_grid"),
+            *("insertion_grid", "deletion_grid", "heatmap_grid"),
         )
         for extension in ("pdf", "svg", "png")
     }
