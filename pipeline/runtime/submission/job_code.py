@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ...core.components import compute_fingerprint
+from ...core.components.building import PROJECT_PACKAGES
 from ...core.components.user_code.function_code import iter_imports
 from ...core.components.user_code.functions import get_snapshot, iter_function_settings
 from ...core.components.user_code.ownership import is_own_file
@@ -58,7 +59,7 @@ def list_files_in_code(cells: Cells) -> list[str]:
 
 def _find_own_modules(cells: Cells) -> dict[str, Source]:
     """Read the user's modules that the settings name, and what these import, but run none."""
-    names = [text for key, text in iter_texts(cells) if MODULE_SETTING_PATTERN.fullmatch(key)]
+    names = [text for key, text in iter_texts(cells) if _may_name_own_module(key, text)]
     sources: dict[str, Source] = {}
     seen = set()
     while names:
@@ -75,6 +76,12 @@ def _find_own_modules(cells: Cells) -> dict[str, Source]:
                     module = resolve_name(imported, package)
                     names += [module, *(f"{module}.{attribute}" for attribute in attributes)]
     return sources
+
+
+def _may_name_own_module(key: str, text: str) -> bool:
+    """Check a setting. A class below `pipeline` is ours, even if the user has such a package."""
+    is_our_class = key.endswith("_target_") and text.partition(".")[0] in PROJECT_PACKAGES
+    return MODULE_SETTING_PATTERN.fullmatch(key) is not None and not is_our_class
 
 
 def _find_own_file(module: str) -> Path | None:

@@ -4,7 +4,9 @@ import os
 import shlex
 import shutil
 import subprocess
+import sys
 import time
+from importlib.machinery import PathFinder
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -132,6 +134,18 @@ def repeat(command, phase: str = "succeeded") -> str:
 def test_a_finished_job_with_own_code_checks_its_rows_again(code):
     assert repeat([*TARS, *code]) == "the rest"
     assert repeat([*TARS, *code], "running") == "nothing"
+
+
+def test_our_classes_are_not_looked_up_in_a_users_package_of_the_same_name(monkeypatch):
+    before = inspect(TARS)
+    Path("pipeline").mkdir()
+    append("pipeline/__init__.py")
+    # The command `pixel-quorum` leaves this name to the user.
+    monkeypatch.setattr(sys, "meta_path", [PathFinder])
+    PathFinder.invalidate_caches()
+    after = inspect(TARS)
+    assert after.id == before.id and not after.needs_check
+    assert inspect([*TARS, "model=module", "model.name=pipeline.build"]).needs_check
 
 
 def test_a_finished_job_writes_its_report_again_after_another_command():
