@@ -1,7 +1,9 @@
 """Pair the predictions of a checkpoint with those of its baseline, image by image."""
 
+import operator
 from collections.abc import Collection
 from dataclasses import dataclass
+from functools import reduce
 from typing import NamedTuple, Self
 
 import numpy as np
@@ -41,8 +43,7 @@ class Predictions(NamedTuple):
         rows = run.read(COLUMNS, fingerprint=list(fingerprints))
         rows = rows.group_by(COLUMNS, use_threads=False).aggregate([])
         # The parts have no meaningful order, and those of earlier releases lack some entries.
-        provenances = run.select_provenance(fingerprints)
-        return cls(rows, {key: value for stored in provenances for key, value in stored.items()})
+        return cls(rows, reduce(operator.or_, run.select_provenance(fingerprints)))
 
     @classmethod
     def from_retest(cls, out: str, checkpoint: Checkpoint) -> Self:

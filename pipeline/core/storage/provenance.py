@@ -110,7 +110,7 @@ class StoredSettings:
         return next((name for name, x in self.fingerprints.items() if x == fingerprint), "")
 
     @classmethod
-    def parse(cls, provenance: Provenance) -> Self:
+    def parse(cls, provenance: Mapping[str, Any]) -> Self:
         """Build the view of one file's metadata."""
         values = {**provenance.get("config", {}), **provenance}
         return read_options(cls, {name: x for name, x in values.items() if x is not None})
