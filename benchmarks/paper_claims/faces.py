@@ -9,9 +9,9 @@ arguments of the form key=value are passed to every job.
 
 The network of docs/papers.md recognises 74.4% of 1,200 held-out faces at 112 pixels. The searches
 hide pixels in black, and both curves take 10 steps under grey. The paper's 28 x 28 cells form 98
-groups, and ours form 28. We use our LIME, and do not smooth SMDL's result for insertion as the
-authors do. On 49 patches, `moxi_fast` leads HSIC with SMDL, the paper's best row, by 0.083 [0.044,
-0.117] for insertion and 0.041 [0.014, 0.066] for deletion.
+groups, and ours form 28. We use our LIME. The lines with "shrunk" smooth SMDL's result for
+insertion as the authors do. On 49 patches, `moxi_fast` leads HSIC with SMDL, the paper's best row,
+by 0.083 [0.044, 0.117] for insertion and 0.041 [0.014, 0.066] for deletion.
 """
 
 import argparse
