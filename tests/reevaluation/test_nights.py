@@ -195,7 +195,7 @@ def test_only_a_collapse_of_the_confidence_is_a_regression(without_report, point
 
 
 def forget_number_of_classes(part: Path) -> None:
-    """Give a part the provenance of the first releases."""
+    """Remove `n_classes` from a result file's metadata, because the first releases lack it."""
     table = pq.read_table(part)
     provenance = json.loads(table.schema.metadata[METADATA_KEY])
     del provenance["n_classes"]

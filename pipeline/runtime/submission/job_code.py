@@ -59,7 +59,7 @@ def list_files_in_code(cells: Cells) -> list[str]:
 
 def _find_own_modules(cells: Cells) -> dict[str, Source]:
     """Read the user's modules that the settings name, and what these import, but run none."""
-    names = [text for key, text in iter_texts(cells) if _may_name_own_module(key, text)]
+    names = [text for key, text in iter_texts(cells) if _may_name_user_module(key, text)]
     sources: dict[str, Source] = {}
     seen = set()
     while names:
@@ -78,10 +78,14 @@ def _find_own_modules(cells: Cells) -> dict[str, Source]:
     return sources
 
 
-def _may_name_own_module(key: str, text: str) -> bool:
-    """Check a setting. A class below `pipeline` is ours, even if the user has such a package."""
-    is_our_class = key.endswith("_target_") and text.partition(".")[0] in PROJECT_PACKAGES
-    return MODULE_SETTING_PATTERN.fullmatch(key) is not None and not is_our_class
+def _may_name_user_module(key: str, value: str) -> bool:
+    """Return whether a setting's value could be an import path into the user's code.
+
+    A `_target_` that starts with `pipeline` always names a class of this library, even if the
+    user's project has a package of that name.
+    """
+    is_library_class = key.endswith("_target_") and value.partition(".")[0] in PROJECT_PACKAGES
+    return MODULE_SETTING_PATTERN.fullmatch(key) is not None and not is_library_class
 
 
 def _find_own_file(module: str) -> Path | None:
