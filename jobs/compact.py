@@ -34,7 +34,7 @@ def main(settings: dict[str, Any]) -> None:
     """Compact every table of a run directory under its lock, and print a line for each table."""
     from pixel_quorum.core.storage import RunDir, Storage
     from pixel_quorum.core.storage.writer import recover_staging
-    from pixel_quorum.runtime.run.lock import Lock
+    from pixel_quorum.runtime.run.reuse.lock import Lock
     from pixel_quorum.studies.base import load_row_kinds
 
     config = read_options(CompactConfig, settings)

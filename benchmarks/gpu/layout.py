@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from benchmarks.gpu.recording import compose_settings, load_work
 from pipeline.core.storage import RunDir
-from pipeline.runtime.run.placement import plan_actor_layout
 from pipeline.runtime.run.ranking import settle_ranking
-from pipeline.runtime.run.workload import GPU_CONTEXT_BYTES, build_workload
+from pipeline.runtime.run.workers.placement import plan_actor_layout
+from pipeline.runtime.run.workers.workload import GPU_CONTEXT_BYTES, build_workload
 
 
 class Allocation(NamedTuple):

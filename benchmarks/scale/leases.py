@@ -25,14 +25,15 @@ from pipeline.core.counters import Counters
 from pipeline.core.storage import CommittedIndex
 from pipeline.curves.rows import CURVES
 from pipeline.data.shard_index import ShardIndex
-from pipeline.runtime.run import actors, schedule
-from pipeline.runtime.run.cluster import connect_to_ray
+from pipeline.runtime.run import schedule
 from pipeline.runtime.run.driver import Driver
-from pipeline.runtime.run.placement import plan_actor_layout
+from pipeline.runtime.run.reuse.worklist import Worklist
 from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.settings import ClusterSettings
 from pipeline.runtime.run.stopping import StopSignal
-from pipeline.runtime.run.worklist import Worklist
+from pipeline.runtime.run.workers import actors
+from pipeline.runtime.run.workers.cluster import connect_to_ray
+from pipeline.runtime.run.workers.placement import plan_actor_layout
 
 IMAGES_PER_SHARD = 1000
 

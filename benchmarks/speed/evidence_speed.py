@@ -32,11 +32,11 @@ Row = dict[str, Any]
 @cache
 def prepare_work(overrides: tuple[str, ...]) -> tuple[Any, float]:
     """Return a worker's computation, and the CPU seconds of choosing and loading its fast copy."""
-    from pipeline.run.placement import plan_actor_layout
     from pipeline.run.ranking import settle_ranking
     from pipeline.storage import RunDir
 
     from jobs import audit
+    from pipeline.runtime.run.workers.placement import plan_actor_layout
 
     try:
         from pipeline.studies.base.registry import build_work

@@ -8,7 +8,7 @@ from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdo
 from typing import Any, TextIO
 
 from ..core.system.credentials import redact_secrets
-from ..runtime.run.worker_output import WORKER_PREFIX
+from ..runtime.run.workers.worker_output import WORKER_PREFIX
 
 REPORT_PREFIX = "report: "
 ALWAYS_SHOWN = ("warning:", "labels:", WORKER_PREFIX)

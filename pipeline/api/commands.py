@@ -10,7 +10,7 @@ from typing import Any
 import yaml
 
 from ..errors import RunError, UsageError
-from ..runtime.run.caller_trials import CALLER_VARIABLE, REQUEST_PREFIX
+from ..runtime.run.user_code.caller_trials import CALLER_VARIABLE, REQUEST_PREFIX
 from .caller_process import run_in_this_process
 from .command_output import CommandOutput
 

@@ -18,11 +18,11 @@ from ..core.system.patience import announce_if_slow
 from ..curves.trial_subjects import build_subjects
 from ..errors import UsageError
 from ..models.library_patches import list_library_patches, undo_new_patches
-from ..runtime.run.caller_trials import ANSWER_FILE, SETTINGS_FILE
-from ..runtime.run.examination_sites import describe_trial
-from ..runtime.run.local_pool import choose_local_device
 from ..runtime.run.settings import RunOptions
-from ..runtime.run.trial_calls import Repetition, TrialCalls
+from ..runtime.run.user_code.caller_trials import ANSWER_FILE, SETTINGS_FILE
+from ..runtime.run.user_code.examination_sites import describe_trial
+from ..runtime.run.user_code.trial_calls import Repetition, TrialCalls
+from ..runtime.run.workers.local_pool import choose_local_device
 from ..studies.base.work import load_configured_model
 from ..studies.base.work.trials import Subject, TrialImage
 from .caller_process import borrow_process

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from ..core.storage import RowScope, Storage
 from ..core.system.counts import format_subject
 from ..runtime.run.preview import PARTIAL_REPORT_PREFIX
-from ..runtime.run.worklist import Worklist
+from ..runtime.run.reuse.worklist import Worklist
 from ..studies.base import StudySummary
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, cast
 from ..core.system.counts import format_count, format_subject
 from ..data.shards import Shards
 from ..runtime.run.progress import format_duration_range
-from ..runtime.run.worklist import ScanCounts, Worklist
+from ..runtime.run.reuse.worklist import ScanCounts, Worklist
 from .estimates import describe_saving
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from ..data import build_dataset
 from ..errors import RunError, UnusableMethodError, UsageError
 from ..runtime import tracking
 from ..runtime.completion import compute_missing_rows, report_row_counts
-from ..runtime.run.lock import Lock
+from ..runtime.run.reuse.lock import Lock
 from ..runtime.run.settings import RunOptions
 from ..runtime.sweep import Combination, Sweep
 from ..runtime.sweep.grid import iterate_combinations

@@ -15,13 +15,14 @@ from ..curves.trial_subjects import build_subjects
 from ..errors import RunError, UsageError
 from ..models import Model
 from ..runtime.run.errors import ClusterLostError
-from ..runtime.run.examination_sites import LocalSite, Sites, WorkerSite
-from ..runtime.run.examiner import Examiner
-from ..runtime.run.local_pool import choose_local_device
 from ..runtime.run.settings import RunOptions
 from ..runtime.run.stopping import listen_for_stop
-from ..runtime.run.trial_calls import Repetition
-from ..runtime.run.worker_cache import WorkerCache
+from ..runtime.run.user_code.examination_sites import LocalSite, Sites
+from ..runtime.run.user_code.examiner import Examiner
+from ..runtime.run.user_code.trial_calls import Repetition
+from ..runtime.run.workers.local_pool import choose_local_device
+from ..runtime.run.workers.worker_cache import WorkerCache
+from ..runtime.run.workers.worker_site import WorkerSite
 from ..studies.base.work import load_configured_model
 from ..studies.base.work.trials import Subject, TrialImage
 from .baseline_settings import list_baseline_evaluations

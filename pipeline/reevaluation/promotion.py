@@ -15,8 +15,8 @@ from ..curves.rows import CURVES
 from ..errors import UsageError
 from ..runtime.config.job_schemas import ReevaluateConfig
 from ..runtime.run.errors import translate_write_errors
-from ..runtime.run.lock import LOCK_DIRECTORY, Lock
 from ..runtime.run.progress import PROGRESS_FILE
+from ..runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
 from .baseline_settings import list_baseline_evaluations
 from .baselines import (
     Baseline,

@@ -15,7 +15,7 @@ from ..core.system.terminal import announce_if_slow
 from ..studies.base import AggregationOptions, StudySummary, registry
 from . import tracking
 from .config.job_schemas import AggregateConfig
-from .run.stamps import ShardStamps
+from .run.reuse.stamps import ShardStamps
 from .sweep import CellRecord, comparison, load_cell_records
 from .sweep.comparison import CellScores
 

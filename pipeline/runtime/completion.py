@@ -10,8 +10,8 @@ from . import tracking
 from .config import record_command
 from .run.outcome import Outcome
 from .run.preview import Preview
+from .run.reuse.worklist import Worklist
 from .run.session import run_study
-from .run.worklist import Worklist
 from .sweep import Sweep
 
 if TYPE_CHECKING:

@@ -19,8 +19,8 @@ from ..data.byte_ranges import get_file_stamp
 from ..studies.base import StudySummary
 from . import tracking
 from .config import history
-from .run.fingerprint_cache import CACHE_FILE, describe_installation
-from .run.lock import LOCK_DIRECTORY
+from .run.reuse.fingerprint_cache import CACHE_FILE, describe_installation
+from .run.reuse.lock import LOCK_DIRECTORY
 
 logger = logging.getLogger(__name__)
 

@@ -20,7 +20,7 @@ from pipeline.curves.stored_orders import resolve_stored_orders
 from pipeline.errors import UsageError
 from pipeline.inference.engine import Engine
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.runtime.run.image_pipeline import ImagePipeline
+from pipeline.runtime.run.workers.image_pipeline import ImagePipeline
 from pipeline.runtime.verification import verify_run
 from pipeline.studies.base import build_work
 from pipeline.studies.base.work import build_provenance

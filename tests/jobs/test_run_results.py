@@ -21,7 +21,7 @@ from pipeline.errors import UsageError
 from pipeline.inference.masking.blur import Blur
 from pipeline.inference.masking.zero import Zero
 from pipeline.inference.players.patch_grid import PatchGrid
-from pipeline.runtime.run.worklist import ScanCounts
+from pipeline.runtime.run.reuse.worklist import ScanCounts
 from tests.support import pets
 from tests.support.commands import WITHOUT_RAY
 from tests.support.one_image import build_curves_work

@@ -89,7 +89,7 @@ def test_submission_status_needs_no_pytorch(tmp_path):
 def test_workers_load_no_report_and_the_main_job_loads_no_audit(tmp_path):
     code = f"""
 import os, sys
-import pipeline.runtime.run.image_pipeline, pipeline.curves.build
+import pipeline.runtime.run.workers.image_pipeline, pipeline.curves.build
 print(*sys.modules)
 
 import pathlib, torch

@@ -9,7 +9,7 @@ import pytest
 
 from pipeline.core.storage import Storage
 from pipeline.errors import UsageError
-from pipeline.runtime.run.lock import Lock
+from pipeline.runtime.run.reuse.lock import Lock
 from tests.support import paper
 
 pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]

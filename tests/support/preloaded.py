@@ -4,7 +4,7 @@ from contextlib import suppress
 from importlib import import_module
 
 WORKER_MODULES = """
-    pipeline.runtime.run.image_pipeline pipeline.models.timm pipeline.models.tokens
+    pipeline.runtime.run.workers.image_pipeline pipeline.models.timm pipeline.models.tokens
     pipeline.curves.build pipeline.studies.undesirable.build
     pipeline.audits.evidence.build pipeline.audits.fill_trial.build pipeline.audits.findings.build
     pipeline.audits.repair.build pipeline.audits.similarity.build

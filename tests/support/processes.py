@@ -102,7 +102,7 @@ def _run_job_main(arguments: list[str], patched: dict[str, object]) -> None:
 def _run_ray() -> None:
     import ray
 
-    from pipeline.runtime.run.cluster import connect_to_ray
+    from pipeline.runtime.run.workers.cluster import connect_to_ray
 
     requests = []
     signal.signal(signal.SIGUSR1, lambda *request: requests.append(request))

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 import torch
 
-from pipeline.runtime.run.worker import Worker
+from pipeline.runtime.run.workers.worker import Worker
 from tests.support.computing_gpu import DeviceRules, use_computing_gpus
 from tests.support.processes import RAY_ENVIRONMENT, JobProcess, _encode_call
 
@@ -41,7 +41,7 @@ class SimulatedCardWorker(Worker):
         card = SimpleNamespace(total_memory=TOTAL_BYTES, major=8, minor=0)
         replacements = {
             "pipeline.core.system.devices.choose_device": choose_cuda,
-            "pipeline.runtime.run.gpu_usage.SAMPLE_INTERVAL_S": 0.05,
+            "pipeline.runtime.run.workers.gpu_usage.SAMPLE_INTERVAL_S": 0.05,
             "torch.cuda.get_device_properties": lambda _: card,
             "torch.cuda.mem_get_info": lambda _: (FREE_BYTES, TOTAL_BYTES),
             "torch.cuda.set_per_process_memory_fraction": lambda x: (folder / f"limit {x}").touch(),
@@ -66,7 +66,7 @@ class SimulatedCardWorker(Worker):
 DRIVER_PATCHES = {
     "pipeline.core.system.devices.choose_device": choose_cuda,
     "pipeline.core.system.devices.measure_free_cuda_memory": measure_free_memory,
-    "pipeline.runtime.run.actors.Worker": SimulatedCardWorker,
+    "pipeline.runtime.run.workers.actors.Worker": SimulatedCardWorker,
 }
 
 
@@ -96,7 +96,7 @@ def give_api_workers_a_card(folder: Path) -> AbstractContextManager:
 def give_this_process_a_card() -> Iterator[None]:
     card = SimpleNamespace(total_memory=TOTAL_BYTES, major=8, minor=0, name="card")
     with (
-        patch("pipeline.runtime.run.local_pool.choose_device", choose_cuda),
+        patch("pipeline.runtime.run.workers.local_pool.choose_device", choose_cuda),
         patch("torch.cuda.get_device_properties", lambda _: card),
         patch("torch.cuda.mem_get_info", lambda _: (FREE_BYTES, TOTAL_BYTES)),
         use_computing_gpus(),

@@ -5,14 +5,14 @@ from types import SimpleNamespace
 
 from pipeline.core.components.options import read_options
 from pipeline.curves.rows import CURVES
-from pipeline.runtime.run.current_rows import CurrentRows
-from pipeline.runtime.run.examination_sites import LocalSite, Sites
-from pipeline.runtime.run.examiner import Examiner
-from pipeline.runtime.run.inspection import Inspector
 from pipeline.runtime.run.plan import build_plan
+from pipeline.runtime.run.reuse.current_rows import CurrentRows
+from pipeline.runtime.run.reuse.inspection import Inspector
+from pipeline.runtime.run.reuse.stored_state import StateReader
 from pipeline.runtime.run.settings import ModelOptions
-from pipeline.runtime.run.stored_state import StateReader
-from pipeline.runtime.run.user_code import UserCode
+from pipeline.runtime.run.user_code.examination_sites import LocalSite, Sites
+from pipeline.runtime.run.user_code.examiner import Examiner
+from pipeline.runtime.run.user_code.versions import UserCode
 
 
 def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:

@@ -24,7 +24,7 @@ from ...core.system.counts import format_count
 from ...core.system.progress_bars import show_progress
 from ...core.system.retry import call_with_retries
 from ...errors import RunError, UsageError
-from ...runtime.run.stamps import ShardStamps
+from ...runtime.run.reuse.stamps import ShardStamps
 from ...studies.base.work.fingerprints import select_model_identity
 from ..rows import CURVES
 from .directories import Directory

@@ -12,8 +12,8 @@ from ...core.system.counts import format_count
 from ...data import build_dataset
 from ...data.listings import PATH_SETTINGS
 from ...errors import UsageError
-from ...runtime.run.join_requests import NO_SELECTION, describe_paths, describe_selection
-from ...runtime.run.stamps import STAMPS_FILE
+from ...runtime.run.reuse.join_requests import NO_SELECTION, describe_paths, describe_selection
+from ...runtime.run.reuse.stamps import STAMPS_FILE
 from .directories import Directory
 from .index import RowIndex, list_distinct
 

@@ -19,8 +19,8 @@ from ...data.locations import translate_storage_errors
 from ...data.patterns import NoMatchError, expand_braces, expand_glob, is_glob_pattern
 from ...errors import UsageError
 from ...runtime.config.history import COMMAND_FILE
-from ...runtime.run.join_requests import load_requests
-from ...runtime.run.lock import LOCK_DIRECTORY, Lock
+from ...runtime.run.reuse.join_requests import load_requests
+from ...runtime.run.reuse.lock import LOCK_DIRECTORY, Lock
 from ...studies.base.registry import load_row_kinds
 from ..rows import CURVES
 

@@ -11,7 +11,7 @@ from ...core.storage import RunDir
 from ...core.storage.outdated import SCOPE_FOLDER
 from ...core.storage.scope import list_join_gaps
 from ...runtime.run.early_stopping import DECISION_FILE
-from ...runtime.run.join_requests import (
+from ...runtime.run.reuse.join_requests import (
     WHOLE,
     Images,
     Request,

@@ -24,7 +24,7 @@ from ...core.storage.trials import compare_trials, read_trial_image, save_trials
 from ...core.storage.versions import RowVersion, VersionRecord
 from ...data import get_dataset_fingerprint_settings
 from ...errors import UsageError
-from ...runtime.run.stored_state import PATCHED_ORDERS_FILE
+from ...runtime.run.reuse.stored_state import PATCHED_ORDERS_FILE
 from ...studies.base.work.fingerprints import select_model_identity
 from ..analysis.row_settings import RowSettings
 from .directories import Directory

@@ -14,7 +14,7 @@ from ...core.storage import RowScope, ScopeEntry
 from ...core.storage.joined import JoinedDatasets
 from ...data.summary import SUMMARY_FILE
 from ...runtime.config import history
-from ...runtime.run.join_requests import NO_SELECTION
+from ...runtime.run.reuse.join_requests import NO_SELECTION
 from ...runtime.sweep.cell_records import load_cell_records, save_cell_records
 from ...runtime.verification import read_last_accepted_settings
 from .datasets import keep_distinct

@@ -7,8 +7,8 @@ from ...core.storage import RunDir
 from ...core.storage.writer import recover_staging
 from ...errors import RunError
 from ...runtime.run.errors import translate_write_errors
-from ...runtime.run.join_requests import describe_gaps, save_requests
-from ...runtime.run.lock import Lock
+from ...runtime.run.reuse.join_requests import describe_gaps, save_requests
+from ...runtime.run.reuse.lock import Lock
 from ..rows import CURVES
 from . import copying, records
 from .datasets import check_image_names, join_datasets

@@ -163,7 +163,7 @@ class _StoredDatasets:
 
     def _has_same_images(self, settings: Settings) -> bool:
         """Compare a data set with the rows of its name. A copy must be equal, unlike a move."""
-        from ..run.staleness import compare_stored_images
+        from ..run.reuse.staleness import compare_stored_images
 
         dataset = settings["dataset"]
         if dataset.get("class_level") is None and self._class_levels[dataset["name"]] is not None:

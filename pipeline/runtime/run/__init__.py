@@ -4,13 +4,11 @@ A good order in which to read the modules:
 
 1. `session`: one run from start to end. Its runs share a `locked_directory`, a `driver_model` and a
    `session_display`.
-2. `plan`, `stored_state` and `reconcile`: which stored rows count. `current_rows` carries out that
-   decision, and `worklist` lists the images that lack rows.
-3. `schedule`: which actor gets which images.
-4. `driver`: the event loop that carries out the schedule, on Ray's `actors` or a `local_pool`.
-5. `worker_core` and `image_pipeline`: the work inside one worker.
-6. `user_code` and `trials`: the version of the user's code. The driver asks an `examiner` at one of
-   the `examination_sites`, which makes the `trial_calls`.
+2. `plan`: the requested results. The package `user_code` adds the version of the user's code.
+3. The package `reuse`: which stored rows count, and which images lack rows.
+4. `schedule`: which worker gets which images.
+5. `driver`: the event loop that carries out the schedule.
+6. The package `workers`: their placement, their pools, and the work inside one worker.
 
 Terms:
     driver: The process of the command. It hands out images and keeps counts, but holds no rows.

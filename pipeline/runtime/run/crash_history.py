@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from ...core.storage import Storage
 from ...core.system.retry import call_with_retries
+from .reuse.worklist import Worklist
 from .schedule import CrashBisection, Image, Span
-from .worklist import Worklist
 
 SUSPECTS_FILE = "suspects.json"
 StoredGroup = tuple[list[Sequence[str]], int]

@@ -21,11 +21,12 @@ from ...errors import StorageError, UsageError
 from ...studies.base.work import build_provenance
 from .crash_history import CrashHistory
 from .errors import translate_write_errors
-from .pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_worker_error
+from .reuse.worklist import Worklist
 from .schedule import ActorReport, CrashBisection, Image, Schedule, Span
 from .status import ActorStatus, Status
 from .stopping import StopSignal
-from .worker_errors import (
+from .workers.pool import PoolActor, PoolJob, WorkerDiedError, WorkerPool, describe_worker_error
+from .workers.worker_errors import (
     OCCUPIED_GPU_PHRASE,
     build_fatal_error,
     build_placement_error,
@@ -33,7 +34,6 @@ from .worker_errors import (
     explain_failed_start,
     has_ended_without_error,
 )
-from .worklist import Worklist
 
 if TYPE_CHECKING:
     from .early_stopping import EarlyStopping

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 from ...core.components.options import Settings, read_options
 from ...core.system.credentials import redact_secrets
 from .settings import RunOptions
-from .worker_cache import build_model_key
+from .workers.worker_cache import build_model_key
 
 if TYPE_CHECKING:
     from ...core.storage import RunDir
     from ...models import Model
     from ...studies.base.work import Work
-    from .examiner import Examiner
-    from .trial_calls import TrialCalls
-    from .trials import Trials
+    from .user_code.examiner import Examiner
+    from .user_code.trial_calls import TrialCalls
+    from .user_code.trials import Trials
 
 
 class DriverModel:
@@ -59,14 +59,14 @@ class DriverModel:
 
     def open_trials(self, run: "RunDir") -> "Trials":
         """Return the trials that the runs with this model share in a directory."""
-        from .trials import Trials
+        from .user_code.trials import Trials
 
         return self._trials.setdefault(run.out, Trials(run))
 
     def open_examiner(self, settings: Settings, work: "Work", device: str) -> "Examiner":
         """Return an examiner in this process, given the work of the settings on the CPU."""
-        from .examiner import Examiner
-        from .trial_calls import TrialCalls
+        from .user_code.examiner import Examiner
+        from .user_code.trial_calls import TrialCalls
 
         calls = self._calls.setdefault(device, TrialCalls())
         model = self.load(settings, device)

@@ -29,10 +29,10 @@ from ...core.storage.writer import iter_staged_paths
 from ...core.system.name_hashes import hash_name
 from ...errors import UsageError
 from ...studies.base.work import Work
+from .reuse.worklist import Worklist
 from .schedule import Image, Span
 from .settings import UntilOptions
 from .stopping import StopSignal
-from .worklist import Worklist
 
 logger = logging.getLogger(__name__)
 

@@ -9,7 +9,7 @@ from ...core.system.counts import format_count
 from ...core.system.error_messages import end_sentence
 from ...core.system.failures import format_failure_summary
 from ...errors import RunError, UsageError
-from .row_counts import RowCounts
+from .reuse.row_counts import RowCounts
 
 
 @dataclass(frozen=True, kw_only=True)

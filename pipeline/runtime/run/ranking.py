@@ -24,7 +24,7 @@ from .settings import ModelOptions
 
 if TYPE_CHECKING:
     from ...studies.base.work import Work
-    from .placement import ActorLayout
+    from .workers.placement import ActorLayout
 
 MAX_COUNTED_IMAGES = 256
 """A run with this many images is never tiny, so no further shard is indexed to count them."""

@@ -16,32 +16,32 @@ from ...core.system.garbage import freeze_existing_objects
 from ...data import build_dataset
 from ...data.shards import Shards
 from ...studies.base import registry
-from .current_rows import CurrentRows
 from .driver_model import DriverModel
 from .errors import translate_write_errors
-from .fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
-from .join_requests import record_completed_run
-from .locked_directory import LockedDirectory, SettingsRecorder
 from .outcome import Outcome, merge_outcomes
 from .plan import Plan, build_plan
 from .preview import Preview
-from .row_counts import RowCounts, RowRequest, count_rows
+from .reuse.current_rows import CurrentRows
+from .reuse.fingerprint_cache import compute_cache_key, load_cached_plan, save_cached_plan
+from .reuse.join_requests import record_completed_run
+from .reuse.locked_directory import LockedDirectory, SettingsRecorder
+from .reuse.row_counts import RowCounts, RowRequest, count_rows
+from .reuse.staleness import record_removed_shards
+from .reuse.worklist import ShardSelection, Worklist, select_samples
 from .session_display import SessionDisplay, describe_missing_rows
 from .settings import RunOptions
-from .staleness import record_removed_shards
 from .status import Status
 from .stopping import StopSignal, listen_for_stop
-from .user_code import UserCode
-from .worker_cache import WorkerCache
-from .worklist import ShardSelection, Worklist, select_samples
+from .user_code.versions import UserCode
+from .workers.worker_cache import WorkerCache
 
 if TYPE_CHECKING:
     from ...models import Model
     from ...studies.base.work import Work
     from .early_stopping import EarlyStopping
-    from .examination_sites import Sites
-    from .inspection import Inspector
-    from .placement import ActorLayout
+    from .reuse.inspection import Inspector
+    from .user_code.examination_sites import Sites
+    from .workers.placement import ActorLayout
 
 SCAN_WAIT_S = 0.5
 """The wait for the scan before the totals are announced. Most datasets are indexed by then."""
@@ -211,7 +211,7 @@ class RunSession(ExitStack):
             # start, because two threads that import modules at the same time block each other.
             wait([self._workers.start(settings)], timeout=RAY_HEAD_START_S)
 
-        from .inspection import Inspector  # It imports PyTorch.
+        from .reuse.inspection import Inspector  # It imports PyTorch.
 
         work = registry.build_work(run.study.name, settings, model=self.model.load(settings))
         if (level := work.data.class_level) is not None:
@@ -319,9 +319,10 @@ class RunSession(ExitStack):
 
         A worker also answers for later runs without such code, because it keeps any patch.
         """
-        from .examination_sites import LocalSite, Sites, WorkerSite
-        from .examiner import iter_placed_subjects
-        from .local_pool import choose_local_device
+        from .user_code.examination_sites import LocalSite, Sites
+        from .user_code.examiner import iter_placed_subjects
+        from .workers.local_pool import choose_local_device
+        from .workers.worker_site import WorkerSite
 
         is_in_process = run.options.is_in_process
         device = choose_local_device(run.options) if is_in_process else "cpu"
@@ -466,8 +467,8 @@ class RunSession(ExitStack):
         """
         from ...inference.engine.memory import release_freed_memory
         from .driver import Driver
-        from .gpu_usage import describe_gpu_usage
-        from .workload import describe_workload
+        from .workers.gpu_usage import describe_gpu_usage
+        from .workers.workload import describe_workload
 
         started_at = time.monotonic()
         if run.study.on_worklist:
@@ -592,8 +593,8 @@ def _check_settings(run: _Run, work: "Work", sites: "Sites") -> None:
 
     A worker with a GPU tries them in any case.
     """
-    from .examiner import Examiner, iter_placed_subjects
-    from .local_pool import choose_local_device
+    from .user_code.examiner import Examiner, iter_placed_subjects
+    from .workers.local_pool import choose_local_device
 
     if run.options.is_in_process:
         # The caller's own function may remember its first network, which must be the worker's.

@@ -7,8 +7,8 @@ from contextlib import ExitStack, contextmanager
 
 from ...core.system.counts import format_count
 from .progress import Progress
+from .reuse.worklist import Worklist
 from .status import Status
-from .worklist import Worklist
 
 STAGE_NAMES = {"audit": "Evidence", "evaluate": "Evaluation", "undesirable": "Masks"}
 """What the progress display calls the work of a study, if not by the study's own name."""

@@ -225,7 +225,10 @@ class RayJobs(Backend):
         The first list describes the resources that are missing, and the second holds harmless
         notes. Both may be empty.
         """
-        from ..run.placement import list_intended_nodes, sum_resources  # Importing Ray is slow.
+        from ..run.workers.placement import (  # Importing Ray is slow.
+            list_intended_nodes,
+            sum_resources,
+        )
 
         response = self._server.request_json("GET", "/api/v0/nodes?limit=10000")
         nodes = [
@@ -255,7 +258,7 @@ def _describe_unplaceable_workers(
 
     For a cluster without any CPU, the only sentence reports that.
     """
-    from ..run.placement import plan_actor_layout  # This imports Ray, which is slow.
+    from ..run.workers.placement import plan_actor_layout  # This imports Ray, which is slow.
 
     if not total["CPU"]:
         return ["The cluster has no CPU for workers."]

@@ -17,7 +17,7 @@ from ..run.errors import ClusterLostError
 from ..run.outcome import Outcome
 from ..run.session import RunSession, SettingsRecorder
 from ..run.stopping import listen_for_stop
-from ..run.worker_cache import build_model_key
+from ..run.workers.worker_cache import build_model_key
 from .adaptive import Adaptive
 from .cell_records import CellRecord, save_cell_records
 from .definition import Combination, Sweep, format_options

@@ -127,7 +127,8 @@ import builtins, importlib.machinery, os, sys
 original_import, environment = builtins.__import__, dict(os.environ)
 import pixel_quorum.run, pixel_quorum.config
 assert dict(os.environ) == environment
-import pixel_quorum.api, pixel_quorum.jobs.evaluate, pixel_quorum.run.image_pipeline, timm, pyarrow
+import pixel_quorum.api, pixel_quorum.jobs.evaluate, timm, pyarrow
+import pixel_quorum.runtime.run.workers.image_pipeline
 assert builtins.__import__ is original_import
 for name, module in list(sys.modules.items()):
     if name.startswith(("pixel_quorum", "timm.", "torchvision.", "torch.utils.")):

@@ -16,7 +16,7 @@ import torch
 
 from pipeline.api import load_findings, load_repair
 from pipeline.attribution.methods.fast import Fast
-from pipeline.runtime.run import current_rows
+from pipeline.runtime.run.reuse import current_rows
 from tests.support import pets
 from tests.support.commands import run_job_inline
 from tests.support.files import DATA_FILTER

@@ -20,8 +20,8 @@ from pipeline.data.byte_ranges import open_range_reader
 from pipeline.errors import UsageError
 from pipeline.inference.engine import memory
 from pipeline.models.downloads import hold_process_lock
-from pipeline.runtime.run.lock import Lock
 from pipeline.runtime.run.processes import read_machine_id, read_process_start_time
+from pipeline.runtime.run.reuse.lock import Lock
 from pipeline.runtime.submission import Job
 from pipeline.runtime.submission.local import Local
 

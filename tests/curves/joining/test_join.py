@@ -15,7 +15,7 @@ from pipeline.curves.joining import join_runs
 from pipeline.curves.rows import CURVES
 from pipeline.data import build_dataset
 from pipeline.errors import RunError, UsageError
-from pipeline.runtime.run.lock import Lock
+from pipeline.runtime.run.reuse.lock import Lock
 from tests.curves.joining.runs import (
     BOTH,
     N_IMAGES,

@@ -19,16 +19,16 @@ from pipeline.data.locations import translate_storage_errors
 from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Counters
-from pipeline.runtime.run import actors
 from pipeline.runtime.run import driver as module
 from pipeline.runtime.run.driver import Driver
-from pipeline.runtime.run.placement import ActorGroup, ActorLayout
-from pipeline.runtime.run.pool import PoolActor, PoolJob
+from pipeline.runtime.run.reuse.worklist import Worklist
 from pipeline.runtime.run.schedule import ActorReport
 from pipeline.runtime.run.session import RunSession, _Run
 from pipeline.runtime.run.settings import RunOptions
 from pipeline.runtime.run.stopping import StopSignal
-from pipeline.runtime.run.worklist import Worklist
+from pipeline.runtime.run.workers import actors
+from pipeline.runtime.run.workers.placement import ActorGroup, ActorLayout
+from pipeline.runtime.run.workers.pool import PoolActor, PoolJob
 from tests.support.actor_pools import FakeActorPool
 from tests.support.files import write_tar
 from tests.support.synthetic import make_curve_row

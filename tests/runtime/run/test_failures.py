@@ -8,7 +8,7 @@ import pytest
 from pipeline.errors import RunError
 from pipeline.runtime.completion import complete_study
 from pipeline.runtime.run.outcome import Outcome
-from pipeline.runtime.run.row_counts import RowCounts
+from pipeline.runtime.run.reuse.row_counts import RowCounts
 from tests.support.commands import run_job_inline
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 

@@ -4,7 +4,7 @@ import pytest
 
 from jobs.submit import compose_job
 from pipeline.errors import UsageError
-from pipeline.runtime.run.placement import plan_actor_layout, sum_resources
+from pipeline.runtime.run.workers.placement import plan_actor_layout, sum_resources
 from pipeline.runtime.submission.job_server import JobServer
 from tests.support.submissions import build_preset_backend
 

@@ -20,10 +20,10 @@ from pipeline.data.shards import Shards
 from pipeline.errors import RunError, UsageError
 from pipeline.inference.engine import Engine
 from pipeline.runtime.config.sweeps import parse_sweep
-from pipeline.runtime.run.image_pipeline import ImagePipeline
 from pipeline.runtime.run.outcome import Outcome
 from pipeline.runtime.run.plan import build_plan
-from pipeline.runtime.run.row_counts import RowCounts, count_rows
+from pipeline.runtime.run.reuse.row_counts import RowCounts, count_rows
+from pipeline.runtime.run.workers.image_pipeline import ImagePipeline
 from pipeline.runtime.sweep import (
     Axis,
     CellRecord,

@@ -27,7 +27,7 @@ from pipeline.errors import UsageError
 from pipeline.inference.engine import Counters
 from pipeline.runtime import tracking
 from pipeline.runtime.run.outcome import Outcome
-from pipeline.runtime.run.row_counts import RowCounts
+from pipeline.runtime.run.reuse.row_counts import RowCounts
 from pipeline.runtime.tracking import charts, evaluation_run, metadata, records, summaries, tracker
 from pipeline.runtime.tracking.progress import ProgressWatcher
 from pipeline.runtime.tracking.wandb_run import WandbRun

@@ -1,0 +1,240 @@
+"""Carry out what `reconcile` decides, so that a locked run directory holds only current rows.
+
+Nothing is decided here. After the steps of each decision, the directory is read again. Every step
+can therefore be repeated after a crash.
+"""
+
+import json
+import uuid
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from functools import cache
+from itertools import tee
+from typing import TYPE_CHECKING
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ....core.storage import CommittedIndex, OutdatedRows, RunDir, rewrite
+from ....core.storage.incomplete import discard_completed_rows
+from ....core.storage.versions import RowVersion, VersionRecord
+from ....core.storage.writer import recover_staging
+from ....errors import RunError
+from ..errors import translate_write_errors
+from ..plan import SMOOTHED_COLUMN, Plan
+from . import steps
+from .reconcile import Moment, reconcile
+from .row_counts import RowCounts, count_indexed_rows
+from .stamps import ShardStamps
+from .steps import Evidence, Step
+from .stored_state import PATCHED_ORDERS_FILE, StateReader, StoredState
+from .worklist import ShardSelection, Worklist
+
+if TYPE_CHECKING:
+    from ....studies.base.work import Work
+    from .inspection import Inspector
+
+UNKNOWN_VERSION = "unknown"
+
+
+class CurrentRows:
+    """Reconciles one plan with a run directory, whose lock the caller must hold."""
+
+    def __init__(self, reader: StateReader, plan: Plan, log: Callable[[str], None]):
+        self.plan = plan
+        self._reader = reader
+        self._run = reader.run
+        self._log = cache(log)  # Several metrics give the same message.
+        self._selections: Iterable[ShardSelection] = ()
+        self._missing: Collection[str] = ()
+
+    def count_if_finished(self, selections: Sequence[ShardSelection]) -> RowCounts | None:
+        """Count the planned rows if nothing has to be changed, asked or computed."""
+        with translate_write_errors(self._run.out):
+            stored = self._reader.read_for_samples(self.plan, selections)
+        if any(reconcile(self.plan, stored, Evidence(), "before_run")):
+            return None
+        counts = count_indexed_rows(
+            self._run, self._reader.read_index(self.plan), (self.plan, selections)
+        )
+        return counts if counts.expected and not counts.duplicates else None
+
+    def find_missing(
+        self, inspector: "Inspector", selections: Iterable[ShardSelection]
+    ) -> tuple[Worklist, ShardStamps]:
+        """Leave only current rows, and return the worklist with the stamps for its scan."""
+        self._selections = selections
+        with translate_write_errors(self._run.out):
+            recover_staging(self._run)
+            stored = self._settle("before_run", inspector, Evidence())
+            self._missing = stored.missing
+            # What was recorded about removed rows must not apply to their successors.
+            outdated, stamps = OutdatedRows(self._run), ShardStamps(self._run)
+            outdated.keep_groups({(group.fingerprint, group.shard) for group in stored.groups})
+            outdated.save()
+            if not stored.groups:
+                stamps.forget_row_stamps()
+            committed = self._index_rows(inspector.work)
+        return Worklist(inspector.work, committed, self._selections), stamps
+
+    def drop_replaced(
+        self, inspector: "Inspector", known: dict[str, Mapping[str, str]], *, is_finished: bool
+    ) -> None:
+        """Remove what the run's rows replace, and raise RunError if a plugin was edited meanwhile.
+
+        `known` collects `Evidence.fingerprints`, which all runs with one model can share.
+        """
+        edited = inspector.code.find_edited_files()
+        evidence = Evidence(fingerprints=known, edited_plugins=edited.keys())
+        self._settle("after_run" if is_finished else "after_stop", inspector, evidence)
+        for name, file in edited.items():
+            raise RunError(
+                f"{file} was edited during the run, so the workers may have used different "
+                f"versions of {name}. Run the same command again."
+            )
+
+    def record_patches(self, patches: Sequence[str]) -> None:
+        """Mark the rows that were just computed by workers in which patches falsify gradients."""
+        self._settle("after_patch", None, Evidence(patches=patches, computed=self._missing))
+
+    def drop_estimates(self) -> None:
+        """Remove the estimates that the plan of a whole command has replaced."""
+        self._settle("after_command", None, Evidence())
+
+    def _settle(
+        self, moment: Moment, inspector: "Inspector | None", evidence: Evidence
+    ) -> StoredState:
+        """Ask `reconcile` for steps, and carry them out, until there are none."""
+        with translate_write_errors(self._run.out):
+            while True:
+                if moment == "before_run":
+                    stored = self._reader.read_for_samples(self.plan, self._copy_selections())
+                else:
+                    stored = self._reader.read(self.plan)
+                if not (next_steps := reconcile(self.plan, stored, evidence, moment).steps):
+                    return stored
+                for step in next_steps:
+                    for line in step.message.splitlines():
+                        self._log(line)
+                    self._carry_out(step, inspector, evidence)
+                    evidence.done.append(step)
+
+    def _carry_out(self, step: Step, inspector: "Inspector | None", evidence: Evidence) -> None:
+        run = self._run
+        match step:
+            case steps.Shelve(version, is_verified):
+                VersionRecord(run).shelve(version if is_verified else _mark_unknown(version))
+            case steps.Restore(version):
+                self._restore(version)
+            case steps.RecordVersion(version, lender):
+                record = self._record_version(version)
+                if lender:
+                    record.lend_orders(lender)
+            case steps.WithdrawOrders(lender):
+                VersionRecord(run).withdraw_orders(lender)
+            case steps.Drop():
+                _drop_rows(run, step)
+            case steps.DropOrders(orders):
+                _drop_orders(run, orders)
+            case steps.DropCompleted(required):
+                discard_completed_rows(run, required)
+            case steps.DropStale():
+                self._drop_stale_rows(step)
+            case steps.Supersede(successors):
+                rewrite.supersede_fingerprints(run, successors)
+            case steps.RecordPatched(orders):
+                run.write(run.path(PATCHED_ORDERS_FILE), json.dumps(sorted(orders)).encode())
+            case steps.AskCoverage(estimate, whole):
+                evidence.is_covered[estimate] = _has_all_images(run, whole, of=estimate)
+            case _:
+                assert inspector is not None
+                inspector.answer(step, self._copy_selections(), evidence)
+
+    def _copy_selections(self) -> Iterable[ShardSelection]:
+        """Return the requested samples, whose shards are indexed only when someone needs them."""
+        self._selections, copy = tee(self._selections)
+        return copy
+
+    def _record_version(self, version: RowVersion) -> VersionRecord:
+        record = VersionRecord(self._run)
+        for code in self.plan.code.values():
+            record.parts.setdefault(code.version, code.parts)
+        record.current[version.fingerprint] = version
+        record.save()
+        return record
+
+    def _restore(self, version: RowVersion) -> None:
+        stamps = ShardStamps(self._run)
+        shelf = VersionRecord(self._run).open_shelf(version)
+        for shard in shelf.read(["shard"])["shard"].unique().to_pylist():
+            stamps.mark_changed(version.fingerprint, shard)  # Its images may have changed.
+        stamps.save()
+        self._record_version(version).restore(version)
+
+    def _drop_stale_rows(self, step: steps.DropStale) -> None:
+        comparison = step.comparison
+        if comparison.stale_rows:
+            rewrite.discard_rows(self._run, comparison.mark_stale_rows)
+        outdated = OutdatedRows(self._run)
+        outdated.replace_keys(comparison.outdated_keys)
+        outdated.save()
+        # The stamps come last, so that an interrupted comparison is repeated.
+        stamps = ShardStamps(self._run)
+        for fingerprint, shard in comparison.outdated_keys:
+            if shard in comparison.changed_shards:
+                stamps.mark_changed(fingerprint, shard)
+        for index, _ in self._copy_selections():
+            stamps.record(index, self.plan.parts[step.part])
+        stamps.save()
+
+    def _index_rows(self, work: "Work") -> CommittedIndex:
+        """Index the planned rows, and their orders here and in the directory that lends them."""
+        run, plan = self._run, self.plan
+        source = RunDir(work.source_run, work.source_kind or run.kind)
+        if source.kind == run.kind:
+            committed = self._reader.read_index(plan)
+        else:
+            committed = CommittedIndex.read(run, plan.row_types)
+        if not work.source_run or (source.kind == run.kind and source.path() == run.path()):
+            return committed
+        orders = [result.order_fingerprint for result, _ in plan.rows]
+        return committed.with_orders_from(source, plan.row_types, orders)
+
+
+def _drop_rows(run: RunDir, step: steps.Drop) -> None:
+    fingerprints = pa.array(step.fingerprints, pa.string())
+
+    def mark_rows(table: pa.Table) -> np.ndarray:
+        drop_R = np.asarray(pc.is_in(table["fingerprint"], value_set=fingerprints))
+        if step.rows == "failed":
+            return drop_R & np.asarray(pc.fill_null(pc.not_equal(table["status"], "ok"), True))
+        if step.rows == "unsmoothed":
+            return drop_R & np.asarray(table[SMOOTHED_COLUMN].is_null())
+        return drop_R
+
+    rewrite.discard_rows(run, mark_rows, [SMOOTHED_COLUMN] if step.rows == "unsmoothed" else [])
+
+
+def _drop_orders(run: RunDir, orders: Iterable[str]) -> None:
+    record, dropped, column = VersionRecord(run), pa.array(orders), "order_fingerprint"
+    for directory in (run, *map(record.open_shelf, record.shelved.values())):
+        rewrite.discard_rows(
+            directory, lambda table: np.asarray(pc.is_in(table[column], dropped)), [column]
+        )
+
+
+def _has_all_images(run: RunDir, fingerprint: str, *, of: str) -> bool:
+    """Check whether a fingerprint has a successful row wherever another fingerprint has one."""
+    columns = ["shard", "key", run.kind.variant_column]
+    rows, others = (run.read(columns, fingerprint=x, status="ok") for x in (fingerprint, of))
+    return not len(others.join(rows, columns, join_type="left anti"))
+
+
+def _mark_unknown(version: RowVersion) -> RowVersion:
+    unknown = f"{UNKNOWN_VERSION}-{uuid.uuid4().hex[:8]}"
+    return replace(
+        version,
+        order_code=dict.fromkeys(version.order_code or [UNKNOWN_VERSION], unknown),
+        metric_code=dict.fromkeys(version.metric_code, unknown),
+    )

@@ -1,0 +1,96 @@
+"""Answer the questions of `reconcile` that need the model, the user's code or the images."""
+
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from ....core.compat.old_settings import upgrade_settings
+from ....core.components.options import read_options
+from ....core.storage import RunDir
+from ....errors import UsageError
+from ....studies.base import registry
+from ....studies.base.work import Work
+from ..settings import ModelOptions, RunOptions
+from ..user_code.examination_sites import Sites
+from ..user_code.examiner import Examiner
+from ..user_code.versions import UserCode
+from . import steps
+from .staleness import compare_with_samples
+from .stored_state import RowSource
+from .worklist import ShardSelection
+
+MODEL_SOURCE_SETTINGS = ("_target_", "name", "weights", "prototypes", "match")
+"""The model settings that are not part of a fingerprint but may decide how the model is loaded."""
+
+
+@dataclass(frozen=True)
+class Inspector:
+    """Examines stored rows with the work of a run. It changes nothing in the run directory."""
+
+    run: RunDir
+    work: Work
+    code: UserCode
+    options: RunOptions
+    sites: Sites
+
+    def answer(
+        self, question: steps.Step, selections: Iterable[ShardSelection], evidence: steps.Evidence
+    ) -> None:
+        """Add the answer to a question to the evidence."""
+        parts, site = self.work.parts, self.sites.functions
+        match question:
+            case steps.AskTrials():
+                evidence.is_reproduced[question.fingerprint] = self._reproduces_rows(question)
+            case steps.AskSamples(number, groups):
+                indexes = [index for index, _ in selections]
+                comparison = compare_with_samples(self.run, parts[number], indexes, groups)
+                evidence.comparisons[number] = comparison
+            case steps.AskPatches():
+                evidence.patches = site.ask(Examiner.list_harmful_patches, "the gradients")
+            case steps.AskHeatmap(number, method):
+                fingerprint = parts[number].fingerprints[method]
+                is_coarse = partial(Examiner.has_coarse_heatmap, part=number, method=method)
+                evidence.is_coarse[fingerprint] = site.ask(is_coarse, f"methods.{method}")
+            case steps.AskFingerprints(source, shares_orders):
+                evidence.fingerprints[source.key] = self._rebuild_fingerprints(
+                    source, shares_orders
+                )
+            case _:
+                raise TypeError(f"{type(question).__name__} is not a question.")
+
+    def _reproduces_rows(self, question: steps.AskTrials) -> bool:
+        """Check whether the user's code gives some stored rows again."""
+        part, method, fingerprint = question.part, question.method, question.fingerprint
+        n_confirmed_methods = 0
+        for subject, trial, place in self.code.tried:
+            if place.part == part and subject.key in question.keys:
+                compare = partial(
+                    Examiner.reproduces_rows, place=place, trial=trial, fingerprint=fingerprint
+                )
+                verdict = self.sites.choose(subject.role).ask(compare, subject.setting)
+                if verdict is False:
+                    return False
+                n_confirmed_methods += bool(verdict) and subject.role == "method"
+        return question.n_plugins <= n_confirmed_methods or self.sites.functions.ask(
+            partial(Examiner.reproduces_image, part=part, method=method, fingerprint=fingerprint),
+            f"methods.{method}",
+        )
+
+    def _rebuild_fingerprints(self, source: RowSource, shares_orders: bool) -> Mapping[str, str]:
+        """Return the fingerprint that each method in some stored settings would get today.
+
+        The result is empty for another model, and for settings that are invalid today.
+        """
+        config, model = source.config or {}, self.work.model
+        stored = upgrade_settings(read_options(ModelOptions, config).model or {})
+        current = upgrade_settings(self.options.model)
+        is_same = all(stored.get(name) == current.get(name) for name in MODEL_SOURCE_SETTINGS)
+        if not (is_same or shares_orders) or source.weights_hash != model.weights_hash:
+            return {}
+        settings = {**config, "plugins": list(self.options.plugins), "published": {}, "table": None}
+        moved = [settings | {"dataset": self.options.dataset}] if shares_orders else []
+        for candidate in [settings, *moved]:
+            with suppress(UsageError, KeyError):
+                return registry.build_work(self.run.kind.study, candidate, model=model).fingerprints
+        return {}

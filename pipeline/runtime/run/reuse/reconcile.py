@@ -1,0 +1,368 @@
+"""Compare a plan with what is stored, and say what to shelve, to drop and to compute.
+
+All other rows are kept. `reconcile` is the only place that decides this, for runs, finished runs,
+sweeps and nights. It reads no file and runs no model. Where a rule needs either, it asks a
+question. `current_rows` answers questions and carries out steps, until no step is left.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+from ....core.components.user_code.description import name_changed_parts
+from ....core.storage.versions import RowVersion
+from ..plan import SMOOTHED_COLUMN, Plan, PlannedPart, PlannedResult
+from . import steps
+from .steps import Evidence, Step
+from .stored_state import RowGroup, StoredState
+
+Moment = Literal["before_run", "after_patch", "after_stop", "after_run", "after_command"]
+Rule = Callable[[Plan, StoredState, Evidence], Iterator[Step]]
+
+
+class Decision(NamedTuple):
+    """The next steps, and the results that lack rows. These are final once there are no steps."""
+
+    steps: Sequence[Step]
+    compute: Sequence[PlannedResult]
+
+
+def reconcile(plan: Plan, stored: StoredState, evidence: Evidence, moment: Moment) -> Decision:
+    """Return the steps of the first rule that has any left. Later rules depend on their effect."""
+    compute = [result for result in plan.results if result.fingerprint in stored.missing]
+    for rule in RULES[moment]:
+        if left := [step for step in rule(plan, stored, evidence) if step not in evidence.done]:
+            return Decision(left, compute)
+    return Decision([], compute)
+
+
+def shelve_other_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Shelve the rows of code with another source or result, also for other models and metrics."""
+    planned = {result.fingerprint: result.version for result in plan.results}
+    revisions = {key: trial.revision for key, trial in plan.trials.items()}
+    for old in stored.versions.values():
+        edited = {
+            name: version
+            for name, version in old.code.items()
+            if name in plan.code and plan.code[name].version != version
+        }
+        new = planned.get(old.fingerprint)
+        if not old.has_same_source(new) if new else edited:
+            lines = [_describe_edit(plan, stored, *edit) for edit in edited.items()]
+        elif changed := [plan.trials[key] for key in old.list_changed_results(revisions)]:
+            cause = next((trial for trial in changed if trial.is_network), changed[0])
+            lines = [
+                f"{cause.setting} has changed: it gives another result for the same image, so its "
+                "rows are replaced."
+            ]
+        else:
+            continue
+        yield from _withdraw_lent_orders(stored, old)
+        yield steps.Shelve(old, message="\n".join(lines))
+
+
+def restore_known_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Restore shelved rows if the user's code is again as it was when they were computed."""
+    for result in plan.results:
+        shelved = stored.restorable.get(result.fingerprint)
+        # The two are equal after an interruption.
+        if shelved and stored.versions.get(result.fingerprint) in (None, shelved):
+            text = f"{result.method}: This version has run before, so its rows are used again."
+            yield steps.Restore(shelved, message=text)
+
+
+def verify_untried_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Compare the code with the usable rows and orders that were stored without a trial of it."""
+    for part, method, new in _iter_usable_rows(plan, stored):
+        old = stored.versions.get(new.fingerprint)
+        keys = new.results.keys() - (old.results if old else {})
+        n_plugins = 0 if old else sum(bool(plan.code[name].files) for name in new.code)
+        # Scoring the orders of another run does not run their method.
+        is_trusted = plan.borrows_orders or not (keys or n_plugins)
+        is_valid = is_trusted or evidence.is_reproduced.get(new.fingerprint)
+        if is_valid is None:
+            yield steps.AskTrials(part, method, new.fingerprint, keys, n_plugins)
+        elif not is_valid:
+            text = f"{method}: No trial confirms the stored rows, so they are computed again."
+            yield steps.Shelve(old or new, is_verified=False, message=text)
+        elif (confirmed := _add_results(old or new, new)) != old:
+            yield steps.RecordVersion(confirmed)
+
+
+def record_planned_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Record the version of each result. After an edit of only its metric, it gets the orders."""
+    for new in (result.version for result in plan.results if result.version):
+        old = stored.versions.get(new.fingerprint)
+        if (version := _add_results(new, old or new)) != old:
+            yield steps.RecordVersion(version, None if old else _find_lender(stored, new))
+
+
+def drop_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Drop the rows whose gradients a patch has falsified, once the process has no such patch."""
+    methods = {
+        result.order_fingerprint: result.method
+        for result in plan.results
+        if result.uses_gradients and result.order_fingerprint in stored.patched_orders
+    }
+    if methods and evidence.patches is None:
+        yield steps.AskPatches()
+    elif methods and not evidence.patches:
+        names = ", ".join(methods.values())
+        text = f"{names}: The rows had patched gradients, so they are computed again."
+        yield steps.DropOrders(frozenset(methods), message=text)
+        yield steps.RecordPatched(stored.patched_orders.difference(methods))
+
+
+def drop_completed_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Drop the rows of earlier releases that lack a column, where a run has completed them."""
+    if required := plan.required:
+        groups = [group for group in stored.groups if group.fingerprint in required.fingerprints]
+        incomplete = {x for x in groups if x.status == "ok" and required.name in x.empty_columns}
+        places = {(group.fingerprint, group.shard) for group in incomplete}
+        if any((x.fingerprint, x.shard) in places for x in groups if x not in incomplete):
+            yield steps.DropCompleted(required)
+
+
+def drop_failed_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Drop the planned rows that have failed, if the plan retries them."""
+    planned = {result.fingerprint for result in plan.results if plan.retries_failed}
+    failed = [x for x in stored.groups if x.fingerprint in planned and x.status != "ok"]
+    if n_rows := sum(stored.groups[group] for group in failed):
+        text = f"{stored.out}: {n_rows} failed rows will be computed again."
+        yield steps.Drop(planned, "failed", message=text)
+
+
+def drop_stale_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Compare doubtful rows with their samples, one part at a time, and drop the stale ones."""
+    for number, part in enumerate(plan.parts):
+        if comparison := evidence.comparisons.get(number):
+            step = steps.DropStale(number, comparison, message=comparison.describe())
+            if step not in evidence.done:
+                yield step
+                return
+        elif doubtful := _find_doubtful_groups(plan, part, stored):
+            text = "Comparing the stored rows with the current images and annotations ..."
+            yield steps.AskSamples(number, doubtful, message=text)
+            return
+
+
+def drop_block_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Drop the rows in which version 0.2 has scored a coarse heatmap over pixels as flat blocks."""
+    old_rows = {x: n for x, n in stored.groups.items() if SMOOTHED_COLUMN in x.empty_columns}
+    suspects = {group.fingerprint for group in old_rows if group.status == "ok"}
+    for number, part in enumerate(plan.parts):
+        for result in (x for x in part.results if x.may_be_coarse and x.fingerprint in suspects):
+            if result.fingerprint not in evidence.is_coarse:
+                yield steps.AskHeatmap(number, result.method)
+            elif evidence.is_coarse[result.fingerprint]:
+                n_rows = sum(n for x, n in old_rows.items() if x.fingerprint == result.fingerprint)
+                text = (
+                    f"{result.method}: {n_rows} rows may have read a coarse heatmap as blocks, so "
+                    "they are computed again."
+                )
+                yield steps.Drop({result.fingerprint}, "unsmoothed", message=text)
+
+
+def record_patched_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Warn of a patch that falsifies gradients, and list the orders, since no fingerprint can."""
+    may_be_patched = plan.code or plan.follows_user_code or stored.patched_orders
+    methods = {
+        result.order_fingerprint: result.method
+        for result in plan.results
+        if result.uses_gradients and may_be_patched
+        if result.fingerprint in stored.missing or result.order_fingerprint in stored.patched_orders
+    }
+    if methods and evidence.patches is None:
+        yield steps.AskPatches()
+    elif methods and evidence.patches:
+        yield _record_patched(stored, methods, evidence.patches)
+
+
+def record_late_patches(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Do the same for a patch that appeared only during the run, because its code had no trial."""
+    methods = {
+        result.order_fingerprint: result.method
+        for result in plan.results
+        if result.uses_gradients and result.fingerprint in evidence.computed
+        if result.order_fingerprint not in stored.patched_orders
+    }
+    if methods and evidence.patches:
+        yield _record_patched(stored, methods, evidence.patches)
+
+
+def withdraw_lent_orders(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[Step]:
+    """Remove the copies of shelved rows from which an edited metric has taken its orders."""
+    for version in (result.version for result in plan.results if result.version):
+        yield from _withdraw_lent_orders(stored, version)
+
+
+def drop_superseded_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Drop the rows to which an earlier release gave another fingerprint for the same settings.
+
+    That happens when a component's `version` is raised, or a model is loaded differently. The old
+    rows stay until the run has finished, because their orders may be reused.
+    """
+    planned = {result.fingerprint for result in plan.results}
+    others = {group.fingerprint for group in stored.groups} - planned
+    sources = [x for x in stored.sources if x.config and others & {*x.fingerprints.values()}]
+    if unknown := [source for source in sources if source.key not in evidence.fingerprints]:
+        orders = {result.order_fingerprint for result in plan.results}
+        sharing = {x.fingerprint for x in stored.groups if x.order_fingerprint in orders}
+        for source in unknown:
+            yield steps.AskFingerprints(
+                source, not sharing.isdisjoint(source.fingerprints.values())
+            )
+        return
+    successors = {
+        old: new
+        for source in sources
+        for method, old in source.fingerprints.items()
+        if (new := evidence.fingerprints[source.key].get(method, "")) in planned
+        if old not in planned
+    }
+    if n_rows := stored.count_rows(successors):
+        text = f"{stored.out}: {n_rows} outdated rows were replaced."
+        yield steps.Supersede(successors, message=text)
+
+
+def shelve_edited_plugins(plan: Plan, _: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Shelve the rows of a plugin that was edited during the run, whose version is unknown."""
+    for version in (result.version for result in plan.results if result.version):
+        if version.code.keys() & evidence.edited_plugins:
+            yield steps.Shelve(version, is_verified=False)
+
+
+def drop_covered_estimates(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
+    """Drop the estimates that a command has replaced with whole curves, and has not requested."""
+    planned = {result.fingerprint for result in plan.results}
+    others = {group.fingerprint for group in stored.groups} - planned
+    whole_by_estimate = {
+        estimate: whole
+        for source in stored.sources
+        for estimate, whole in source.whole_fingerprints.items()
+        if whole in planned and estimate in others
+    }
+    if unknown := sorted(whole_by_estimate.keys() - evidence.is_covered.keys()):
+        yield from (steps.AskCoverage(name, whole_by_estimate[name]) for name in unknown)
+    elif covered := set(filter(evidence.is_covered.get, whole_by_estimate)):
+        text = f"{stored.out}: Whole curves have replaced {stored.count_rows(covered):,} estimates."
+        yield steps.Drop(covered, message=text)
+
+
+RULES: Mapping[Moment, Sequence[Rule]] = {
+    "before_run": (
+        shelve_other_versions,
+        restore_known_versions,
+        verify_untried_rows,
+        record_planned_versions,
+        drop_patched_rows,
+        drop_completed_rows,
+        drop_failed_rows,
+        drop_stale_rows,
+        drop_block_rows,
+        record_patched_rows,
+    ),
+    "after_patch": (record_late_patches,),
+    "after_stop": (drop_completed_rows, shelve_edited_plugins),
+    "after_run": (
+        drop_completed_rows,
+        withdraw_lent_orders,
+        drop_superseded_rows,
+        shelve_edited_plugins,
+    ),
+    "after_command": (drop_covered_estimates,),
+}
+
+
+def _record_patched(
+    stored: StoredState, methods: Mapping[str, str], patches: Sequence[str]
+) -> Step:
+    text = (
+        f"warning: A patch of {', '.join(patches)} changes the network's gradients in the whole "
+        f"process, also for {', '.join(methods.values())}. Compute these alone, in a new process "
+        "without the patch. Then add your method, with the patch in its function."
+    )
+    return steps.RecordPatched(stored.patched_orders.union(methods), message=text)
+
+
+def _find_doubtful_groups(
+    plan: Plan, part: PlannedPart, stored: StoredState
+) -> set[tuple[str, str]]:
+    """Return the fingerprint and shard of the rows whose stamps do not prove that they are valid.
+
+    The rows of other settings matter if their shard has changed, or if the part needs their orders.
+    An order is valid if it has been verified for any part of the plan.
+    """
+    own = {result.fingerprint for result in part.results}
+    orders = {result.order_fingerprint for result in part.results}
+    readings = {other.reading_stamp for other in plan.parts}
+
+    def is_unverified(group: RowGroup) -> bool:
+        reading = stored.verified.get((group.fingerprint, group.shard))
+        if group.fingerprint in own:
+            return stored.shards[group.shard] or reading != part.reading_stamp
+        if group.order_fingerprint in orders:
+            return stored.shards[group.shard] or reading not in readings
+        return stored.shards[group.shard] and group.dataset == plan.dataset
+
+    groups = [group for group in stored.groups if group.shard in stored.shards]
+    doubtful = {(group.fingerprint, group.shard) for group in filter(is_unverified, groups)}
+    is_urgent = any(fingerprint in own or stored.shards[shard] for fingerprint, shard in doubtful)
+    return doubtful if is_urgent or not own.isdisjoint(stored.missing) else set()
+
+
+def _iter_usable_rows(plan: Plan, stored: StoredState) -> Iterator[tuple[int, str, RowVersion]]:
+    """Yield the part, the method and the due version of the rows that the user's code builds on.
+
+    They are the stored rows of a planned result, and those of other metrics with its orders.
+    """
+    orders = {group.fingerprint: group.order_fingerprint for group in stored.groups}
+    seen = {version.shelf for version in stored.previous.values()}
+    seen |= {result.fingerprint for result in plan.results if result.version}
+    for number, part in enumerate(plan.parts):
+        for result in part.results:
+            if result.version is None:
+                continue
+            if result.fingerprint in orders:
+                yield number, result.method, result.version
+            of_orders = replace(result.version, metric_code={}, metric_results={})
+            for other, order in () if plan.borrows_orders else orders.items():
+                if order == result.order_fingerprint and other not in seen:
+                    seen.add(other)
+                    yield (
+                        number,
+                        result.method,
+                        replace(of_orders, fingerprint=other, lineage=other),
+                    )
+
+
+def _add_results(version: RowVersion, other: RowVersion) -> RowVersion:
+    """Return a version that also has those trials of another version that it lacks."""
+    return replace(
+        version,
+        order_results=other.order_results | version.order_results,
+        metric_results=other.metric_results | version.metric_results,
+    )
+
+
+def _find_lender(stored: StoredState, version: RowVersion) -> RowVersion | None:
+    """Return the previous version of some rows if only their metric has been edited."""
+    previous = stored.previous.get(version.lineage)
+    if previous is None or previous.order_code != version.order_code:
+        return None
+    return previous if version.order_results.items() <= previous.order_results.items() else None
+
+
+def _withdraw_lent_orders(stored: StoredState, version: RowVersion) -> Iterator[Step]:
+    if (lender := _find_lender(stored, version)) and stored.count_rows({lender.shelf}):
+        yield steps.WithdrawOrders(lender)
+
+
+def _describe_edit(plan: Plan, stored: StoredState, name: str, old_version: str) -> str:
+    """Say which functions and values differ between two versions of some code."""
+    old_parts = stored.code_parts.get(old_version)
+    changed = name_changed_parts(old_parts, plan.code[name].parts) if old_parts else ""
+    return (
+        f"{name} has changed ({changed or 'code_version'}), so its rows are replaced. "
+        f"The previous code_version was {old_version}."
+    )

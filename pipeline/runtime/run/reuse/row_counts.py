@@ -1,0 +1,125 @@
+"""Count how many of the requested rows a run directory holds, and why some of them failed."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ....core.storage import CommittedIndex, RunDir
+from ....core.storage.writer import RowIdentity
+from ....data.shard_index import ShardIndex
+from ....errors import RunError
+from ..plan import Plan, Variant
+from .worklist import ShardSelection
+
+UNKNOWN_ERROR = "No error message was stored."
+RowRequest = tuple[Plan, Iterable[ShardSelection]]
+"""The rows that each image should have, and the images."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class RowCounts:
+    """The state of the requested rows in a run directory, whichever run computed them.
+
+    Attributes:
+        expected: The number of requested rows.
+        present: The number of requested rows that are stored, including failed rows.
+        duplicates: The number of surplus copies of those rows.
+        failures: The number of stored rows that failed, for each error message.
+    """
+
+    expected: int = 0
+    present: int = 0
+    duplicates: int = 0
+    failures: Counter[str] = field(default_factory=Counter)
+
+    def __str__(self) -> str:
+        return f"{self.expected} expected, {self.present} rows, {self.duplicates} duplicates"
+
+    def __add__(self, other: "RowCounts") -> "RowCounts":
+        return RowCounts(
+            expected=self.expected + other.expected,
+            present=self.present + other.present,
+            duplicates=self.duplicates + other.duplicates,
+            failures=self.failures + other.failures,
+        )
+
+    @property
+    def missing_rows_error(self) -> RunError | None:
+        """An error that reports the missing rows, or None if all expected rows are stored."""
+        n_missing = self.expected - self.present
+        if not n_missing:
+            return None
+        return RunError(
+            f"{n_missing} of {self.expected} rows are missing. Run the same command again to "
+            "compute them."
+        )
+
+
+def count_rows(run: RunDir, *requests: RowRequest) -> RowCounts:
+    """Count the requested rows that are stored now. A row in several requests counts once."""
+    return count_indexed_rows(run, CommittedIndex.read(run, _list_row_types(requests)), *requests)
+
+
+def count_indexed_rows(run: RunDir, committed: CommittedIndex, *requests: RowRequest) -> RowCounts:
+    """Do the same as `count_rows` with an index of exactly these requests' rows."""
+    row_types = _list_row_types(requests)
+    shards = _merge_requests(requests, row_types)
+    failed_rows: list[RowIdentity] = []
+    expected = present = duplicates = 0
+    for index, requested_nW in shards.values():
+        stored = committed.get_shard_status(index.shard, index.keys)
+        expected += int(requested_nW.sum())
+        present += int(np.count_nonzero(stored.row_counts_nW[requested_nW]))
+        duplicates += int(np.maximum(stored.row_counts_nW - 1, 0)[requested_nW].sum())
+        for position, column in np.argwhere(stored.failed_nW & requested_nW).tolist():
+            failed_rows.append((index.shard, index.keys[position].as_py(), *row_types[column]))
+    fingerprints = {fingerprint for fingerprint, _ in row_types}
+    errors = _read_error_messages(run, fingerprints) if failed_rows else {}
+    return RowCounts(
+        expected=expected,
+        present=present,
+        duplicates=duplicates,
+        failures=Counter(errors.get(row, UNKNOWN_ERROR) for row in failed_rows),
+    )
+
+
+def _list_row_types(requests: Sequence[RowRequest]) -> list[tuple[str, Variant]]:
+    return list(dict.fromkeys(pair for plan, _ in requests for pair in plan.row_types))
+
+
+def _merge_requests(
+    requests: Sequence[RowRequest], row_types: Sequence[tuple[str, Variant]]
+) -> Mapping[str, tuple[ShardIndex, np.ndarray]]:
+    """Return each shard's index, and which of the W row types each of its n samples needs."""
+    shards: dict[str, tuple[ShardIndex, np.ndarray]] = {}
+    for plan, selections in requests:
+        columns = [row_types.index(pair) for pair in plan.row_types]
+        for index, positions in selections:
+            if index.shard not in shards:
+                shards[index.shard] = (index, np.zeros((len(index), len(row_types)), bool))
+            _, requested_nW = shards[index.shard]
+            requested_nW[positions[:, None], columns] = True
+    return shards
+
+
+def _read_error_messages(run: RunDir, fingerprints: Collection[str]) -> dict[RowIdentity, str]:
+    """Return the error message of each failed row that has one of these fingerprints."""
+    value_set = pa.array(sorted(fingerprints), pa.string())
+
+    def read_part_errors(name: str, table: pa.Table) -> list[tuple[RowIdentity, str]]:
+        """Return the identity and the error message of each such row in one Parquet file."""
+        has_failed = pc.fill_null(pc.not_equal(table["status"], "ok"), True)
+        is_requested = pc.is_in(table["fingerprint"], value_set=value_set)
+        failed = table.filter(pc.and_(has_failed, is_requested))
+        identity_values = (failed[column].to_pylist() for column in run.kind.identity_columns)
+        identities = zip(*identity_values, strict=True)
+        errors = (error or UNKNOWN_ERROR for error in failed["error"].to_pylist())
+        return list(zip(identities, errors, strict=True))
+
+    columns = [*run.kind.identity_columns, "status", "error"]
+    errors_by_part = run.map_part_tables(columns, read_part_errors)
+    return {identity: error for errors in errors_by_part for identity, error in errors}

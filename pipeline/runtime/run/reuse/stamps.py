@@ -1,0 +1,141 @@
+"""Detect shards that have changed since their rows were computed.
+
+A stamp is a short text that changes when a shard's file changes, or when its images are decoded in
+another way. `<out>/shards.json` maps each shard's name to its latest stamp.
+
+Rows also depend on how a run reads the shard, such as on its class names, and the rows of different
+settings are compared with the shard at different times. `<out>/scope/stamps-<kind>.json` therefore
+has a *row stamp* for each fingerprint and shard, which covers both the shard and the reading.
+"""
+
+import hashlib
+import json
+import time
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from ....core.storage import RunDir
+from ....core.storage.outdated import SCOPE_FOLDER
+from ....core.system.retry import call_with_retries
+from ....data.shard_index import ShardIndex
+from ....data.shards import STAMP_SEPARATOR
+
+if TYPE_CHECKING:
+    from ....studies.base.work import Work
+    from ..plan import PlannedPart
+
+STAMPS_FILE = "shards.json"
+SAVE_INTERVAL_S = 10.0
+
+
+class ShardStamps:
+    """The stamps of the shards from which a run directory's rows were computed.
+
+    Each kind of row other than curves has its own file, because each study notices a changed shard
+    at a different time.
+    """
+
+    def __init__(self, run: RunDir):
+        self.run = run
+        is_curves = run.kind.folder == "results"
+        self._file_name = STAMPS_FILE if is_curves else f"shards-{run.kind.folder}.json"
+        self._saved = run.read_optional_json(self._file_name, dict)
+        self._saved_at = time.monotonic()
+        self._stamps: dict[str, str | int] = dict(self._saved)
+        if not self._saved and not is_curves:  # Earlier releases had one file for all kinds.
+            self._stamps = run.read_optional_json(STAMPS_FILE, dict)
+        self._row_file_name = f"{SCOPE_FOLDER}/stamps-{run.kind.folder}.json"
+        self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
+        self._row_stamps = dict(self._saved_row_stamps)
+
+    def record(self, index: ShardIndex, work: "Work | PlannedPart | None" = None) -> None:
+        """Record a shard's current stamp, and save the file if the last save is long enough ago.
+
+        A stamp is a short text that changes when the shard's file or its decoding changes. Pass
+        `work` only if all its stored rows are valid for the shard as it is now.
+        """
+        self._stamps[index.shard] = index.stamp
+        if work is not None:
+            row_stamp = self.compute_row_stamp(index, work)
+            for fingerprint in work.fingerprints.values():
+                self._row_stamps[f"{fingerprint} {index.shard}"] = row_stamp
+        if time.monotonic() - self._saved_at > SAVE_INTERVAL_S:
+            self.save()
+
+    def save(self) -> None:
+        """Write the stamps to the run directory, unless it already has them."""
+        row_stamps, stamps = dict(self._row_stamps), dict(self._stamps)
+        if row_stamps != self._saved_row_stamps:
+            self._write(self._row_file_name, row_stamps)
+        if stamps != self._saved:
+            self._write(self._file_name, stamps)
+        self._saved_row_stamps, self._saved = row_stamps, stamps
+        self._saved_at = time.monotonic()
+
+    @staticmethod
+    def compute_row_stamp(index: ShardIndex, work: "Work | PlannedPart") -> str:
+        """Compute the text that changes when a work may get other samples from a shard.
+
+        It is a hash of the shard's stamp, its labels and the work's `reading_stamp`.
+        """
+        described = f"{index.stamp} {work.reading_stamp} ".encode() + index.labels.tobytes()
+        return hashlib.blake2b(described, digest_size=8).hexdigest()
+
+    def get_row_stamp(self, fingerprint: str, shard: str) -> str | None:
+        """Look up the row stamp for which some rows are known to be valid.
+
+        Returns:
+            The stamp. It is None for the rows of an earlier release, and empty if the shard has
+            changed since the rows were last compared with it.
+        """
+        return self._row_stamps.get(f"{fingerprint} {shard}")
+
+    def mark_changed(self, fingerprint: str, shard: str) -> None:
+        """Make the next run with a fingerprint compare its rows with a shard."""
+        self._row_stamps[f"{fingerprint} {shard}"] = ""
+
+    def adopt(self, other: "ShardStamps", fingerprint: str, shard: str, *, is_first: bool) -> None:
+        """Take over the stamps of rows that are copied here from another directory.
+
+        Unless they are the first rows of their fingerprint and shard, both directories must have
+        the same row stamp. Otherwise, the next run compares all these rows with the shard.
+        """
+        if shard in other._stamps:
+            self._stamps.setdefault(shard, other._stamps[shard])
+        own, given = (stamps.get_row_stamp(fingerprint, shard) for stamps in (self, other))
+        if own != given:
+            self._row_stamps[f"{fingerprint} {shard}"] = given if given and is_first else ""
+
+    def forget_row_stamps(self) -> None:
+        """Forget and remove all row stamps, because the directory has no rows."""
+        self._row_stamps = {}
+        self.save()
+
+    def has_changed(self, index: ShardIndex) -> bool:
+        """Check whether a shard's file or its decoding has changed since its stamp was recorded.
+
+        Returns:
+            True if it differs. False if it is equal, if the shard is new, or if the store provides
+            no stamps.
+        """
+        recorded = self._stamps.get(index.shard, "")
+        if "" in (recorded, index.stamp):
+            return False
+        if isinstance(recorded, int):  # Earlier releases recorded only the size of the file.
+            return index.stamp.partition("-")[0] != str(recorded)
+        return recorded != index.stamp
+
+    def differs_from(self, other: "ShardStamps") -> bool:
+        """Check whether two kinds of rows were last compared with different versions of a shard."""
+        shards = self._stamps.keys() & other._stamps.keys()
+        return any(self._stamps[shard] != other._stamps[shard] for shard in shards)
+
+    def is_same_file(self, index: ShardIndex) -> bool:
+        """Check whether a shard's file is unchanged, regardless of how its images are decoded."""
+        recorded = str(self._stamps.get(index.shard, ""))
+        return recorded.partition(STAMP_SEPARATOR)[0] == index.stamp.partition(STAMP_SEPARATOR)[0]
+
+    def _write(self, name: str, stamps: Mapping[str, str | int]) -> None:
+        """Write stamps to a file of the run directory."""
+        content = json.dumps(stamps, indent=0, sort_keys=True).encode()
+        call_with_retries(lambda: self.run.write(self.run.path(name), content))

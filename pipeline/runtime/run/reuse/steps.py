@@ -1,0 +1,171 @@
+"""The steps that `reconcile` can ask for, and the evidence that its questions produce."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Literal
+
+from ....core.storage.incomplete import RequiredColumn
+from ....core.storage.versions import RowVersion
+from .staleness import SampleComparison
+from .stored_state import RowSource
+
+
+@dataclass(frozen=True, kw_only=True)
+class Step:
+    """A change of the run directory, or a question. The `message` tells the user of it."""
+
+    message: str = ""
+
+
+@dataclass(frozen=True)
+class Shelve(Step):
+    """Set aside the rows of one version of the user's code. Unverified rows never return."""
+
+    version: RowVersion
+    is_verified: bool = True
+
+
+@dataclass(frozen=True)
+class Restore(Step):
+    """Move the shelved rows of one version of the user's code back into the results."""
+
+    version: RowVersion
+
+
+@dataclass(frozen=True)
+class RecordVersion(Step):
+    """Make a version the current one, and let it score the shelved orders of a `lender`."""
+
+    version: RowVersion
+    lender: RowVersion | None = None
+
+
+@dataclass(frozen=True)
+class WithdrawOrders(Step):
+    """Remove the temporary copies of shelved rows whose orders an edited metric has reused."""
+
+    lender: RowVersion
+
+
+@dataclass(frozen=True)
+class Drop(Step):
+    """Remove the rows of some fingerprints: all, the failed ones, or those of version 0.2."""
+
+    fingerprints: Collection[str]
+    rows: Literal["all", "failed", "unsmoothed"] = "all"
+
+
+@dataclass(frozen=True)
+class DropOrders(Step):
+    """Remove all rows with some order fingerprints, also from the shelves."""
+
+    orders: frozenset[str]
+
+
+@dataclass(frozen=True)
+class DropCompleted(Step):
+    """Remove each row that lacks a column, if a completed copy of it is stored."""
+
+    required: RequiredColumn
+
+
+@dataclass(frozen=True)
+class DropStale(Step):
+    """Remove a comparison's stale rows, hide its outdated rows, and stamp the others as valid."""
+
+    part: int
+    comparison: SampleComparison
+
+
+@dataclass(frozen=True)
+class Supersede(Step):
+    """Remove the rows of some fingerprints, whose files then name their successors."""
+
+    successors: Mapping[str, str]
+
+
+@dataclass(frozen=True)
+class RecordPatched(Step):
+    """Replace the list of the orders whose gradients a patch has falsified."""
+
+    orders: frozenset[str]
+
+
+@dataclass(frozen=True)
+class AskTrials(Step):
+    """Ask whether the code of a planned result reproduces the rows of a fingerprint.
+
+    `keys` names the trials to compare. If they cover fewer than `n_plugins` plugins, one image is
+    computed again.
+    """
+
+    part: int
+    method: str
+    fingerprint: str
+    keys: Collection[str]
+    n_plugins: int
+
+
+@dataclass(frozen=True)
+class AskSamples(Step):
+    """Ask which rows of some fingerprints and shards have a changed image or annotation."""
+
+    part: int
+    groups: Collection[tuple[str, str]]
+
+
+@dataclass(frozen=True)
+class AskPatches(Step):
+    """Ask which patches of libraries falsify the network's gradients where rows are computed."""
+
+
+@dataclass(frozen=True)
+class AskHeatmap(Step):
+    """Ask whether the heatmaps of a method are coarser than the image."""
+
+    part: int
+    method: str
+
+
+@dataclass(frozen=True)
+class AskFingerprints(Step):
+    """Ask which fingerprints the settings of some stored rows have today.
+
+    Attributes:
+        shares_orders: Whether the rows have planned orders. They then have the plan's model and
+            data set, even if these files have moved.
+    """
+
+    source: RowSource
+    shares_orders: bool = False
+
+
+@dataclass(frozen=True)
+class AskCoverage(Step):
+    """Ask whether each image with an estimate also has its whole curve."""
+
+    estimate: str
+    whole: str
+
+
+@dataclass(kw_only=True)
+class Evidence:
+    """The answers to the questions so far, by fingerprint unless their keys say otherwise.
+
+    Attributes:
+        comparisons: The answers to `AskSamples`, by the number of the part.
+        fingerprints: The answers to `AskFingerprints`, by the key of the source.
+        edited_plugins: The names of the plugins whose files have changed during the run.
+        computed: The fingerprints for which the run has computed rows.
+        done: The steps that have been carried out.
+    """
+
+    is_reproduced: dict[str, bool] = field(default_factory=dict)
+    comparisons: dict[int, SampleComparison] = field(default_factory=dict)
+    patches: Sequence[str] | None = None
+    is_coarse: dict[str, bool] = field(default_factory=dict)
+    fingerprints: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    is_covered: dict[str, bool] = field(default_factory=dict)
+    edited_plugins: Collection[str] = ()
+    computed: Collection[str] = ()
+    done: list[Step] = field(default_factory=list)

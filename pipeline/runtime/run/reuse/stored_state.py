@@ -1,0 +1,188 @@
+"""Read what a run directory holds, as the plain values that `reconcile` compares with a plan."""
+
+import json
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import compress
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from ....core.components.options import Settings, read_options
+from ....core.components.user_code.functions import CODE_FOLDER
+from ....core.storage import CommittedIndex, RunDir
+from ....core.storage.versions import RowVersion, VersionRecord
+from ..plan import SMOOTHED_COLUMN, Plan
+from .stamps import ShardStamps
+from .worklist import ShardSelection
+
+PATCHED_ORDERS_FILE = f"{CODE_FOLDER}/patched-orders.json"
+GROUP_COLUMNS = ("fingerprint", "shard", "order_fingerprint", "dataset", "status")
+
+
+class RowGroup(NamedTuple):
+    """What some stored rows have in common. `empty_columns` covers those that the plan needs."""
+
+    fingerprint: str
+    shard: str
+    order_fingerprint: str | None = None
+    dataset: str | None = None
+    status: str | None = "ok"
+    empty_columns: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True)
+class RowSource:
+    """The metadata that some Parquet files share. `key` is its whole text."""
+
+    key: str
+    config: Settings | None = None
+    weights_hash: str = ""
+    fingerprints: Mapping[str, str] = field(default_factory=dict)
+    whole_fingerprints: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class StoredState:
+    """A summary of the rows and records that a run directory holds, without the rows' values.
+
+    Attributes:
+        groups: The number of rows in each group.
+        missing: The planned fingerprints that lack a row for a requested image.
+        shards: Whether each of the plan's shards has changed since its stamp was recorded.
+        verified: The reading stamp for which rows are known to fit their samples, by the rows'
+            fingerprint and shard.
+        versions: The version of the user's code behind the rows of each fingerprint.
+        previous: The latest shelved version of each lineage.
+        restorable: For a planned fingerprint, a shelved version that its code still reproduces.
+        code_parts: The hashes of the functions and values in each known version of some code.
+        patched_orders: The order fingerprints whose gradients a patch has falsified.
+    """
+
+    out: str = ""
+    groups: Mapping[RowGroup, int] = field(default_factory=dict)
+    sources: Collection[RowSource] = ()
+    missing: Collection[str] = ()
+    shards: Mapping[str, bool] = field(default_factory=dict)
+    verified: Mapping[tuple[str, str], str] = field(default_factory=dict)
+    versions: Mapping[str, RowVersion] = field(default_factory=dict)
+    previous: Mapping[str, RowVersion] = field(default_factory=dict)
+    restorable: Mapping[str, RowVersion] = field(default_factory=dict)
+    code_parts: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    patched_orders: frozenset[str] = frozenset()
+
+    def count_rows(self, fingerprints: Collection[str]) -> int:
+        """Count the rows that have one of some fingerprints."""
+        return sum(n for group, n in self.groups.items() if group.fingerprint in fingerprints)
+
+
+class StateReader:
+    """Reads a locked run directory. A Parquet file never changes, so it is summarised only once."""
+
+    def __init__(self, run: RunDir):
+        self.run = run
+        self._groups: dict[tuple[str, ...], dict[str, Counter[RowGroup]]] = {}
+        self._sources: dict[str, RowSource] = {}
+        self._index: tuple[object, CommittedIndex] | None = None
+
+    def read(self, plan: Plan) -> StoredState:
+        """Return the state of the rows, without comparing them with any samples."""
+        names = self.run.list_parts()
+        new_names = [name for name in names if name not in self._sources]
+        sources = self.run.map_part_paths(self._read_source, new_names)
+        self._sources.update(zip(new_names, sources, strict=True))
+        state = StoredState(
+            out=self.run.out,
+            groups=self._count_groups(plan, names),
+            sources=list({self._sources[name].key: self._sources[name] for name in names}.values()),
+        )
+        if any(result.uses_gradients for result in plan.results):
+            orders = self.run.read_optional_json(PATCHED_ORDERS_FILE, list)
+            state = replace(state, patched_orders=frozenset(orders))
+        if not (plan.code or plan.trials):
+            return state
+        record = VersionRecord(self.run)
+        versions = (result.version for result in plan.results if result.version)
+        return replace(
+            state,
+            versions=record.current,
+            previous=record.previous,
+            restorable={x.fingerprint: old for x in versions if (old := record.find_shelved(x))},
+            code_parts=record.parts,
+        )
+
+    def read_for_samples(self, plan: Plan, selections: Iterable[ShardSelection]) -> StoredState:
+        """Add what the rows lack of some samples. Without rows, `selections` is not iterated."""
+        state = self.read(plan)
+        if not state.groups:
+            return replace(state, missing={result.fingerprint for result in plan.results})
+        committed, stamps = self.read_index(plan), ShardStamps(self.run)
+        fingerprints = [fingerprint for fingerprint, _ in plan.row_types]
+        missing: set[str] = set()
+        shards: dict[str, bool] = {}
+        readings: dict[tuple[str, str | None], str] = {}
+        for index, positions in selections:
+            counts_nW = committed.get_shard_status(index.shard, index.keys).row_counts_nW
+            missing.update(compress(fingerprints, (counts_nW[positions] == 0).any(0)))
+            shards[index.shard] = stamps.has_changed(index)
+            for part in plan.parts:
+                readings[index.shard, stamps.compute_row_stamp(index, part)] = part.reading_stamp
+        verified = {
+            (fingerprint, shard): readings[key]
+            for fingerprint, shard, *_ in state.groups
+            if (key := (shard, stamps.get_row_stamp(fingerprint, shard))) in readings
+        }
+        records_inputs = "content" in self.run.kind.schema.names
+        return replace(
+            state, missing=missing, shards=shards if records_inputs else {}, verified=verified
+        )
+
+    def read_index(self, plan: Plan) -> CommittedIndex:
+        """Index the planned rows and their reusable orders, image by image."""
+        names = self.run.list_parts()
+        required = plan.required if plan.completes_rows else None
+        if required and not any(
+            required.name in group.empty_columns and group.fingerprint in required.fingerprints
+            for group in self._count_groups(plan, names)
+        ):
+            required = None  # The column is wide.
+        orders = [result.order_fingerprint for result, _ in plan.rows]
+        has_orders = any(orders) and "order_fingerprint" in self.run.kind.schema.names
+        arguments = (plan.row_types, orders if has_orders else (), names, required)
+        if self._index is None or self._index[0] != arguments:
+            self._index = arguments, CommittedIndex.read(self.run, *arguments)
+        return self._index[1]
+
+    def _read_source(self, path: str) -> RowSource:
+        metadata = self.run.read_part_metadata(path)
+        return read_options(RowSource, metadata | {"key": json.dumps(metadata, sort_keys=True)})
+
+    def _count_groups(self, plan: Plan, names: Sequence[str]) -> Counter[RowGroup]:
+        watched = (plan.required.name,) if plan.required else ()
+        watched += (SMOOTHED_COLUMN,) * any(result.may_be_coarse for result in plan.results)
+        labels = [name for name in GROUP_COLUMNS if name in self.run.kind.schema.names]
+
+        def count(_: str, table: pa.Table) -> Counter[RowGroup]:
+            columns = {name: table[name] for name in labels}
+            columns |= {name: pc.is_null(table[name]) for name in watched}
+            counts = pa.table(columns).group_by([*columns], use_threads=False)
+            return Counter(
+                {
+                    RowGroup(
+                        **{name: row[name] for name in labels},
+                        empty_columns=frozenset(filter(row.get, watched)),
+                    ): row["count_all"]
+                    for row in counts.aggregate([([], "count_all")]).to_pylist()
+                }
+            )
+
+        by_part = self._groups.setdefault(watched, {})
+        new_names = [name for name in names if name not in by_part]
+        counts = self.run.map_part_tables([*labels, *watched], count, new_names)
+        by_part.update(zip(new_names, counts, strict=True))
+        total: Counter[RowGroup] = Counter()
+        for name in names:
+            total.update(by_part[name])
+        return total

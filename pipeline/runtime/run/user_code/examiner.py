@@ -1,0 +1,222 @@
+"""Everything that the driver needs to know about the user's code, and that only a call can tell.
+
+An `Examiner` lives in the process that computes the rows. The driver sends it a question, which is
+one of its methods with plain arguments. `examination_sites` has the driver's side.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import NamedTuple
+
+import numpy as np
+
+from ....core.components.options import Settings
+from ....core.storage import RunDir
+from ....core.storage.trials import Trial, read_trial_image, read_trials
+from ....data import SampleRef
+from ....data.content import have_different_inputs
+from ....errors import UsageError
+from ....inference.engine import Engine
+from ....models import Model
+from ....models.library_patches import has_true_gradient, list_library_patches
+from ....studies.base import registry
+from ....studies.base.work import Row, Work
+from ....studies.base.work.trials import Subject, TrialImage
+from .trial_calls import MAX_TRIED_IMAGES, Repetition, TrialCalls
+
+ROW_TOLERANCE = 1e-3
+"""The share of a column's largest value by which another device or batch may change a result."""
+
+
+class Place(NamedTuple):
+    """Names a subject in every process. A plugin's key can differ between hosts."""
+
+    part: int
+    position: int
+
+
+def iter_placed_subjects(settings: Settings, work: Work) -> Iterator[tuple[Place, Subject]]:
+    """Yield the subjects of all parts of a work, without calling them."""
+    for number, part in enumerate(work.parts):
+        for position, subject in enumerate(part.iter_trial_subjects(settings)):
+            yield Place(number, position), subject
+
+
+@dataclass
+class Examiner:
+    """Runs the code of one run's settings. It changes nothing in the run directory."""
+
+    study: str
+    settings: Settings
+    model: Model
+    calls: TrialCalls = field(default_factory=TrialCalls)
+    built_work: Work | None = None
+
+    @property
+    def work(self) -> Work:
+        """The work of the settings. A question that does not read it needs no data set."""
+        if self.built_work is None:
+            self.built_work = registry.build_work(self.study, self.settings, model=self.model)
+        return self.built_work
+
+    def check_settings(self) -> None:
+        """Try all components on a synthetic image, or raise UsageError."""
+        self.work.check_settings()
+
+    def make_trial(
+        self, place: Place, stored: Trial | None, earlier: Sequence[Trial]
+    ) -> tuple[Trial, bytes] | None:
+        """Return today's trial with its input, or None if the subject cannot be tried.
+
+        Raises:
+            UsageError: If a function fails on every tried image, or would falsify a result.
+        """
+        subject = self._find_subject(place)
+        image = stored and self._load_image(stored)
+        if not (stored and image and (trial := self.calls.renew(subject, image, stored, earlier))):
+            if not (tried := self.calls.try_new_images(subject, self.work.parts[place.part])):
+                return None
+            trial, image = tried
+        self.calls.warnings += [f"{subject.setting}: {x}" for x in subject.list_warnings(trial)]
+        return trial, image.content
+
+    def check_stored_trials(self, checked: set[str]) -> None:
+        """Repeat the run's trials, except those whose keys are in `checked`, which is updated.
+
+        A difference raises UsageError. If another device may have caused it, it is a warning.
+        """
+        trials = None
+        for _, subject in iter_placed_subjects(self.settings, self.work):
+            if subject.key in checked or subject.has_declared_version:
+                continue
+            trials = read_trials(self._run) if trials is None else trials
+            trial = trials.get(subject.key)
+            if trial and trial.is_repeatable and (image := self._load_image(trial)):
+                self._report_repetition(subject, self.calls.repeat(subject, image, trial))
+            checked.add(subject.key)
+
+    def reproduces_rows(self, place: Place, trial: Trial, fingerprint: str) -> bool | None:
+        """Compare code with a row that an earlier release has stored without a trial.
+
+        The result is None if no row can tell.
+        """
+        subject, work = self._find_subject(place), self.work.parts[place.part]
+        if work.answer is not None or not trial.is_repeatable:
+            return None
+        for ref, rows in self._iter_stored_images(work, fingerprint):
+            expected = next((x for x in map(subject.read_row, rows) if x is not None), None)
+            if expected is None:
+                return None
+            with suppress(ValueError, UsageError):
+                image = replace(work.read_trial_image(ref, subject), target=rows[0]["target"])
+                actual = self.calls.call(subject, image, trial.threads).row_values
+                error = subject.measure_difference(
+                    image, trial.threads, actual, expected, is_row=True
+                )
+                versions = self._run.read_provenance(fingerprint).get("versions", {})
+                if error and versions.get("torch") != trial.environment["torch"]:
+                    self.calls.warn_of_difference(subject, error)
+                    return True
+                return not error
+        return None
+
+    def reproduces_image(self, part: int, method: str, fingerprint: str) -> bool:
+        """Check whether one image gives its stored rows again.
+
+        This is the trial of plugins that are not tried on their own, such as maskings and searches.
+        """
+        work = self.work.parts[part]
+        requested = [row_id for row_id in work.expected_rows if row_id[0] == method]
+        variant = self._run.kind.identity_columns[-1]
+        for ref, stored in self._iter_stored_images(work, fingerprint):
+            try:
+                coroutine = work.compute_rows(work.prepare_image(ref, requested, {}), requested, {})
+                (rows,) = Engine(work.model).run([coroutine], in_flight=1)
+            except ValueError as error:
+                self.calls.warnings.append(
+                    f"{method}: The stored rows of {ref.key} could not be checked. {error}"
+                )
+                continue
+            by_variant = {row[variant]: row for row in rows}
+            return all(_rows_agree(row, by_variant.get(row[variant], {})) for row in stored)
+        return False
+
+    def list_harmful_patches(self) -> list[str]:
+        """Name the patches of libraries in this process, if they falsify the gradients."""
+        work = self.work.parts[0]
+        patches = list_library_patches(work.model.unmerged_module)
+        for ref in work.iter_spread_refs(MAX_TRIED_IMAGES) if patches else ():
+            with suppress(ValueError):  # The rows of an unreadable image report the cause.
+                return [] if has_true_gradient(work.model, work.load_image(ref)[1]) else patches
+        return []
+
+    def has_coarse_heatmap(self, part: int, method: str) -> bool:
+        """Explain one stored image again, because its rows do not record the heatmap's size."""
+        work = self.work.parts[part]
+        rows = self._run.read(["shard", "key"], fingerprint=work.fingerprints[method], status="ok")
+        ref = next(work.iter_refs_of_rows(rows), None)
+        try:
+            return ref is not None and work.has_coarse_heatmap(ref, method)
+        except (UsageError, ValueError) as error:
+            text = f"{method}: The size of its heatmaps could not be checked. {error}"
+            self.calls.warnings.append(text)
+            return True
+
+    @property
+    def _run(self) -> RunDir:
+        return RunDir(str(self.settings["out"]), self.work.kind)
+
+    def _find_subject(self, place: Place) -> Subject:
+        subjects = self.work.parts[place.part].iter_trial_subjects(self.settings)
+        return next(islice(subjects, place.position, None))
+
+    def _load_image(self, trial: Trial) -> TrialImage | None:
+        content = read_trial_image(self._run, trial.image)
+        return TrialImage.decode(content) if content else None
+
+    def _report_repetition(self, subject: Subject, repetition: Repetition) -> None:
+        if repetition.obstacle:
+            text = f"{subject.setting}: This worker cannot repeat its trial. {repetition.obstacle}"
+            self.calls.warnings.append(text)
+        if not repetition.error:
+            return
+        is_network = subject.role == "network"
+        place = "between the driver and a worker" if is_network else "between two workers"
+        text = repetition.describe(subject.setting, place)
+        if is_network and (patches := list_library_patches(subject.model.unmerged_module)):
+            self.calls.warnings.append(
+                f"{text} A patch of {', '.join(patches)} may change the network for all methods. "
+                "Undo it at the end of the function that needs it."
+            )
+            return
+        advice = "Give all hosts the same files and libraries, and seed your own random generators."
+        if repetition.is_certain:
+            raise UsageError(f"{text} {advice}")
+        self.calls.warnings.append(f"{text} {advice}")
+
+    def _iter_stored_images(
+        self, work: Work, fingerprint: str
+    ) -> Iterator[tuple[SampleRef, list[Row]]]:
+        """Yield a few images that have not changed, each with its stored rows."""
+        stored = self._run.read(["shard", "key"], fingerprint=fingerprint, status="ok")
+        for ref in islice(work.iter_refs_of_rows(stored), MAX_TRIED_IMAGES):
+            where = {"fingerprint": fingerprint, "shard": ref.shard, "key": ref.key, "status": "ok"}
+            rows = self._run.read(None, **where).to_pylist()
+            with suppress(ValueError, UsageError):
+                if not have_different_inputs(rows[0]["content"], work.read_sample(ref).content):
+                    yield ref, rows
+
+
+def _rows_agree(stored: Row, computed: Row) -> bool:
+    """Compare two rows. Of a row with another metric, only the explanation counts."""
+    columns = ["order" if stored.get("scores") is None else "scores"]
+    if stored["fingerprint"] == computed.get("fingerprint"):
+        columns += ["probability", "value", "phi"]
+    for column in (column for column in columns if stored.get(column) is not None):
+        old, new = np.asarray(stored[column], float), np.asarray(computed.get(column), float)
+        tolerance = ROW_TOLERANCE * np.abs(old[np.isfinite(old)]).max(initial=0)
+        if old.shape != new.shape or not np.allclose(old, new, 0, tolerance, equal_nan=True):
+            return False
+    return computed.get("status") == "ok"

@@ -1,0 +1,91 @@
+"""Have the user's code tried before a run, and keep the trials in the run directory."""
+
+from functools import partial
+from typing import NamedTuple
+
+from ....core.components.options import Settings
+from ....core.storage import RunDir
+from ....core.storage.trials import Trial, read_earlier_trials, read_trials, save_trials
+from ....studies.base.work import Work
+from ....studies.base.work.trials import Subject
+from .caller_trials import ask_caller_to_repeat
+from .examination_sites import Sites, warn_once
+from .examiner import Examiner, Place, iter_placed_subjects
+
+UNREPEATABLE_WARNING = (
+    "It gives another result in each call, so its rows cannot be reproduced, and only edits of its "
+    "source are noticed. Draw from the global random generators, which are seeded for each image, "
+    "and keep no state between calls."
+)
+
+
+class TriedCode(NamedTuple):
+    """A subject with the trial that this command has made or reproduced."""
+
+    subject: Subject
+    trial: Trial
+    place: Place
+
+
+class Trials:
+    """The trials of one command in one directory. All runs of the command share them."""
+
+    def __init__(self, run: RunDir):
+        self._run = run
+        self._trials: dict[str, Trial | None] = {}
+        self._predecessors: dict[str, Trial | None] = {}
+        self._images: dict[str, bytes] = {}
+
+    def try_work(self, settings: Settings, work: Work, sites: Sites) -> list[TriedCode]:
+        """Return the code whose trials decide which rows are current. This needs no lock.
+
+        Raises:
+            UsageError: If a function fails on every tried image, or differs in the Python caller.
+        """
+        known, tried = set(self._trials), []
+        for place, subject in iter_placed_subjects(settings, work):
+            if subject.needs_trial and (trial := self._try(place, subject, sites)):
+                warnings = [] if trial.is_repeatable else [UNREPEATABLE_WARNING]
+                for text in subject.list_warnings(trial) + warnings:
+                    warn_once(f"{subject.setting}: {text}")
+                if not subject.has_declared_version:
+                    tried.append(TriedCode(subject, trial, place))
+        if from_caller := {
+            subject.key: trial
+            for subject, trial, _ in tried
+            if subject.is_from_caller and trial.is_repeatable and subject.key not in known
+        }:
+            ask_caller_to_repeat(settings, from_caller, self._images)
+        return tried
+
+    def forget_overtaken(self) -> bool:
+        """Forget the trials of code for which another command has stored a trial meanwhile.
+
+        Call it under the lock. The result says whether any code has to be compared again.
+        """
+        stored = read_trials(self._run) if self._trials else {}
+        n_trials = len(self._trials)
+        self._trials = {
+            key: trial
+            for key, trial in self._trials.items()
+            if stored.get(key) in (trial, self._predecessors[key])
+        }
+        return len(self._trials) < n_trials
+
+    def save(self) -> None:
+        """Store the trials for the workers and for later commands, under the directory's lock."""
+        if trials := {key: trial for key, trial in self._trials.items() if trial}:
+            save_trials(self._run, trials, self._images)
+
+    def _try(self, place: Place, subject: Subject, sites: Sites) -> Trial | None:
+        if subject.key not in self._trials:
+            trial = stored = read_trials(self._run).get(subject.key)
+            if not (stored and subject.has_declared_version):
+                earlier = read_earlier_trials(self._run).get(subject.key, [])
+                question = partial(Examiner.make_trial, place=place, stored=stored, earlier=earlier)
+                reply = sites.choose(subject.role).ask(question, subject.setting)
+                trial, image = reply or (None, b"")
+                if trial:
+                    self._images[trial.image] = image
+            self._trials[subject.key], self._predecessors[subject.key] = trial, stored
+        return self._trials[subject.key]

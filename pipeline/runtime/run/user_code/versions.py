@@ -1,0 +1,143 @@
+"""Determine the version of the user's functions, plugins and network, and add it to a plan.
+
+A version consists of the hash of the source, and of what the code has returned in its trials.
+"""
+
+import copy
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING
+
+from ....core.components.options import Settings, read_options
+from ....core.components.user_code.functions import iter_function_settings, save_functions
+from ....core.components.user_code.versions import find_code_versions, name_function
+from ....core.storage import RunDir
+from ....core.storage.versions import RowVersion, VersionRecord
+from ....errors import UsageError
+from ....studies.base import registry
+from ..errors import translate_write_errors
+from ..plan import Plan, PlannedPart, PlannedResult, PlannedTrial
+
+if TYPE_CHECKING:
+    from ....studies.base.work import Work
+    from .examination_sites import Sites
+    from .trials import Trials, TriedCode
+
+
+@dataclass(frozen=True)
+class _Components:
+    """The settings that may name the user's code."""
+
+    methods: Mapping[str, Settings] = field(default_factory=dict)
+    metrics: Mapping[str, Settings] | None = None
+    players: Settings | None = None
+    masking: Settings | None = None
+    answer: Settings | None = None
+    judge: Settings | None = None
+    curve_masking: Settings | None = None
+
+
+class UserCode:
+    """The user's code in one run. Create it before any of that code has run."""
+
+    def __init__(self, run: RunDir, settings: Settings, plugins: Sequence[str]):
+        self._run = run
+        self._plugins = plugins
+        components = read_options(_Components, settings)
+        self._code = find_code_versions(vars(components), plugins) if components.methods else {}
+        self._trials: Trials | None = None
+        self.tried: list[TriedCode] = []
+        self._has_undeclared_function = any(
+            node["code_version"] is None for _, node in iter_function_settings(settings)
+        )
+
+    def needs_worker(self) -> bool:
+        """Check whether a function has to be tried, or the directory has not seen the code."""
+        if self._has_undeclared_function:
+            return True
+        with translate_write_errors(self._run.out):
+            known = VersionRecord(self._run).parts if self._code else {}
+        return any(code.version not in known for code in self._code.values())
+
+    def run_trials(
+        self, trials: "Trials", settings: Settings, work: "Work", sites: "Sites"
+    ) -> None:
+        """Find out what the code returns today, or raise UsageError. This needs no lock."""
+        self._trials = trials
+        self.tried = trials.try_work(settings, work, sites)
+
+    def add_versions(self, plan: Plan, settings: Settings, work: "Work") -> Plan:
+        """Give each result its version, and store the functions and trials for the workers."""
+        if not self._trials or not (self._code or self.tried):
+            return plan
+        with translate_write_errors(self._run.out):
+            save_functions(settings, self._run)
+            self._trials.save()
+        unversioned = copy.deepcopy(dict(settings))
+        for _, node in iter_function_settings(unversioned):
+            node["code_version"] = name_function(node)
+        lineages = work
+        if unversioned != settings:
+            lineages = registry.build_work(self._run.kind.study, unversioned, model=work.model)
+
+        def add_to_part(number: int, part: PlannedPart) -> PlannedPart:
+            lineage = lineages.parts[number]
+            tried = [code for code in self.tried if code.place.part == number]
+            components = read_options(_Components, part.select_settings(settings))
+            results = []
+            for result in part.results:
+                version = self._describe(result, components, lineage, tried)
+                if lineage.source_run:
+                    _check_source_version(RunDir(lineage.source_run, lineage.kind), version)
+                has_code = version.code or version.results
+                results.append(replace(result, version=version) if has_code else result)
+            return replace(part, results=tuple(results))
+
+        trials = {
+            subject.key: PlannedTrial(trial.revision, subject.setting, subject.role == "network")
+            for subject, trial, _ in self.tried
+        }
+        parts = tuple(add_to_part(*numbered) for numbered in enumerate(plan.parts))
+        return replace(plan, parts=parts, code=self._code, trials=trials)
+
+    def find_edited_files(self) -> dict[str, str]:
+        """Return a file of each plugin that has been edited since the run began, by its name."""
+        edited = {name: code.list_edited_files() for name, code in self._code.items()}
+        return {name: files[0] for name, files in edited.items() if files}
+
+    def _describe(
+        self, result: PlannedResult, own: _Components, lineage: "Work", tried: "list[TriedCode]"
+    ) -> RowVersion:
+        method = own.methods.get(result.method)
+        of_order = (
+            code
+            for code in tried
+            if code.subject.role == "network" or code.subject.setting == f"methods.{result.method}"
+        )
+        return RowVersion(
+            fingerprint=result.fingerprint,
+            lineage=lineage.fingerprints[result.method],
+            order_code=self._list_versions(method, own.players, own.masking, own.answer),
+            metric_code=self._list_versions(own.judge, own.curve_masking),
+            order_results=_list_revisions(of_order),
+            metric_results=_list_revisions(x for x in tried if x.subject.role == "metric"),
+        )
+
+    def _list_versions(self, *components: Settings | None) -> dict[str, str]:
+        found = find_code_versions(list(components), self._plugins)
+        return {name: code.version for name, code in found.items()}
+
+
+def _list_revisions(tried: "Iterable[TriedCode]") -> dict[str, str]:
+    return {subject.key: trial.revision for subject, trial, _ in tried}
+
+
+def _check_source_version(source: RunDir, version: RowVersion) -> None:
+    """Raise UsageError if the orders of another run come from another version of a plugin."""
+    for stored in VersionRecord(source).current.values():
+        for name, current in version.order_code.items():
+            if stored.order_code.get(name, current) != current:
+                raise UsageError(
+                    f"orders={source.out}: {name} has been edited since these orders were "
+                    "computed. Repeat the command of that run first."
+                )

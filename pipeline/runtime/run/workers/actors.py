@@ -1,0 +1,109 @@
+"""Start, call and end the Ray actors of a run."""
+
+import os
+import re
+from collections.abc import Callable, Collection, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from typing import Any
+
+import ray
+from ray.exceptions import OutOfMemoryError, RayError, RayTaskError
+
+from ....core.system.reference_location import REFERENCE_VARIABLE
+from ....data.decoding.dicom_columns import SALT_VARIABLE
+from ..settings import WORKER_ENVIRONMENT
+from .embedded_ray import PREPARED_RESOURCE
+from .health import HealthMonitor
+from .placement import ActorGroup, plan_actor_layout
+from .pool import WorkerDiedError, WorkerPool, describe_worker_error
+from .worker import Worker
+from .workload import Workload
+
+INHERITED_VARIABLES = (SALT_VARIABLE, REFERENCE_VARIABLE)
+"""The driver's environment variables that the workers of a joined cluster need too."""
+GPU_ERROR_PATTERN = re.compile(r"\b(CUDA|HIP|cuDNN) error: ")
+"""Finds the cause of a GPU's error in a traceback that Ray has turned into text."""
+
+
+class ActorPool(WorkerPool):
+    """A pool of Ray's actors. This process must be connected to Ray."""
+
+    def fit_layout(self, workload: Workload) -> None:
+        """Plan the actors again, now that the size of the next run is known."""
+        if self.has_sharing_failed:
+            return
+        layout = plan_actor_layout(
+            self.settings["cluster"],
+            model=self.settings["model"],
+            workload=workload,
+            free_gpu_bytes=self.layout.free_gpu_bytes,
+        )
+        self.change_layout(layout)
+
+    @contextmanager
+    def watch_cluster(self) -> Iterator[Callable[[], Collection[str]]]:
+        """Poll the cluster during a block, and yield `HealthMonitor.check`."""
+        monitor = HealthMonitor()
+        try:
+            yield monitor.check
+        finally:
+            monitor.stop()
+
+    def _start_worker(self, group: ActorGroup) -> Any:
+        options: dict[str, Any] = dict(group.resources)
+        if PREPARED_RESOURCE not in ray.cluster_resources():
+            options["runtime_env"] = {"env_vars": WORKER_ENVIRONMENT}
+        variables = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
+        actor_class = ray.remote(Worker).options(
+            max_restarts=0, max_task_retries=0, max_concurrency=8, **options
+        )
+        return actor_class.remote(dict(self.settings), self.layout.threads, os.getcwd(), variables)
+
+    def call_worker(self, handle: Any, method: str, *args: Any) -> Future:
+        """Call a method of an actor."""
+        return translate_ray_errors(getattr(handle, method).remote(*args).future())
+
+    def _kill_worker(self, handle: Any) -> None:
+        ray.kill(handle)
+
+
+def translate_ray_errors(call: Future) -> Future:
+    """Return a future that fails with the worker's own error or `WorkerDiedError`, not Ray's."""
+    translated: Future = Future()
+
+    def pass_on(finished: Future) -> None:
+        try:
+            translated.set_result(finished.result())
+        except RayTaskError as error:
+            translated.set_exception(error.cause or error)
+        except RayError as error:
+            reason, has_node_died = describe_actor_error(error), "its node" in str(error)
+            translated.set_exception(WorkerDiedError(reason, has_node_died=has_node_died))
+        except Exception as error:
+            translated.set_exception(error)
+
+    call.add_done_callback(pass_on)
+    return translated
+
+
+def describe_actor_error(error: BaseException) -> str:
+    """Extract the cause from an actor's error.
+
+    Returns:
+        The line with the cause, or the error's class name if it has no message. For an
+        out-of-memory kill, it is an explanation with advice.
+    """
+    if isinstance(error, OutOfMemoryError):
+        return (
+            "Ray killed the worker because the machine ran out of memory. Lower cluster.actors, or "
+            "close other programs."
+        )
+    cause = getattr(error, "cause", None) or error
+    lines = [line.strip() for line in str(cause).splitlines() if line.strip()]
+    if not (lines and isinstance(cause, RayError)):
+        return describe_worker_error(cause)
+    # Ray ends its messages with the cause.
+    _, is_usage_error, message = " ".join(lines).rpartition("UsageError: ")
+    gpu_errors = (line for line in lines if GPU_ERROR_PATTERN.search(line))
+    return next(gpu_errors, message if is_usage_error else lines[-1])

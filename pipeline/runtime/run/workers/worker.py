@@ -1,0 +1,203 @@
+"""The Ray actor that computes rows. The driver calls it through `ActorPool`.
+
+A worker process imports this module first. PyTorch is imported only when the worker is constructed.
+"""
+
+import asyncio
+import gc
+import os
+import socket
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any
+
+import ray
+
+from ....core.components.options import Settings, read_options
+from ....core.components.user_code.debugging import skip_breakpoints
+from ....core.components.user_code.functions import admit_stored_functions, iter_function_settings
+from ....core.storage import Storage
+from ....core.system.command_caches import clear_command_caches
+from ....core.system.files import ensure_writable_cache_dirs
+from ....errors import UsageError
+from ..child_signals import give_sigterm_to_children
+from ..schedule import ActorReport, Image, Lease
+from ..settings import RunOptions
+from .placement import ActorLayout
+from .worker_output import capture_output
+
+if TYPE_CHECKING:
+    from ..user_code.examiner import Examiner
+
+
+class Worker:
+    """Loads a model once, and then computes images with it for one run after another.
+
+    For each run the driver calls `begin`, then `exchange` repeatedly, and finally `close`. Before
+    that, it may call `examine` on one worker.
+
+    The constructor changes the working directory, the environment, the output streams and the
+    settings of PyTorch for its whole process.
+    """
+
+    def __init__(
+        self,
+        settings: Settings,
+        threads: int,
+        working_directory: str,
+        variables: Mapping[str, str] | None = None,
+    ):
+        os.environ.update(variables or {})
+        self._output = capture_output()
+        # This must precede the imports below, because those libraries read the cache variables.
+        ensure_writable_cache_dirs()
+        has_gpu = bool(ray.get_gpu_ids())
+        if not has_gpu:  # Otherwise every such worker could load Segment Anything onto GPU 0.
+            os.environ.update(CUDA_VISIBLE_DEVICES="", HIP_VISIBLE_DEVICES="")
+        gc.disable()  # Garbage collection would take a fifth of the import time and free nothing.
+        import torch
+
+        from ....core.system.devices import choose_device, describe_missing_gpu
+        from ....data.listings import share_listings
+        from ....studies.base.work import load_configured_model
+        from .worker_core import WorkerCore
+
+        gc.freeze()  # Later collections skip the imported objects, so they do not stall the device.
+        gc.enable()
+        _enter_working_directory(working_directory, read_options(RunOptions, settings).out)
+        device = choose_device() if has_gpu else "cpu"
+        self.gpu_problem = describe_missing_gpu() if has_gpu and device == "cpu" else ""
+        torch.set_num_threads(threads)
+        self._lifetime = ExitStack()  # It ends with this process, which serves one command.
+        self._lifetime.enter_context(share_listings())
+        self._lifetime.enter_context(skip_breakpoints())
+        give_sigterm_to_children()  # The user's code may build the network.
+        self.core = WorkerCore(load_configured_model(settings, device), settings, _exit_process)
+
+    async def examine(
+        self, study: str, settings: Settings, question: "Callable[[Examiner], Any]"
+    ) -> tuple[Any, list[str]]:
+        """Run the user's code for the driver, and return the reply with any warnings."""
+        give_sigterm_to_children()
+        admit_stored_functions(settings, Storage(read_options(RunOptions, settings).out))
+        self._output.is_enabled = True
+        reply = await asyncio.to_thread(self.core.examine, study, settings, question)
+        return reply, self.core.calls.take_warnings()
+
+    async def take_output(self) -> str:
+        """Return the lines that the user's code has printed since the previous call."""
+        return self._output.take_lines()
+
+    async def begin(
+        self, study: str, settings: Settings, writer_name: str, layout: ActorLayout
+    ) -> tuple[int, str, str, str, int | None]:
+        """Prepare for the images of a run. The driver makes no other call until this returns.
+
+        Args:
+            study: The name of the study, such as `evaluate`.
+            settings: The complete settings of the run.
+            writer_name: The registered writer under whose name this worker stages its rows.
+            layout: The workers of this run.
+
+        Returns:
+            The number of images that can be in flight here, the ID of this Ray node, the name of
+            this host, the reason why this worker cannot use its GPU, which is usually empty, and
+            the number of workers for which this host has memory, or None for any number.
+        """
+        from ....core.system.allocation import measure_free_memory
+        from ....inference.engine.memory import release_freed_memory
+        from .worker_core import WorkerShare
+
+        give_sigterm_to_children()
+        context = ray.get_runtime_context()
+        node = context.get_node_id()
+        on_cpu = self.core.model.device.type == "cpu"
+        node_share, node_cores = _measure_node_share("CPU" if on_cpu else "GPU")
+        share = WorkerShare(
+            node_cores=node_cores,
+            of_node=node_share,
+            of_gpu=min(1, context.get_assigned_resources().get("GPU", 1)),
+            gpu="" if on_cpu else f"{node}/{ray.get_gpu_ids()[0]}",
+        )
+        options = read_options(RunOptions, settings)
+        admit_stored_functions(settings, Storage(options.out))
+        self.core.begin(study, settings, writer_name, layout, share)
+        if not self._output.is_enabled:
+            clear_command_caches()  # The hidden output of the trials must not count as printed.
+        self._output.is_enabled = bool(options.plugins) or any(iter_function_settings(settings))
+        for warning in self.core.calls.take_warnings():
+            print(f"warning: {warning}", flush=True)
+        # glibc keeps the previous run's memory in the arenas of threads that have ended.
+        gc.collect()
+        release_freed_memory()
+        n_bytes = self.core.pipeline.work.estimate_worker_bytes()
+        max_workers = max(1, measure_free_memory() // n_bytes) if n_bytes else None
+        return self.core.pipeline.window, node, socket.gethostname(), self.gpu_problem, max_workers
+
+    async def exchange(
+        self, leases: Sequence[Lease], low_watermark: int, timeout_s: float
+    ) -> ActorReport:
+        """Accept more images, and report progress when this worker is about to need more.
+
+        Args:
+            leases: The new images.
+            low_watermark: Report once an image is done and at most this many images are left.
+            timeout_s: Report after this time at the latest.
+
+        Returns:
+            The progress since the previous report.
+        """
+        self.core.pipeline.add_leases(leases)
+        report = await asyncio.to_thread(
+            self.core.pipeline.wait_for_report, low_watermark, timeout_s
+        )
+        return replace(report, output=self._output.take_lines())
+
+    async def drain(self) -> list[Image]:
+        """Give back the images that have not been started. The images in flight are finished.
+
+        Returns:
+            The images that this worker will not compute.
+        """
+        return self.core.pipeline.drain()
+
+    async def close(self) -> ActorReport:
+        """End the run here: seal all staged rows, and abandon the images in flight.
+
+        Returns:
+            The last report.
+        """
+        report = await asyncio.to_thread(self.core.close)
+        return replace(report, output=self._output.take_lines(is_last=True))
+
+
+def _measure_node_share(resource: str) -> tuple[float, float]:
+    """Return this worker's share of its node's `CPU` or `GPU`, and the cores of that node."""
+    context = ray.get_runtime_context()
+    node = next(node for node in ray.nodes() if node["NodeID"] == context.get_node_id())
+    share = context.get_assigned_resources().get(resource, 1) / node["Resources"].get(resource, 1)
+    return share, node["Resources"].get("CPU", 0)
+
+
+def _enter_working_directory(directory: str, out: str) -> None:
+    """Change to the driver's directory, so that relative paths mean the same as in the driver.
+
+    A host without that directory can still work if `out` is an absolute path or a URL.
+    Otherwise `UsageError` is raised.
+    """
+    try:
+        os.chdir(directory)
+    except OSError:
+        if "://" not in out and not os.path.isabs(out):
+            raise UsageError(
+                f"out={out}: This path is relative to {directory}, which does not exist on the "
+                f"host {socket.gethostname()}. Use a URL, or an absolute path that all nodes share."
+            ) from None
+
+
+def _exit_process(error: BaseException) -> None:
+    """End this worker after a fatal error. The driver then sees a dead actor and replaces it."""
+    time.sleep(0.1)  # This gives the log message time to be written.
+    os._exit(1)

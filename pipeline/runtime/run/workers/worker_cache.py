@@ -1,0 +1,98 @@
+"""Keep Ray and the actors that hold a model alive from one run to the next."""
+
+import json
+import sys
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from ....core.components.options import Settings, read_options
+from ..settings import ModelOptions, RunOptions
+
+if TYPE_CHECKING:
+    from ....models import Model
+    from .pool import WorkerPool
+
+
+def build_model_key(settings: Settings) -> str:
+    """Return a text that is equal for two runs exactly if they can share a loaded model."""
+    options = read_options(ModelOptions, settings)
+    return json.dumps([options.model, options.engine.precision, options.plugins], sort_keys=True)
+
+
+class WorkerCache(ExitStack):
+    """Starts Ray and an actor pool in the background, and reuses them while the model is the same.
+
+    Leaving the context kills the actors and then disconnects from Ray. `load_model` gives the
+    driver's own model, with which a run without actors computes.
+    """
+
+    def __init__(self, load_model: "Callable[[Settings, str], Model]"):
+        super().__init__()
+        self._load_model = load_model
+        self._ray_stack = self.enter_context(ExitStack())
+        self._pool_stack = self.enter_context(ExitStack())
+        self._is_connected = False
+        self._pool_key: tuple[str, bool] | None = None
+        self._pool: Future[WorkerPool] | None = None
+        # An embedded Ray ends with the thread that started it, so that thread must stay alive.
+        self._starter = ThreadPoolExecutor(1, "start")
+
+    def start(self, settings: Settings) -> "Future[WorkerPool]":
+        """Start a pool for a run's model without waiting, unless there already is such a pool.
+
+        The actors of another model are killed first. The future is done once Ray is connected and
+        the first actor is requested.
+        """
+        is_local = read_options(RunOptions, settings).is_in_process
+        pool_key = build_model_key(settings), is_local
+        if self._pool is None or self._pool_key != pool_key:
+            self._pool_stack.close()
+            if is_local:
+                from .local_pool import LocalPool
+
+                self._pool = Future()
+                self._pool.set_result(LocalPool(settings, self._load_model))
+            else:
+                self._pool = self._starter.submit(self._create_pool, settings)
+            self._pool_stack.callback(_kill_pool, self._pool)
+            self._pool_key = pool_key
+        return self._pool
+
+    def wait_for_pool(self, settings: Settings) -> "WorkerPool":
+        """Return the pool for a run once Ray is connected.
+
+        An embedded Ray that failed to start is tried once more. `UsageError` is raised if Ray
+        cannot be started or joined.
+        """
+        is_embedded = read_options(RunOptions, settings).uses_embedded_ray
+        pool = self.start(settings)
+        if not pool.done():
+            message = "Starting the workers ..." if is_embedded else "Joining the Ray cluster ..."
+            print(message, file=sys.stderr, flush=True)
+        if is_embedded and pool.exception():
+            # Ray may have timed out only because the driver was loading the model at the same time.
+            self._pool = None
+            pool = self.start(settings)
+        return pool.result()
+
+    def _create_pool(self, settings: Settings) -> "WorkerPool":
+        """Connect to Ray if necessary, and create a pool whose first actor loads the model."""
+        from .actors import ActorPool
+        from .cluster import connect_to_ray
+        from .placement import plan_actor_layout
+
+        options = read_options(RunOptions, settings)
+        if not self._is_connected:
+            self._ray_stack.enter_context(connect_to_ray(options.cluster))
+            self._is_connected = True
+        pool = ActorPool(settings, plan_actor_layout(options.cluster, model=options.model))
+        pool.provide_idle_actors(1)
+        return pool
+
+
+def _kill_pool(pool: "Future[WorkerPool]") -> None:
+    """Wait until a pool has started or failed to start, and kill its actors."""
+    if pool.exception() is None:
+        pool.result().kill_all()

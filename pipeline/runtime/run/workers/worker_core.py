@@ -1,0 +1,169 @@
+"""What a worker does for a run, whether it is an actor of Ray or the command's own process."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+
+import torch
+
+from ....core.components.options import Settings, read_options
+from ....core.storage import RunDir, Writer
+from ....core.system.devices import read_busy_fraction, release_cached_memory
+from ....core.system.torch_state import set_float32_precision
+from ....inference.engine import Engine
+from ....inference.engine.image_limit import count_fitting_images, measure_usable_memory
+from ....models import Model
+from ....studies.base.work import build_provenance
+from ..schedule import ActorReport
+from ..settings import RunOptions
+from ..user_code.examiner import Examiner, iter_placed_subjects
+from ..user_code.trial_calls import TrialCalls
+from .gpu_usage import BusyMeter
+from .image_pipeline import ImagePipeline
+from .placement import ActorLayout
+
+TENSOR_MEMORY_FRACTION = 0.75
+"""The part of a worker's share of a GPU that its tensors may take. CUDA itself needs the rest."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class WorkerShare:
+    """The part of its machine that a worker may use.
+
+    Attributes:
+        node_cores: The CPU cores of the whole machine.
+        of_node: The worker's fraction of the machine's cores, or of its GPUs if it has one.
+        of_gpu: Its fraction of its own GPU.
+        gpu: A name of that GPU that is unique in the cluster.
+    """
+
+    node_cores: float
+    of_node: float = 1.0
+    of_gpu: float = 1.0
+    gpu: str = ""
+
+
+class WorkerCore:
+    """Computes images with one model, for one run after another.
+
+    Between `begin` and `close`, images go to its `pipeline`, which also gets `on_fatal_error`.
+    """
+
+    def __init__(
+        self,
+        model: Model,
+        settings: Settings,
+        on_fatal_error: Callable[[BaseException], None] | None,
+    ):
+        options = read_options(RunOptions, settings)
+        self.model = model.with_packed_convolutions()
+        self.engine = Engine(self.model, tokens_per_batch=options.engine.tokens_per_batch)
+        self.is_running = False
+        self.calls = TrialCalls()
+        self._examiner: Examiner | None = None
+        self._on_fatal_error = on_fatal_error
+        self._has_memory_limit = False
+        self._checked_trials: set[str] = set()
+
+    def examine(self, study: str, settings: Settings, question: Callable[[Examiner], Any]) -> Any:
+        """Answer a question of the driver between two runs."""
+        reply = question(self._open_examiner(study, settings))
+        release_cached_memory(self.model.device)  # A Python caller may need the card next.
+        return reply
+
+    def begin(
+        self,
+        study: str,
+        settings: Settings,
+        writer_name: str,
+        layout: ActorLayout,
+        share: WorkerShare,
+    ) -> None:
+        """Start the `pipeline` of a run, which stages its rows under a registered writer's name."""
+        options = read_options(RunOptions, settings)
+        on_cpu = self.model.device.type == "cpu"
+        examiner = self._open_examiner(study, settings)
+        work = examiner.work
+        self.model = self.engine.model = work.model  # It has the fast copy of this run, if any.
+        if self.model.fast_copy is not None:
+            self.model.fast_copy.load()
+        if not on_cpu:  # The driver can run this check only on a CPU.
+            work.check_settings()
+        run = RunDir(options.out, work.kind)
+        if not layout.is_in_process:
+            examiner.check_stored_trials(self._checked_trials)
+        # The import of a plugin may have changed it.
+        set_float32_precision(self.model.device.type, allow_tf32=self.model.allows_tf32)
+        if share.of_gpu < 1 and self.model.device.type == "cuda":
+            self._limit_gpu_memory(share.of_gpu, layout.free_gpu_bytes)
+        writer = Writer(run, writer_name, build_provenance(settings, work))
+        images_in_engine = options.engine.images_in_flight
+        max_images = None
+        if not images_in_engine:
+            images_in_engine = self.engine.choose_images_in_flight(*work.measure_smallest_request())
+            if work.adapts_to_load:
+                free_bytes = measure_usable_memory(self.model, share.of_node, share.of_gpu)
+                max_images = count_fitting_images(self.model, free_bytes)
+        self.pipeline = ImagePipeline(
+            work,
+            self.engine,
+            writer,
+            images_in_engine=images_in_engine,
+            threads=layout.threads,
+            deadline_s=options.cluster["image_deadline_s"],
+            on_fatal_error=self._on_fatal_error,
+            cores=layout.threads if on_cpu else int(share.of_node * share.node_cores),
+            max_images=max_images,
+            on_out_of_memory=self._lift_memory_limits,
+            gpu="" if on_cpu else share.gpu,
+        )
+        self._busy_meter = BusyMeter(partial(read_busy_fraction, self.model.device))
+        self.is_running = True
+
+    def close(self) -> ActorReport:
+        """Seal all staged rows, abandon the images in flight, and return the last report."""
+        self.is_running = False
+        gpu_busy = self._busy_meter.stop()
+        report = replace(self.pipeline.close(), patches=self._list_late_patches())
+        self._examiner = None  # The next run may have equal settings, but other input files.
+        if self.model.device.type != "cpu":  # The next run's batches need the memory.
+            self.pipeline.work.release_device_memory()
+            self.engine.forget_programs_with_networks()
+            self._lift_memory_limits()
+            release_cached_memory(self.model.device)
+        return replace(report, gpu_busy=gpu_busy)
+
+    def _open_examiner(self, study: str, settings: Settings) -> Examiner:
+        """Let a run use the work of its trials, in which the user's code is already loaded."""
+        examiner = self._examiner
+        if examiner is None or (examiner.study, examiner.settings) != (study, settings):
+            examiner = self._examiner = Examiner(study, settings, self.model, self.calls)
+        return examiner
+
+    def _list_late_patches(self) -> list[str]:
+        """Look for harmful patches again if the run has called code that has had no trial."""
+        examiner = self._examiner
+        if examiner is None or not any(part.gradient_baselines for part in examiner.work.parts):
+            return []
+        subjects = iter_placed_subjects(examiner.settings, examiner.work)
+        is_untried = any(subject.has_declared_version for _, subject in subjects)
+        return examiner.list_harmful_patches() if is_untried else []
+
+    def _limit_gpu_memory(self, share: float, free_bytes: int | None) -> None:
+        """Keep this worker to a share of the memory that was free, or else of its whole GPU."""
+        total_bytes = torch.cuda.get_device_properties(self.model.device).total_memory
+        free_fraction = (free_bytes or total_bytes) / total_bytes
+        torch.cuda.set_per_process_memory_fraction(TENSOR_MEMORY_FRACTION * share * free_fraction)
+        self._has_memory_limit = True
+
+    def _lift_memory_limits(self) -> bool:
+        """Allow whole batches and the whole GPU again, so that no row fails for our own limits.
+
+        The result says whether this worker was limited to a part of its GPU.
+        """
+        self.engine.restore_budgets()
+        had_limit, self._has_memory_limit = self._has_memory_limit, False
+        if had_limit:
+            torch.cuda.set_per_process_memory_fraction(1.0)
+        return had_limit

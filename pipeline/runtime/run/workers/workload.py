@@ -1,0 +1,116 @@
+"""Choose the workers for each core or GPU from the size of a run, where no setting does so.
+
+One Python process cannot feed a GPU with the small requests of a search, and two CPU workers of one
+thread are faster than one worker of two. But each worker takes memory, and seconds to start.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ....studies.base.work import Work
+    from ..reuse.worklist import Worklist
+
+Resources = Mapping[str, float]
+"""Ray's resources of a node or a cluster, such as `{"CPU": 8.0, "GPU": 1.0}`."""
+MIN_WORKER_BYTES = 2**30
+"""The memory to allow for a worker with PyTorch and a small model."""
+GPU_CONTEXT_BYTES = 2**29
+COPIES_OF_WEIGHTS = 4
+ACTIVATIONS_PER_INPUT_BYTE = 1000
+ASSUMED_GPU_BYTES = 16 * 2**30
+"""The driver cannot see the cards of a cluster that it has joined."""
+ASSUMED_BYTES_PER_CORE = 2 * 2**30
+"""Nor can it see the memory of nodes that an autoscaler has yet to add."""
+MAX_WORKERS_PER_GPU = 8
+MIN_IMAGES_PER_GPU_WORKER = 256
+MIN_IMAGES_PER_CPU_WORKER = 8
+MIN_FORWARDS_PER_CPU_WORKER = 5000
+
+
+@dataclass(frozen=True, kw_only=True)
+class Workload:
+    """What a run asks of its workers.
+
+    Attributes:
+        images: The number of images to compute. It is an estimate until the shards are scanned.
+        forwards: Their estimated forward passes.
+        worker_bytes: The estimated memory of a worker.
+        can_share_gpu: Whether a part of a GPU's memory is known to be enough for a worker.
+    """
+
+    images: float
+    forwards: float
+    worker_bytes: int
+    can_share_gpu: bool
+
+    def suits_one_worker_per_core(self, nodes: Sequence[Resources]) -> bool:
+        """Check whether there are enough work and memory for a CPU worker on each core."""
+        n_cores = sum(node.get("CPU", 0) for node in nodes)
+        return (
+            self.images >= MIN_IMAGES_PER_CPU_WORKER * n_cores
+            and self.forwards >= MIN_FORWARDS_PER_CPU_WORKER * n_cores
+            and all(_get_memory(node) >= node.get("CPU", 0) * self.worker_bytes for node in nodes)
+        )
+
+    def count_workers_per_gpu(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
+        """Count the workers that fit on each GPU, and that have enough images."""
+        n_gpus = sum(node.get("GPU", 0) for node in nodes)
+        n_with_images = self.images / (n_gpus * MIN_IMAGES_PER_GPU_WORKER)
+        return max(1, int(min(n_with_images, self.count_fitting_workers(nodes, gpu_bytes))))
+
+    def count_fitting_workers(self, nodes: Sequence[Resources], gpu_bytes: int) -> int:
+        """Count the workers for which each GPU has cores, and free memory on host and card."""
+        if not self.can_share_gpu:
+            return 1
+        gpu_nodes = [node for node in nodes if node.get("GPU")]
+        worker_bytes = self.worker_bytes + GPU_CONTEXT_BYTES
+        n_workers = min(
+            MAX_WORKERS_PER_GPU,
+            gpu_bytes / worker_bytes,
+            *(node.get("CPU", 0) / node["GPU"] for node in gpu_nodes),
+            *(_get_memory(node) / worker_bytes / node["GPU"] for node in gpu_nodes),
+        )
+        return max(1, int(n_workers))
+
+
+def describe_workload(worklist: "Worklist", min_images: int = 0) -> Workload | None:
+    """Return the workload of a worklist, or None if its study needs the plain layout of workers.
+
+    A preview gives the size of the run that follows it as `min_images`.
+    """
+    work, counts = worklist.work, worklist.counts
+    if not work.adapts_to_load:
+        return None
+    n_images = max(counts.missing_images + _estimate_unscanned_images(worklist), min_images)
+    return build_workload(work, n_images, counts.forwards / counts.missing_images)
+
+
+def build_workload(work: "Work", n_images: float, forwards_per_image: float) -> Workload:
+    """Return the workload of some images, with the memory that the work's model needs."""
+    weight_bytes = sum(weight.nbytes for weight in work.model.module.parameters())
+    input_bytes = 4 * math.prod(work.model.preprocessing["input_size"])
+    model_bytes = COPIES_OF_WEIGHTS * weight_bytes + ACTIVATIONS_PER_INPUT_BYTE * input_bytes
+    return Workload(
+        images=n_images,
+        forwards=n_images * forwards_per_image,
+        worker_bytes=MIN_WORKER_BYTES + model_bytes,
+        can_share_gpu=work.can_share_gpu,
+    )
+
+
+def _estimate_unscanned_images(worklist: "Worklist") -> float:
+    """Extrapolate from the scanned shards that have requested images to the remaining shards."""
+    if worklist.is_scanned:
+        return 0
+    data = worklist.work.data
+    sizes = [len(shard.positions) for shard in worklist.shards]
+    n_images = (len(data.shard_names()) - len(sizes)) * fmean(filter(None, sizes))
+    return min(n_images, (data.limit or math.inf) - sum(sizes))
+
+
+def _get_memory(node: Resources) -> float:
+    return node.get("memory", ASSUMED_BYTES_PER_CORE * node.get("CPU", 0))

@@ -1,0 +1,225 @@
+"""A user's function runs only on the device that computes its rows."""
+
+import gc
+import json
+import os
+import runpy
+from collections import Counter
+from contextlib import ExitStack
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from pipeline.errors import UsageError
+from pixel_quorum import compare_methods, load_comparison
+from tests.support import plain_curves as plain
+from tests.support.commands import run_job_inline
+from tests.support.computing_gpu import locate
+from tests.support.processes import JobProcess
+from tests.support.simulated_card import (
+    give_api_workers_a_card,
+    give_this_process_a_card,
+    start_on_simulated_card,
+)
+
+pytestmark = [pytest.mark.thorough, pytest.mark.usefixtures("one_thread")]
+REAL_CARD = [pytest.mark.gpu, pytest.mark.skipif(not torch.cuda.is_available(), reason="no GPU")]
+CODE = """
+import os
+import torch
+
+def note(name, images):
+    with open("calls.txt", "a") as file:
+        print(name, os.getpid(), images.device.type, file=file)
+
+def ours(model, images, targets):
+    note("ours", images)
+    model(images.requires_grad_()).gather(1, targets[:, None]).sum().backward()
+    return images.grad.abs().amax(1)
+
+def rise(model, images, targets, batches=8):
+    note("rise", images)
+    total = 0
+    for _ in range(batches):
+        masks = (torch.rand(250, 1, 32, 32, device="cuda") < 0.5).float()
+        total += (model(images * masks).detach().softmax(1)[:, targets, None, None] * masks).sum(0)
+    return total * float(open("factor.txt").read())
+"""
+PREPROCESSING = f"input_size:[3,32,32],mean:{plain.MEAN},std:{plain.STD},crop_pct:1.0"
+SETTINGS = (
+    *("model.name=tests.support.plain_curves.build_cnn", "model.weights=first.pth"),
+    *(f"model.preprocessing={{{PREPROCESSING}}}", "players.grid=4", "label_check=skip"),
+)
+INPUTS = list(map(plain.TRANSFORM, plain.draw_images()))
+
+
+@pytest.fixture(autouse=True)
+def project(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    plain.save_images(Path("photos"), plain.draw_images())
+    Path("card_code.py").write_text(CODE)
+    Path("factor.txt").write_text("1")
+    network = plain.build_cnn()
+    torch.save(network.state_dict(), "first.pth")
+    network[-1].bias.data += 1  # This changes no probability.
+    torch.save(network.state_dict(), "second.pth")
+
+
+def compare(*methods, workers=0, tracking="disabled", **options):
+    settings = [*SETTINGS, f"tracking={tracking}"]
+    return compare_methods(
+        "module",
+        "photos",
+        methods=methods,
+        out="run",
+        workers=workers,
+        settings=settings,
+        **options,
+    )
+
+
+def take_calls() -> dict[str, list[int]]:
+    """Return the number of calls in each process, this one last. All must have used the card."""
+    calls = [line.split() for line in Path("calls.txt").read_text().splitlines()]
+    Path("calls.txt").unlink()
+    assert {device for *_, device in calls} == {"cuda"}
+    calls.sort(key=lambda call: int(call[1]) == os.getpid())
+    return {
+        name: list(Counter(process for own, process, _ in calls if own == name).values())
+        for name, *_ in calls
+    }
+
+
+@pytest.mark.parametrize(
+    ("card", "workers"),
+    [
+        ("stand-in", 0),
+        pytest.param("stand-in", 1, marks=pytest.mark.slow),
+        pytest.param("real", 0, marks=REAL_CARD),
+        pytest.param("real", 1, marks=REAL_CARD),
+    ],
+)
+def test_the_cpu_calls_no_function_from_the_first_run_to_a_night(card, workers, tmp_path, request):
+    def compare_both():
+        code = runpy.run_path("card_code.py")
+        return compare(code["ours"], code["rise"], workers=workers, tracking="offline")
+
+    def run_command(job, *arguments):
+        arguments += (f"cluster.actors={workers}", "tracking=offline")
+        if not workers:
+            assert run_job_inline(job, *arguments) == 0
+            return
+        start = JobProcess if card == "real" else partial(start_on_simulated_card, tmp_path)
+        output = (process := start(job, *arguments, cwd=tmp_path)).wait()
+        if process.returncode == 2:
+            raise UsageError(output)
+        assert process.returncode == 0 and "warning: methods" not in output, output
+
+    def check_scores(result, power):
+        for row in (row for row in result.rows.to_pylist() if row["method"] == "ours"):
+            image = INPUTS[int(row["key"])][None].clone().requires_grad_()
+            plain.build_cnn()(image).max().backward()
+            expected = nn.functional.avg_pool2d(image.grad.abs().amax(1) ** power, 8).flatten()
+            np.testing.assert_allclose(row["scores"], expected, rtol=0.02)
+
+    request.addfinalizer((simulation := ExitStack()).close)
+    if card == "stand-in":
+        if workers:
+            request.getfixturevalue("forked_processes")
+        simulation.enter_context(give_this_process_a_card())
+        simulation.enter_context(give_api_workers_a_card(tmp_path))
+    caller = [1] * workers
+    n_new = 2 + len(INPUTS)  # A new trial takes two calls.
+
+    check_scores(first := compare_both(), power=1)
+    assert take_calls() == {"ours": [n_new, *caller], "rise": [n_new, *caller]}
+
+    assert compare_both().rows == first.rows
+    assert take_calls() == {"ours": [1, *caller], "rise": [1, *caller]}
+
+    Path("card_code.py").write_text(CODE.replace(".amax(1)", ".amax(1) ** 2"))
+    check_scores(compare_both(), power=2)
+    assert take_calls() == {"ours": [n_new, *caller], "rise": [1, *caller]}
+
+    sweep = ("methods=[card_code.py:ours,card_code.py:rise]", "methods.rise.batches=2,3")
+    run_command("run", "-m", "photos", "model=module", *SETTINGS, *sweep, "out=swept")
+    assert take_calls() == {"ours": [n_new], "rise": [2 * n_new]}
+    assert load_comparison("swept").rows["status"].to_pylist() == ["ok"] * 12
+
+    night = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
+    run_command(*night, "promote=true", "out=run")
+    assert not Path("calls.txt").exists()
+    night += ("model.weights=second.pth", "out=night")
+    run_command(*night)
+    assert [sum(counts) for counts in take_calls().values()] == [1 + n_new] * 2
+    assert json.loads(Path("night/verdict.json").read_text())["quantities"]
+
+    Path("factor.txt").write_text("-1")
+    with pytest.raises(UsageError, match=r"methods\.rise.*has changed"):
+        run_command(*night)
+    assert take_calls() == {"ours": [1], "rise": [2]}  # The second call rules out rounding.
+
+
+def endless_on_the_cpu(model, images, targets):
+    while images.is_cpu:
+        model(images)
+    return images.std(1)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("forked_processes")
+def test_a_caller_without_the_workers_card_gives_up_with_a_note(tmp_path, monkeypatch):
+    monkeypatch.setattr("pipeline.runtime.run.workers.local_pool.choose_device", lambda: "cpu")
+    with give_api_workers_a_card(tmp_path), pytest.warns(match="more than 5 s without a GPU"):
+        result = compare(endless_on_the_cpu, workers=1)
+    plain.assert_plain_aucs(result, plain.build_cnn(), INPUTS)
+
+
+def test_a_cpu_keeps_the_rows_of_a_card_whose_trials_it_cannot_repeat(
+    without_report, monkeypatch, capsys
+):
+    methods = (endless_on_the_cpu, "card_code.py:rise")
+    with give_this_process_a_card():
+        rows = compare(*methods).rows
+    monkeypatch.setattr("pipeline.runtime.run.workers.local_pool.choose_device", lambda: "cpu")
+    monkeypatch.setattr("pipeline.runtime.run.user_code.trial_calls.CPU_PATIENCE_S", 0.3)
+    monkeypatch.setattr("pipeline.core.system.patience.SILENT_S", 0)
+    assert compare(*methods).rows == rows
+    output = capsys.readouterr().out
+    assert output.count("Its trial cannot be repeated here") == 2
+    assert "Trying methods.endless_on_the_cpu on one image, on the CPU" in output
+
+
+def test_other_random_numbers_of_a_card_give_no_warning(without_report, capsys):
+    def drawn(heatmaps):
+        return torch.rand(()) + 10 * heatmaps.is_cuda
+
+    def fixed(heatmaps):
+        return 1 + 10 * heatmaps.is_cuda
+
+    rows = compare("random_0", metrics=[drawn, fixed]).rows
+    with give_this_process_a_card():
+        assert compare("random_0", metrics=[drawn, fixed]).rows == rows
+    output = capsys.readouterr().out
+    assert "warning: metrics.fixed" in output and "warning: metrics.drawn" not in output
+    assert "metrics.drawn: This device draws other random numbers" in output
+
+
+def test_a_call_leaves_no_network_on_the_card(without_report, request):
+    def count_weights():
+        return sum(type(x) is nn.Parameter and locate(x).type == "cuda" for x in gc.get_objects())
+
+    ours = runpy.run_path("card_code.py")["ours"]
+    gc.collect()
+    gc.disable()
+    request.addfinalizer(gc.enable)
+    with give_this_process_a_card():
+        network = plain.build_cnn().cuda()
+        before = count_weights()
+        for out in ("first", "second"):
+            plain.compare(network, INPUTS, out, methods=[ours, "gradcam"])
+            assert count_weights() == before > 0

@@ -1,0 +1,275 @@
+"""Actor placement, the health monitor and stop signals. Ray is mocked except in one test."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from types import SimpleNamespace
+from unittest.mock import patch
+
+import pytest
+from ray.exceptions import RayError
+
+from pipeline.errors import UsageError
+from pipeline.runtime.run.errors import ClusterLostError
+from pipeline.runtime.run.stopping import listen_for_stop
+from pipeline.runtime.run.workers import health as health_module
+from pipeline.runtime.run.workers import ray_internals
+from pipeline.runtime.run.workers.actors import describe_actor_error
+from pipeline.runtime.run.workers.cluster import connect_to_ray
+from pipeline.runtime.run.workers.embedded_ray import PREPARED_RESOURCE
+from pipeline.runtime.run.workers.health import HealthMonitor
+from pipeline.runtime.run.workers.placement import plan_actor_layout
+from tests.support.processes import ROOT
+
+
+def build_settings(**overrides) -> dict:
+    defaults = {"address": None, "actors": None, "threads": 2, "placement_timeout_s": 60}
+    return defaults | {"gpus_per_actor": 1.0, "cpu_actors": 0} | overrides
+
+
+@pytest.fixture
+def set_resources(monkeypatch):
+    """Return a function that mocks a cluster of equal nodes with the given resources."""
+    monkeypatch.setattr("pipeline.runtime.run.workers.placement.read_memory_limit", lambda: None)
+
+    def configure(nodes: int = 1, **node_resources: float) -> None:
+        total = {name: nodes * value for name, value in node_resources.items()}
+        monkeypatch.setattr(health_module.ray, "cluster_resources", lambda: total)
+        live_nodes = [{"Alive": True, "Resources": node_resources}] * nodes
+        monkeypatch.setattr(health_module.ray, "nodes", lambda: [*live_nodes, {"Alive": False}])
+
+    return configure
+
+
+def plan_groups(**overrides) -> list[tuple[int, dict]]:
+    return [
+        (group.actors, dict(group.resources))
+        for group in plan_actor_layout(build_settings(**overrides)).groups
+    ]
+
+
+def test_an_onnx_file_gets_all_cores_and_no_gpu(set_resources):
+    set_resources(CPU=16, GPU=4)
+    layout = plan_actor_layout(
+        build_settings(), model={"_target_": "pipeline.models.onnx_file.OnnxFile"}
+    )
+    assert [(group.actors, group.demand) for group in layout.groups] == [(8, {"CPU": 2})]
+    assert "ONNX" in layout.describe()
+
+
+def test_gpus_per_actor_determines_the_number_of_actors(set_resources):
+    set_resources(CPU=16, GPU=4)
+    assert plan_groups() == [(4, {"num_gpus": 1.0, "num_cpus": 1.0})]
+    assert plan_groups(gpus_per_actor=0.5) == [(8, {"num_gpus": 0.5, "num_cpus": 1.0})]
+    assert plan_groups(gpus_per_actor=2.0) == [(2, {"num_gpus": 2.0, "num_cpus": 1.0})]
+    both = plan_groups(cpu_actors=3, actors=2)
+    assert both == [(2, {"num_gpus": 1.0, "num_cpus": 1.0}), (3, {"num_cpus": 2.0})]
+    assert [group.actors for group in plan_actor_layout(build_settings(cpu_actors=3)).groups] == [
+        4,
+        3,
+    ]
+
+
+@pytest.mark.parametrize(
+    ("gpus", "nodes", "expected_actors"),
+    [(0.3, 1, 12), (0.4, 1, 8), (0.6, 1, 4), (0.05, 1, 80), (3.0, 1, 1), (3.0, 2, 2), (0.3, 2, 24)],
+)
+def test_no_actor_spans_two_gpus_or_nodes(set_resources, gpus, nodes, expected_actors):
+    """The run would wait until its end for an actor that cannot be placed."""
+    set_resources(nodes, CPU=6, GPU=4)
+    [(actors, resources)] = plan_groups(gpus_per_actor=gpus, address="auto")
+    assert actors == expected_actors
+    assert expected_actors / nodes * resources["num_cpus"] <= 6
+    # An external cluster may grow, so the requested number is kept.
+    assert plan_groups(gpus_per_actor=gpus, address="auto", actors=99)[0][0] == 99
+    if nodes == 1:
+        assert plan_groups(gpus_per_actor=gpus, actors=99)[0][0] == expected_actors
+
+
+def test_cpu_actors_share_the_cores(set_resources):
+    set_resources(nodes=3, CPU=3)
+    assert plan_groups() == [(3, {"num_cpus": 2})]
+    set_resources(CPU=8)
+    assert plan_groups(actors=12) == [(12, {"num_cpus": 0.6666})]
+    assert plan_groups() == [(4, {"num_cpus": 2})]
+    assert plan_groups(actors=16) == [(16, {"num_cpus": 0.5})]
+
+
+def test_default_actors_fit_on_nodes_with_one_core(set_resources):
+    settings = {"address": "auto", "threads": None}
+    set_resources(nodes=3, CPU=1)
+    assert plan_groups(**settings) == [(3, {"num_cpus": 1})]
+    assert plan_groups(**settings, actors=1) == [(1, {"num_cpus": 1})]
+    set_resources(nodes=3, CPU=1, GPU=1)
+    assert plan_groups(**settings, actors=1, cpu_actors=1)[1] == (1, {"num_cpus": 1})
+
+
+def test_a_gpu_that_pytorch_cannot_use_leaves_all_cores_to_the_workers(set_resources, monkeypatch):
+    def fail():
+        raise RuntimeError("The NVIDIA driver is too old (found version 12020). Please update it.")
+
+    set_resources(CPU=10, GPU=1, **{PREPARED_RESOURCE: 1})
+    monkeypatch.setattr("pipeline.core.system.devices.choose_device", lambda: "cpu")
+    monkeypatch.setattr("torch.cuda.init", fail)
+    assert plan_groups() == [(5, {"num_cpus": 2})]
+    assert plan_groups(actors=3) == [(3, {"num_cpus": 2})]
+    line = plan_actor_layout(build_settings()).describe()
+    assert line.startswith("Computing on the CPU with up to 5 workers of 2 threads.")
+    assert "driver is too old (found version 12020)." in line
+
+
+def test_a_usable_gpu_is_named_and_can_be_declined(set_resources, monkeypatch):
+    set_resources(CPU=10, GPU=1, **{PREPARED_RESOURCE: 1})
+    monkeypatch.setattr("pipeline.core.system.devices.choose_device", lambda: "mps")
+    assert (
+        plan_actor_layout(build_settings()).describe() == "Computing on 1 GPU (mps) with 1 worker."
+    )
+    assert plan_groups(gpus_per_actor=0) == [(5, {"num_cpus": 2})]
+
+
+@pytest.mark.parametrize(("visible", "expected"), [("2,5", "0,1"), ("", "")])
+def test_amd_gpus_of_slurm_are_named_as_ray_requires(monkeypatch, visible, expected):
+    seen = []
+    monkeypatch.setattr(
+        health_module.ray, "init", lambda **_: seen.append(os.getenv("HIP_VISIBLE_DEVICES"))
+    )
+    monkeypatch.setattr(health_module.ray, "shutdown", lambda: None)
+    monkeypatch.setattr("pipeline.runtime.run.workers.cluster.read_ray_token", lambda: None)
+    with patch.dict(os.environ, ROCR_VISIBLE_DEVICES=visible):
+        os.environ.pop("HIP_VISIBLE_DEVICES", None)
+        with connect_to_ray(build_settings(address="auto")):
+            assert seen == [expected]
+        assert "HIP_VISIBLE_DEVICES" not in os.environ
+
+
+@pytest.mark.parametrize("wrap", [RuntimeError, lambda text: RayError(f"The actor died.\n{text}")])
+def test_cuda_error_is_described_by_its_cause(wrap):
+    cause = "CUDA error: device-side assert triggered"
+    assert describe_actor_error(wrap(f"{cause}\nTo debug it, set a variable.\n")) == cause
+
+
+def test_missing_resources_fail_locally_and_are_awaited_on_a_cluster(set_resources, caplog):
+    set_resources(CPU=16, GPU=1)
+    with pytest.raises(UsageError, match="One actor needs 2 GPU, which is more than this machine"):
+        plan_actor_layout(build_settings(gpus_per_actor=2.0))
+    plan_actor_layout(build_settings(gpus_per_actor=2.0, address="auto"))  # A cluster may grow.
+    assert "Waiting up to 60 s for new nodes" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("settings", "needed"),
+    [({"gpus_per_actor": 2.0}, "2 GPU"), ({"gpus_per_actor": 0, "threads": 8}, "8 CPU")],
+)
+def test_an_actor_that_fits_on_no_single_node_is_reported(set_resources, caplog, settings, needed):
+    set_resources(nodes=4, CPU=4, GPU=1)
+    plan_groups(address="auto")
+    plan_groups(address="auto", gpus_per_actor=0, threads=4)
+    assert not caplog.text
+    plan_groups(address="auto", **settings)
+    assert f"One actor needs {needed}, which is more than any node has" in caplog.text
+
+
+@pytest.mark.thorough
+def test_embedded_ray_starts_no_agents():
+    code = """
+import psutil
+from pipeline.runtime.run.workers.cluster import connect_to_ray
+from pipeline.runtime.run.workers.ray_internals import IDLE_SCRIPT
+with connect_to_ray({"address": None}):
+    children = psutil.Process().children(recursive=True)
+    print(*("idle" if IDLE_SCRIPT in process.cmdline() else process.name() for process in children))
+"""
+    process = subprocess.run(
+        [sys.executable, "-c", code], capture_output=True, text=True, cwd=ROOT, check=True
+    )
+    assert {*process.stdout.split()} == {"gcs_server", "raylet", "idle"}
+
+
+@pytest.fixture
+def cluster_state(monkeypatch):
+    """Mock a healthy cluster of one node, and return its state for the test to change."""
+    state = SimpleNamespace(dead=[], nodes=[{"NodeID": "me", "Alive": True}], draining={})
+    context = SimpleNamespace(get_node_id=lambda: "me")
+    node = SimpleNamespace(dead_processes=lambda: state.dead)
+    monkeypatch.setattr(health_module.ray, "get_runtime_context", lambda: context)
+    monkeypatch.setattr(health_module.ray, "nodes", lambda: state.nodes)
+    monkeypatch.setattr(ray_internals.worker, "_global_node", node)
+    ray_state = SimpleNamespace(get_draining_nodes=lambda: state.draining)
+    monkeypatch.setattr(ray_internals.state, "state", ray_state)
+    monkeypatch.setattr(health_module, "HEALTH_CHECK_INTERVAL_S", 0.01)
+    return state
+
+
+def wait_and_check(health: HealthMonitor) -> frozenset[str]:
+    time.sleep(0.2)
+    return health.check()
+
+
+def test_health_check_returns_draining_nodes(cluster_state):
+    health = HealthMonitor()
+    assert wait_and_check(health) == frozenset()
+    cluster_state.draining = {"other": 1234}
+    assert wait_and_check(health) == {"other"}
+    health.stop()
+
+
+def test_ray_client_queries_draining_nodes_through_a_task(cluster_state, monkeypatch):
+    """A Ray client cannot call `get_draining_nodes` directly."""
+    running_tasks, answers = [], []
+
+    def get_draining_nodes():
+        assert running_tasks, "asked from outside of the cluster"
+        return {"other": 1234}
+
+    def get(task):
+        running_tasks.append(task)
+        try:
+            return task()
+        finally:
+            running_tasks.clear()
+
+    monkeypatch.setattr(ray_internals.client, "is_connected", lambda: True)
+    monkeypatch.setattr(ray_internals.state.state, "get_draining_nodes", get_draining_nodes)
+    monkeypatch.setattr(
+        health_module.ray, "remote", lambda **options: lambda f: SimpleNamespace(remote=lambda: f)
+    )
+    monkeypatch.setattr(health_module.ray, "wait", lambda tasks, timeout: (answers, tasks))
+    monkeypatch.setattr(health_module.ray, "get", get)
+    monkeypatch.setattr(health_module, "CLUSTER_TIMEOUT_S", 0.1)
+    health = HealthMonitor()
+    assert wait_and_check(health) == frozenset()  # A pending task does not mean that Ray has died.
+    answers.append("an answer")
+    assert wait_and_check(health) == {"other"}
+    health.stop()
+
+
+def test_immediately_repeated_sigterm_counts_as_one_request(monkeypatch):
+    with listen_for_stop({"cluster": {"time_limit_s": None, "grace_s": 0}}) as stop:
+        for _ in range(2):
+            signal.raise_signal(signal.SIGTERM)
+        assert stop.reason == "SIGTERM"
+        monkeypatch.setattr("pipeline.runtime.run.stopping.DUPLICATE_SIGTERM_S", 0.0)
+        with pytest.raises(KeyboardInterrupt):
+            signal.raise_signal(signal.SIGTERM)
+
+
+def test_dead_raylet_or_driver_node_raises_cluster_lost(cluster_state):
+    health = HealthMonitor()
+    cluster_state.dead = [("raylet", None)]
+    with pytest.raises(
+        ClusterLostError, match=r"^Ray has died \(its raylet ended\)\. The finished rows are kept"
+    ):
+        wait_and_check(health)
+    cluster_state.dead, cluster_state.nodes = [], [{"NodeID": "me", "Alive": False}]
+    with pytest.raises(ClusterLostError, match="the driver's own node is dead"):
+        wait_and_check(HealthMonitor())
+
+
+def test_unresponsive_ray_raises_cluster_lost(cluster_state, monkeypatch):
+    monkeypatch.setattr(health_module, "CLUSTER_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(health_module.ray, "nodes", lambda: time.sleep(60))
+    health = HealthMonitor()
+    with pytest.raises(ClusterLostError, match="no response for 0 s"):
+        wait_and_check(health)

@@ -1,0 +1,155 @@
+"""The layout of the workers follows the run, and a GPU run says how busy its cards were."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from pipeline.attribution.methods.random import Random
+from pipeline.attribution.methods.subset import Subset
+from pipeline.attribution.scores.target import Target
+from pipeline.attribution.searches.greedy import Greedy
+from pipeline.core.counters import Counters
+from pipeline.runtime.run.reuse.worklist import ScanCounts
+from pipeline.runtime.run.schedule import ActorReport
+from pipeline.runtime.run.workers import actors, placement
+from pipeline.runtime.run.workers.gpu_usage import describe_gpu_usage
+from pipeline.runtime.run.workers.workload import Workload, describe_workload
+from tests.support.one_image import build_curves_work
+
+GB = 2**30
+CLUSTER = dict.fromkeys(["address", "actors", "threads", "gpus_per_actor"]) | {"cpu_actors": 0}
+LARGE = Workload(images=50_000, forwards=3e7, worker_bytes=3 * GB // 2, can_share_gpu=True)
+CPU_NODE = {"CPU": 16.0, "memory": 64 * GB}
+GPU_NODE = CPU_NODE | {"GPU": 2.0}
+
+
+@pytest.fixture(autouse=True)
+def ignore_the_memory_of_this_machine(monkeypatch):
+    monkeypatch.setattr(placement, "read_memory_limit", lambda: None)
+
+
+def plan(node, workload, **settings):
+    return placement.plan_actor_layout(CLUSTER | settings, node, workload=workload)
+
+
+@pytest.mark.parametrize(
+    ("workload", "settings", "expected"),
+    [
+        (LARGE, {}, (16, 1)),
+        (None, {}, (8, 2)),
+        (replace(LARGE, images=8), {}, (8, 2)),
+        (replace(LARGE, worker_bytes=6 * GB), {}, (8, 2)),
+        (LARGE, {"threads": 2}, (8, 2)),
+        (LARGE, {"actors": 3}, (3, 2)),
+    ],
+)
+def test_a_large_run_gets_a_worker_for_each_core(workload, settings, expected):
+    layout = plan(CPU_NODE, workload, **settings)
+    assert (layout.groups[0].actors, layout.threads) == expected
+
+
+@pytest.mark.parametrize(
+    ("node", "workload", "settings", "expected"),
+    [
+        ({}, LARGE, {}, (16, 0.125)),
+        ({"CPU": 6.0}, LARGE, {}, (6, 0.3333)),
+        ({"memory": 8 * GB}, LARGE, {}, (4, 0.5)),
+        ({}, replace(LARGE, images=600), {}, (2, 1)),
+        ({}, replace(LARGE, worker_bytes=10 * GB), {}, (2, 1)),
+        ({}, replace(LARGE, can_share_gpu=False), {}, (2, 1)),
+        ({}, LARGE, {"gpus_per_actor": 1.0}, (2, 1)),
+        ({}, LARGE, {"actors": 2}, (2, 1)),
+        ({}, LARGE, {"actors": 7}, (7, 0.25)),
+        ({}, LARGE, {"actors": 7, "address": "auto"}, (7, 1)),
+    ],
+)
+def test_workers_share_a_gpu_within_its_cores_and_memory(node, workload, settings, expected):
+    (group,) = plan(GPU_NODE | node, workload, **settings).groups
+    assert (group.actors, group.resources["num_gpus"]) == expected
+
+
+def test_a_plugin_keeps_a_whole_gpu(small_model):
+    class OwnMethod(Random):
+        pass
+
+    class OwnSearch(Greedy):
+        pass
+
+    nested = Subset(score=Target(), search=OwnSearch())
+    assert not build_curves_work(small_model, methods={"own": nested}).can_share_gpu
+    assert build_curves_work(small_model).can_share_gpu
+    assert not build_curves_work(small_model, methods={"own": OwnMethod()}).can_share_gpu
+
+
+@pytest.mark.parametrize(("node", "is_kept"), [(CPU_NODE, True), (GPU_NODE, False)])
+def test_the_first_worker_is_kept_if_it_fits_the_final_layout(node, is_kept, monkeypatch):
+    killed = []
+    monkeypatch.setattr(actors.ray, "kill", killed.append)
+    first, final = plan(node, None), plan(node, LARGE)
+    pool = actors.ActorPool({}, first, idle=[("worker", first.groups[0])])
+    pool.change_layout(final)
+    assert (pool.idle, killed) == (
+        ([("worker", final.groups[0])], []) if is_kept else ([], ["worker"])
+    )
+
+
+def test_workers_are_planned_for_the_memory_that_was_free_before_they_started(monkeypatch):
+    used = [0, 20 * GB]
+    node = GPU_NODE | {placement.PREPARED_RESOURCE: 1}
+    card = SimpleNamespace(total_memory=24 * GB, name="card")
+    monkeypatch.setattr("pipeline.core.system.devices.choose_device", lambda: "cuda")
+    monkeypatch.setattr("torch.cuda.device_count", lambda: 2)
+    monkeypatch.setattr("torch.cuda.get_device_properties", lambda _: card)
+    monkeypatch.setattr("torch.cuda.device_memory_used", used.__getitem__)
+    monkeypatch.setattr("ray.cluster_resources", lambda: node)
+    monkeypatch.setattr("ray.nodes", list)
+    pool = actors.ActorPool({"cluster": CLUSTER, "model": {}}, plan(node, None))
+    used[1] += 3 * GB
+    pool.fit_layout(LARGE)
+    assert pool.layout.groups[0].actors == 4
+    pool.stop_sharing_gpus()
+    pool.fit_layout(LARGE)
+    assert pool.layout.groups[0].actors == 2
+
+
+@pytest.mark.parametrize(("limit", "expected"), [(None, 250), (100, 70), (10**6, 250)])
+def test_an_unfinished_scan_is_extrapolated_to_the_other_shards(small_model, limit, expected):
+    data = SimpleNamespace(limit=limit, shard_names=lambda: "abcdefgh")
+    worklist = SimpleNamespace(
+        work=SimpleNamespace(data=data, model=small_model, adapts_to_load=True, can_share_gpu=True),
+        shards=[SimpleNamespace(positions=range(size)) for size in (0, 30, 50)],
+        counts=ScanCounts(missing_images=50, forwards=500),
+        is_scanned=False,
+    )
+    assert describe_workload(worklist).images == expected
+
+
+def build_report(gpu, busy, **counts):
+    """The batches take 56 of 100 seconds, which include pauses of the host."""
+    counters = Counters(forwards=3000, batches=10, seconds=56.0, waited_seconds=7.0, images=1000)
+    counters = replace(counters, **counts)
+    return ActorReport(
+        done=[], failures={}, counters=counters, seconds=100.0, gpu=gpu, gpu_busy=busy
+    )
+
+
+def test_the_busy_share_comes_only_from_the_counter_of_the_card():
+    assert describe_gpu_usage([build_report("", None)], 1) == ""
+    assert describe_gpu_usage([build_report("a", 0.9)] * 4, 8) == (
+        "The GPU had work for 90% of the time, with 300 passes in a call. More GPUs would make "
+        "the run faster."
+    )
+    assert describe_gpu_usage([build_report("a", None)] * 4, 8) == (
+        "The workers waited for the GPU for 7% of their time, with 300 passes in a call."
+    )
+
+
+def test_the_last_line_names_the_limit_and_advises_only_workers_that_fit():
+    starved = [build_report("a", 0.2), build_report("b", 0.3)] * 2
+    assert "The 2 GPUs had work for 25%" in describe_gpu_usage(starved, 8)
+    assert describe_gpu_usage(starved, 8).endswith("gpus_per_actor=0.25.")
+    assert describe_gpu_usage(starved, 3).endswith("gpus_per_actor=0.333.")
+    assert describe_gpu_usage(starved, 2).endswith("its cores, or the reading of the images.")
+    assert "more images" in describe_gpu_usage([build_report("a", 0.2, images=8)], 8)
+    assert "memory was short" in describe_gpu_usage([build_report("a", 0.9, shrunk_batches=1)], 8)
