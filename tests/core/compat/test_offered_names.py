@@ -1,6 +1,6 @@
 """The settings and the documented Python names of earlier releases still exist.
 
-The file of ddbda8a0 holds only what that release has added to the others.
+The files of ddbda8a0 and d8debf47 hold only what these releases have added to the others.
 """
 
 import dataclasses
@@ -13,11 +13,13 @@ import yaml
 
 from tests.support.processes import ROOT
 
+RELEASES = ("ae770df0", "81bf06f8", "b3f14724", "248b105b", "71c80537", "ddbda8a0", "d8debf47")
+
 
 def list_offered(kind):
     return [
         pytest.param(name, members, id=f"{release}-{name}")
-        for release in ("ae770df0", "81bf06f8", "b3f14724", "248b105b", "71c80537", "ddbda8a0")
+        for release in RELEASES
         for path in [ROOT / "tests" / "fixtures" / f"offered_{release}.json"]
         for name, members in json.loads(path.read_text())[kind].items()
     ]
