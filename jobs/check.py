@@ -71,7 +71,7 @@ def main(settings: dict[str, Any]) -> None:
         answer=answer,
         target=config.target,
     )
-    for work in build(prepare_run(settings), model=model).parts if config.metrics else ():
+    for work in build(prepare_run(settings), model=model).subworks if config.metrics else ():
         assert work.metric_list is not None
         work.check_metric()
         gaps = work.metric_list.describe_gaps()

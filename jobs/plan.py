@@ -48,7 +48,7 @@ def main(settings: dict[str, Any]) -> None:
     evaluation = prepare_run(settings)
     device = choose_device()
     _print_progress("Loading the model")
-    works = build(evaluation, model=load_configured_model(settings, device)).parts
+    works = build(evaluation, model=load_configured_model(settings, device)).subworks
     work = works[0]
     _print_progress("Indexing the dataset")
     print(summarize_dataset(work.data), flush=True)

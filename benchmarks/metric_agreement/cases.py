@@ -85,7 +85,7 @@ def compute_our_values(metric: str, case: Case) -> list[float]:
         method = _Magnitudes()
     model, players, masking = load_model(), PatchGrid(grid=GRID), Zero()
     explainer = Explainer(
-        model=model, players=players, masking=masking, curve_masking=masking, judge=judge
+        model=model, players=players, masking=masking, curve_masking=masking, metric=judge
     )
 
     def score():

@@ -5,7 +5,7 @@ from typing import ClassVar
 
 from pipeline.attribution.methods import Attribution
 from pipeline.attribution.metrics.curves import find_flip, play_curve
-from pipeline.attribution.metrics.protocol import Verdict
+from pipeline.attribution.metrics.protocol import MetricTask
 from pipeline.inference.game import Game, Objective
 
 
@@ -27,7 +27,7 @@ class FirstSteps:
         """Return the largest number of forward passes for one curve."""
         return min(max(self.insertion, self.deletion), n_players)
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return 1 or 0 as `value`, and as `flip` the step at which the prediction has changed.
 
         `flip` is None if the prediction does not change within these steps. As in MoXI's paper, the

@@ -26,7 +26,7 @@ from pipeline.attribution.methods.vit_attention import (
     tokens_to_heatmaps,
 )
 from pipeline.attribution.metrics.curves import compute_auc
-from pipeline.attribution.metrics.protocol import Verdict
+from pipeline.attribution.metrics.protocol import MetricTask
 from pipeline.inference.game import Coalitions, Game, Objective
 from pipeline.models import Model
 
@@ -46,7 +46,7 @@ class AccuracyAtTenths:
         """Return the number of forward passes for one curve, whose first point is known."""
         return len(TENTHS) - 1
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return the trapezoid area of a complete order as `value`."""
         counts_C = torch.from_numpy(TENTHS[1:] * game.n_players // 10)
         picked_CN = torch.tensor(attribution.order).argsort() < counts_C[:, None]

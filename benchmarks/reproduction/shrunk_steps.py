@@ -8,7 +8,7 @@ from torch.nn.functional import interpolate
 
 from pipeline.attribution.methods import Attribution
 from pipeline.attribution.metrics.pixel_steps import PixelSteps
-from pipeline.attribution.metrics.protocol import Verdict
+from pipeline.attribution.metrics.protocol import MetricTask
 from pipeline.inference.game import Game, Objective
 from pipeline.inference.players import compute_rank_scores
 
@@ -27,7 +27,7 @@ class ShrunkSteps(PixelSteps):
 
     def judge(
         self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
-    ) -> Verdict:
+    ) -> MetricTask:
         """Return the columns of the smoothed map's curve."""
         assert game.regions_HW is not None
         rank_N = torch.from_numpy(compute_rank_scores(attribution.order, game.n_players)).float()

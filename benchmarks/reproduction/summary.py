@@ -18,7 +18,7 @@ from pipeline.analysis.statistics.intervals import (
 
 CONFIDENCE = 0.95
 
-Verdict = Literal["reproduced", "contradicted", "inconclusive"]
+ClaimOutcome = Literal["reproduced", "contradicted", "inconclusive"]
 
 
 class Interval(NamedTuple):
@@ -49,13 +49,13 @@ class LineResult(NamedTuple):
     precisions: frozenset[str]
 
     @property
-    def verdict(self) -> Verdict | None:
+    def verdict(self) -> ClaimOutcome | None:
         """The verdict on the line's claim, or None without a claim or without images."""
         interval = self.value if self.line.reference is None else self.difference
         return decide_verdict(interval, self.line.claim) if interval and self.line.claim else None
 
 
-def decide_verdict(interval: Interval, claim: Claim) -> Verdict:
+def decide_verdict(interval: Interval, claim: Claim) -> ClaimOutcome:
     """Compare an interval with the range of a claim. docs/papers.md states this rule.
 
     Returns:

@@ -8,7 +8,7 @@ import numpy as np
 from torch import Tensor
 
 from ..attribution.methods import Method
-from ..attribution.metrics import Judge
+from ..attribution.metrics import Metric
 from ..errors import UsageError
 from ..inference.answers import Answer
 from ..inference.masking import Masking
@@ -41,8 +41,8 @@ def explain(
     *,
     players: Players | None = None,
     masking: str | Masking = "zero",
-    metric: str | Judge | Callable[..., Any] | None = None,
-    by: str | Judge = DEFAULT_METRIC,
+    metric: str | Metric | Callable[..., Any] | None = None,
+    by: str | Metric = DEFAULT_METRIC,
     transform: Transform | None = None,
     output: OutputKind | None = None,
     answer: str | Answer | None = None,
@@ -188,8 +188,8 @@ def judge(
     *,
     players: Players | None = None,
     masking: str | Masking = "zero",
-    metric: str | Judge | Callable[..., Any] | None = None,
-    by: str | Judge = DEFAULT_METRIC,
+    metric: str | Metric | Callable[..., Any] | None = None,
+    by: str | Metric = DEFAULT_METRIC,
     transform: Transform | None = None,
     output: OutputKind | None = None,
     answer: str | Answer | None = None,
@@ -257,7 +257,7 @@ def judge(
 evaluate_heatmaps = judge
 
 
-def _choose_metric(metric: Any, by: str | Judge) -> Any:
+def _choose_metric(metric: Any, by: str | Metric) -> Any:
     """Return the metric that the caller chose under either name of the argument.
 
     Raises UsageError if `metric` is given and `by` differs from its default.

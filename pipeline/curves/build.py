@@ -11,7 +11,7 @@ from functools import partial
 
 from ..attribution.methods import Method
 from ..attribution.methods.function import place_method
-from ..attribution.metrics import Judge
+from ..attribution.metrics import Metric
 from ..attribution.metrics.estimated import apply_curve_points
 from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
 from ..attribution.metrics.model_outputs import describe_model_outputs
@@ -43,43 +43,43 @@ from .work import CurvesWork, MetricList
 
 NON_MODEL_IDENTITY_KEYS = ("dataset", "target", "answer")
 """The keys of the shared identity that do not describe the model."""
-PartBuilder = Callable[[Judge, Settings, Container[str]], CurvesWork]
+SubworkBuilder = Callable[[Metric, Settings, Container[str]], CurvesWork]
 """Builds a work from a metric, the settings of its masking, and the methods to leave out."""
 
 
 def build(
     settings: Settings, device: str = "cpu", model: Model | None = None
 ) -> CurvesWork | JointWork:
-    """Build the work of a run, with a part for each of its scorings. The registry calls this.
+    """Build the work of a run, with a subwork for each of its scorings. The registry calls this.
 
     `device` is used only if no loaded `model` is given.
     """
     evaluation = Evaluation.read(settings)
-    judges = evaluation.build_metrics()
-    _check_evaluation(evaluation, judges)
-    masked = [name for name, judge in judges.items() if MetricTraits(judge).uses_curve_masking]
+    metrics = evaluation.build_metrics()
+    _check_evaluation(evaluation, metrics)
+    masked = [name for name, metric in metrics.items() if MetricTraits(metric).uses_curve_masking]
     scorings = list(evaluation.iter_scorings(masked))
-    build_part = _prepare_parts(
+    build_subwork = _prepare_subworks(
         settings, evaluation, model or load_configured_model(settings, device)
     )
-    explaining = build_part(Regions(), evaluation.curve_masking, ())
+    explaining = build_subwork(Regions(), evaluation.curve_masking, ())
     # `judge=` has no table in which a gap could stand, so its dry run refuses such a method.
     inapplicable = {
-        name: {} if name == UNNAMED else explaining.find_inapplicable_methods(judge)
-        for name, judge in judges.items()
+        name: {} if name == UNNAMED else explaining.find_inapplicable_methods(metric)
+        for name, metric in metrics.items()
     }
-    parts: dict[frozenset[str], CurvesWork] = {}  # A masking may be spelled in two ways.
+    subworks: dict[frozenset[str], CurvesWork] = {}  # A masking may be spelled in two ways.
     for scoring in scorings:
-        part = build_part(
-            judges[scoring.metric], scoring.curve_masking, inapplicable[scoring.metric]
+        subwork = build_subwork(
+            metrics[scoring.metric], scoring.curve_masking, inapplicable[scoring.metric]
         )
-        if part.methods:
-            part = _add_spelling(part, evaluation, scoring, scorings, inapplicable)
-            parts.setdefault(frozenset(part.fingerprints.values()), part)
-    if not parts:
+        if subwork.methods:
+            subwork = _add_spelling(subwork, evaluation, scoring, scorings, inapplicable)
+            subworks.setdefault(frozenset(subwork.fingerprints.values()), subwork)
+    if not subworks:
         reasons = [next(iter(by_method.values())) for by_method in inapplicable.values()]
         raise UsageError(f"metrics: No metric applies to any of the methods. {' '.join(reasons)}")
-    first, *others = parts.values()
+    first, *others = subworks.values()
     return JointWork.join(explaining, [first, *others]) if others else first
 
 
@@ -87,33 +87,35 @@ def build_curves_work(
     settings: Settings, device: str = "cpu", model: Model | None = None
 ) -> CurvesWork:
     """Build the work of a run's first metric. With the setting `orders`, it is a `TransferWork`."""
-    return build(settings, device, model).parts[0]
+    return build(settings, device, model).subworks[0]
 
 
 def _add_spelling(
-    part: CurvesWork,
+    subwork: CurvesWork,
     evaluation: Evaluation,
     scoring: Scoring,
     scorings: Sequence[Scoring],
     inapplicable: Mapping[str, Mapping[str, str]],
 ) -> CurvesWork:
-    """Give a part the names and settings that its rows record, which affect no value."""
+    """Give a subwork the names and settings that its rows record, which affect no value."""
     own_settings: dict[str, object] = {
         "judge": evaluation.metrics[scoring.metric],
         "curve_masking": scoring.curve_masking,
-        "methods": {name: evaluation.methods[name] for name in part.methods},
+        "methods": {name: evaluation.methods[name] for name in subwork.methods},
     }
-    if evaluation.curve_points and not part.whole_fingerprints:
+    if evaluation.curve_points and not subwork.whole_fingerprints:
         own_settings["curve_points"] = None  # It does not apply to this metric.
     names = [other.metric for other in scorings if other.curve_masking == scoring.curve_masking]
     listed = MetricList(scoring.metric, names, {name: inapplicable[name] for name in names})
     return replace(
-        part, own_settings=own_settings, metric_list=None if scoring.metric == UNNAMED else listed
+        subwork,
+        own_settings=own_settings,
+        metric_list=None if scoring.metric == UNNAMED else listed,
     )
 
 
-def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> PartBuilder:
-    """Build the components that all parts share, and identify the orders."""
+def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) -> SubworkBuilder:
+    """Build the components that all subworks share, and identify the orders."""
     plugins = evaluation.plugins
     answer = build_component(evaluation.answer, "answer", plugins) if evaluation.answer else None
     check_answer_fits_model(answer, model)
@@ -140,7 +142,7 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
     )
     names = {"model": model.name, "weights": model.weights_hash[:8]}
     names["ranking_precision"] = model.ranking
-    names |= {role: get_component_name(part) for role, part in search_components.items()}
+    names |= {role: get_component_name(component) for role, component in search_components.items()}
 
     scoring_model = {}
     if source := find_order_source(evaluation):
@@ -155,36 +157,36 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
         methods = build_placeholder_methods(methods)
     _check_all_differ("methods", order_fingerprints)
 
-    def build_part(metric: Judge, node: Settings, left_out: Container[str]) -> CurvesWork:
+    def build_subwork(metric: Metric, node: Settings, left_out: Container[str]) -> CurvesWork:
         curve_masking = build_curve_masking(node)
         shared = scoring_model | describe_donors(donor_pool, curve_masking)
         shared["curve_masking"] = describe_component(curve_masking)
 
-        def identify_rows(judge: Judge, name: str) -> str:
-            reading = describe_heatmap_reading(judge, methods[name], model.input_hw)
-            own = shared | {"judge": describe_component(judge)} | reading
-            own |= describe_model_outputs(judge, model)
+        def identify_rows(metric: Metric, name: str) -> str:
+            reading = describe_heatmap_reading(metric, methods[name], model.input_hw)
+            own = shared | {"judge": describe_component(metric)} | reading
+            own |= describe_model_outputs(metric, model)
             is_released = name in evaluation.released_maps
-            if differs_from_released_map(judge, methods[name]) and not is_released:
+            if differs_from_released_map(metric, methods[name]) and not is_released:
                 own["player_map"] = "revised"
             return compute_row_fingerprints(own, {name: order_fingerprints[name]})[name]
 
         own_methods = {name: method for name, method in methods.items() if name not in left_out}
-        judge = apply_curve_points(metric, evaluation.curve_points)
-        fingerprints = {name: identify_rows(judge, name) for name in own_methods}
+        estimated = apply_curve_points(metric, evaluation.curve_points)
+        fingerprints = {name: identify_rows(estimated, name) for name in own_methods}
         whole_fingerprints = None
-        if judge is not metric:
+        if estimated is not metric:
             whole_fingerprints = {
                 fingerprints[name]: identify_rows(metric, name) for name in own_methods
             }
-        scoring_components = {"curve_masking": curve_masking, "judge": judge}
+        scoring_components = {"curve_masking": curve_masking, "judge": estimated}
         return (TransferWork if source else CurvesWork)(
             data=data,
             model=model,
             players=players,
             masking=curve_masking if source else masking,
             curve_masking=curve_masking,
-            judge=judge,
+            metric=estimated,
             methods=own_methods,
             released_methods=[x for name, x in methods.items() if name in evaluation.released_maps],
             names=names | {role: get_component_name(x) for role, x in scoring_components.items()},
@@ -198,7 +200,7 @@ def _prepare_parts(settings: Settings, evaluation: Evaluation, model: Model) -> 
             source_run=source.run if source else "",
         )
 
-    return build_part
+    return build_subwork
 
 
 def compute_order_fingerprints(
@@ -212,7 +214,10 @@ def compute_order_fingerprints(
     `identity` describes the model and the data, and `search_components` holds `players` and
     `masking`.
     """
-    shared = {**identity, **{role: describe(part) for role, part in search_components.items()}}
+    shared = {
+        **identity,
+        **{role: describe(component) for role, component in search_components.items()},
+    }
     return {
         name: compute_fingerprint(shared | {"method": describe(method)})
         for name, method in methods.items()
@@ -229,17 +234,17 @@ def compute_row_fingerprints(
     }
 
 
-def _check_evaluation(evaluation: Evaluation, judges: Mapping[str, Judge]) -> None:
+def _check_evaluation(evaluation: Evaluation, metrics: Mapping[str, Metric]) -> None:
     """Raise UsageError for settings that contradict each other, or that the report would refuse."""
-    identities = {name: compute_fingerprint(describe_component(x)) for name, x in judges.items()}
+    identities = {name: compute_fingerprint(describe_component(x)) for name, x in metrics.items()}
     _check_all_differ("metrics", identities)
     if evaluation.until.method and evaluation.curve_points:
         raise UsageError(
             "curve_points: Early stopping needs the AUCs of whole curves. Remove curve_points or "
             "until."
         )
-    name = next(iter(judges), UNNAMED)
-    if evaluation.until.method and name != UNNAMED and not MetricTraits(judges[name]).has_curve:
+    name = next(iter(metrics), UNNAMED)
+    if evaluation.until.method and name != UNNAMED and not MetricTraits(metrics[name]).has_curve:
         raise UsageError(
             f"until: Early stopping decides by the AUC of the first metric, but {name} has no "
             "curve. Put a metric such as regions first."

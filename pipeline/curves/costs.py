@@ -477,9 +477,9 @@ def _rehearse(
         # The metric can reuse the outputs along a search only if both use the same masking.
         path = attribution.path if work.masking == work.curve_masking else None
         scored = attribution
-        if reads_gain_map(work.judge, method):
+        if reads_gain_map(work.metric, method):
             scored, _ = yield from session.play(add_gain_map(scored, objective, game), work.masking)
-        metric = work.judge.judge(replace(scored, path=path, method=method), objective, game)
+        metric = work.metric.judge(replace(scored, path=path, method=method), objective, game)
         columns, cost = yield from session.play(metric, work.masking)
         totals.seconds += cost.seconds
         rows.append((replace(attribution, full_heat_HW=None), columns))

@@ -16,7 +16,7 @@ import torch
 
 from ..attribution.methods import Attribution, HeatMap, HeatmapProgram, Method
 from ..attribution.methods.user_calls import UserCallProgram
-from ..attribution.metrics import Judge, Verdict
+from ..attribution.metrics import Metric, MetricTask
 from ..attribution.metrics.protocol import MetricTraits
 from ..core.components.plugin_errors import locate_plugin_error
 from ..core.system.error_messages import end_sentence, format_one_line
@@ -84,7 +84,7 @@ class Unscored:
         """Return 0 forward passes."""
         return 0
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return no columns."""
         yield from ()
         return {}
@@ -96,7 +96,7 @@ def run_dry_run(
     *,
     maskings: Mapping[str, Masking],
     methods: Mapping[str, Method],
-    judge: Judge,
+    metric: Metric,
     target: str | int,
     prior: HeatMap | None = None,
     metric_setting: str = "judge",
@@ -136,12 +136,12 @@ def run_dry_run(
         except UsageError as error:
             raise UnusableMethodError(str(error), name) from error.__cause__
 
-    if check_methods_fit := MetricTraits(judge).fits:
+    if check_methods_fit := MetricTraits(metric).fits:
         check_methods_fit(methods, game.n_players)
     first_method = next(iter(methods.values()))
     attribution = _build_example_attribution(first_method, game.n_players)
-    objective = next(iter(MetricTraits(judge).select_objectives(first_method)), "insertion")
-    scoring = start(judge.judge, attribution, objective, game)
+    objective = next(iter(MetricTraits(metric).select_objectives(first_method)), "insertion")
+    scoring = start(metric.judge, attribution, objective, game)
     run_for_setting(metric_setting, engine, scoring)
 
 

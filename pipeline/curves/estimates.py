@@ -19,8 +19,10 @@ def describe_saving(
     from ..attribution.metrics.estimated import apply_curve_points
     from .joint_work import JointWork
 
-    parts = [replace(x, judge=apply_curve_points(x.judge, SUGGESTED_POINTS)) for x in work.parts]
-    cheaper = replace(work, scoring=parts) if isinstance(work, JointWork) else parts[0]
+    subworks = [
+        replace(x, metric=apply_curve_points(x.metric, SUGGESTED_POINTS)) for x in work.subworks
+    ]
+    cheaper = replace(work, scoring=subworks) if isinstance(work, JointWork) else subworks[0]
     whole_forwards = work.estimate_forwards(requested, known)
     saving = 1 - cheaper.estimate_forwards(requested, known) / whole_forwards
     if saving < MIN_SUGGESTED_SAVING:

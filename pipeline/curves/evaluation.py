@@ -15,7 +15,7 @@ from ..errors import UsageError
 from ..runtime.run.settings import ModelOptions, UntilOptions
 
 if TYPE_CHECKING:
-    from ..attribution.metrics import Judge
+    from ..attribution.metrics import Metric
 
 
 class Scoring(NamedTuple):
@@ -56,7 +56,7 @@ class Evaluation(ModelOptions):
         """Read the settings of a command, or those that a Parquet file stores."""
         return read_options(cls, {**settings, "metrics": read_metrics(settings)})
 
-    def build_metrics(self) -> "dict[str, Judge]":
+    def build_metrics(self) -> "dict[str, Metric]":
         """Build each metric."""
         return {
             name: build_component(node, format_metric_key(name), self.plugins)

@@ -20,7 +20,7 @@ from ..attribution.methods.base import MethodTraits, use_for_all_objectives
 from ..attribution.methods.gain_map import read_gain_map
 from ..attribution.methods.heatmaps import smooth_token_heatmap
 from ..attribution.methods.interaction import SinglePlayerValues, compute_own_values
-from ..attribution.metrics import Judge
+from ..attribution.metrics import Metric
 from ..attribution.metrics.curves import play_curve
 from ..attribution.metrics.estimated import Estimated
 from ..attribution.metrics.full_heatmaps import lacks_heatmap, may_smooth_heatmap, select_heatmap
@@ -77,7 +77,7 @@ class Explainer:
         masking: Hides players while a method searches for its order.
         curve_masking: Hides players while the metric scores an order. A second masking shows
             whether an order only exploits the masking that it was optimised for.
-        judge: The metric.
+        metric: The metric.
         released_methods: The methods whose players the metric reads as version 0.3 did.
     """
 
@@ -85,7 +85,7 @@ class Explainer:
     players: Players
     masking: Masking
     curve_masking: Masking
-    judge: Judge
+    metric: Metric
     released_methods: Sequence[Method] = ()
 
     @property
@@ -124,8 +124,8 @@ class Explainer:
         orders: dict[Objective, OrderResult] = {
             objective: order
             for objective, order in known.items()
-            if not lacks_heatmap(self.judge, order.attribution, self.model.input_hw)
-            and not may_smooth_heatmap(self.judge, method)
+            if not lacks_heatmap(self.metric, order.attribution, self.model.input_hw)
+            and not may_smooth_heatmap(self.metric, method)
         }
         missing: list[Objective] = [name for name in objectives if name not in orders]
         if missing:
@@ -175,7 +175,7 @@ class Explainer:
         return results
 
     def _reads_gain_map(self, method: Method) -> bool:
-        return reads_gain_map(self.judge, method) and not self.has_released_map(method)
+        return reads_gain_map(self.metric, method) and not self.has_released_map(method)
 
     def has_released_map(self, method: Method) -> bool:
         """Check whether a method must be scored by the heatmap rules of version 0.3."""
@@ -183,7 +183,7 @@ class Explainer:
 
     def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:
         """Check whether the metric must give the orders of two objectives the same value."""
-        if MetricTraits(self.judge).has_curve or MetricTraits(self.judge).explains_again:
+        if MetricTraits(self.metric).has_curve or MetricTraits(self.metric).explains_again:
             return False
         return first.attribution.full_heat_HW is second.attribution.full_heat_HW and all(
             np.array_equal(first.columns[name], second.columns[name])
@@ -241,7 +241,7 @@ class Explainer:
                 attribution, scores_N=torch.from_numpy(gains_N), has_gain_map=True
             )
         metric_input = replace(
-            select_heatmap(self.judge, attribution),
+            select_heatmap(self.metric, attribution),
             # The outputs that the search saw along its order are only valid under its own masking.
             path=attribution.path if self.uses_one_masking else None,
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
@@ -249,12 +249,12 @@ class Explainer:
             masking=self.masking,
             has_released_map=self.has_released_map(method),
         )
-        scoring = self.judge.judge(metric_input, objective, games[self.curve_masking])
-        metric = self.judge.metric if isinstance(self.judge, Estimated) else self.judge
+        scoring = self.metric.judge(metric_input, objective, games[self.curve_masking])
+        metric = self.metric.metric if isinstance(self.metric, Estimated) else self.metric
         if isinstance(metric, Regions):  # Other metrics may draw coalitions, or run a method.
             scoring = session.curve_caches[self.curve_masking].serve(scoring)
         metric_columns, _ = yield from session.play(scoring, self.curve_masking)
-        if may_smooth_heatmap(self.judge, method):
+        if may_smooth_heatmap(self.metric, method):
             return metric_columns | {"smoothed": attribution.is_smoothed}
         return metric_columns
 
@@ -312,7 +312,7 @@ class Explainer:
             return None
         if metric_columns.get("curve_masking") not in (None, get_component_name(self.masking)):
             return None  # The metric has a masking of its own.
-        follows_order = MetricTraits(self.judge).follows_order
+        follows_order = MetricTraits(self.metric).follows_order
         if follows_order is not None and not follows_order(objective):
             return None
         return torch.as_tensor(metric_columns["log_odds"])[1 : 1 + n_steps]

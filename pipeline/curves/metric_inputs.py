@@ -5,7 +5,7 @@ from contextlib import suppress
 
 from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits
-from ..attribution.metrics import Judge
+from ..attribution.metrics import Metric
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.protocol import MetricTraits
@@ -18,7 +18,7 @@ N_INSPECTED_SAMPLES = 128
 
 
 def describe_metric_inputs(
-    work: Work, metric: Judge, name: str, methods: Mapping[str, Method]
+    work: Work, metric: Metric, name: str, methods: Mapping[str, Method]
 ) -> list[str]:
     """Say how masks and heatmaps are read, or raise UsageError if required labels are missing."""
     lines = _describe_coarse_cells(methods) if MetricTraits(metric).is_over_players else []

@@ -117,14 +117,14 @@ class TransferWork(CurvesWork):
                 "model of these orders can do. Choose another metric, such as regions, "
                 "or remove the setting orders."
             )
-        for reason in self.find_inapplicable_methods(self.judge).values():
+        for reason in self.find_inapplicable_methods(self.metric).values():
             raise UsageError(f"orders={self.source_run}: {reason}")
         run_dry_run(
             self.model,
             self.blank_regions_HW,
             maskings={"curve_masking": self.curve_masking},
             methods=self.methods,
-            judge=self.judge,
+            metric=self.metric,
             target=self.target,
             metric_setting=format_metric_key(self.metric_name),
         )
@@ -137,7 +137,7 @@ class TransferWork(CurvesWork):
         n_orders = sum(row_id in known for row_id in requested)
         if not n_orders:
             return 0
-        return END_POINT_FORWARDS + n_orders * self.judge.forwards(self.n_players)
+        return END_POINT_FORWARDS + n_orders * self.metric.forwards(self.n_players)
 
     def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
         """Open a session for timing. Players that only a stored row has are replaced by blanks."""

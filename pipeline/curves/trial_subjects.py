@@ -13,7 +13,7 @@ from ..attribution.methods.base import count_usual_forwards
 from ..attribution.methods.captum import Captum
 from ..attribution.methods.function import LOOKS_LIKE_ORDER, FunctionMethod
 from ..attribution.methods.user_calls import RUNS_OWN_NETWORK
-from ..attribution.metrics import Judge, compute_player_importance
+from ..attribution.metrics import Metric, compute_player_importance
 from ..attribution.metrics.function import FunctionMetric
 from ..attribution.metrics.sanity import Sanity, shuffle_model_weights
 from ..core.components import (
@@ -60,7 +60,7 @@ def iter_subjects(
     evaluation: Evaluation,
     model: Model,
     methods: Mapping[str, Method],
-    metrics: Mapping[str, Judge],
+    metrics: Mapping[str, Metric],
 ) -> Iterator[Subject]:
     """Yield the user's code among some components. The network comes last, after any patch."""
     architecture = get_architecture_name(model, evaluation.model)

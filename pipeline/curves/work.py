@@ -27,7 +27,7 @@ from torch import Tensor
 from ..attribution.methods import Method
 from ..attribution.methods.base import MethodTraits, compares_many_candidates, count_usual_forwards
 from ..attribution.methods.captum import Captum
-from ..attribution.metrics import Judge
+from ..attribution.metrics import Metric
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
 from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
@@ -166,9 +166,9 @@ class CurvesWork(Explainer, Work):
             order_members += _get_members(self.answer)
         # The metric's files are passed separately because an order does not depend on them. A
         # corrected bounding box thus does not make a stored order invalid.
-        sample = super().read_sample(ref, order_members, _get_members(self.judge))
+        sample = super().read_sample(ref, order_members, _get_members(self.metric))
         box_readers = {
-            METRIC_BOXES_INPUT: self.judge,
+            METRIC_BOXES_INPUT: self.metric,
             ANSWER_BOXES_INPUT: self.answer if self.target == "label" else None,
         }
         for name, component in box_readers.items():
@@ -176,8 +176,8 @@ class CurvesWork(Explainer, Work):
             if box_field and has_interpreted_boxes(sample, box_field):
                 sample = add_inputs(sample, {name: self._class_names_hash.encode()})
         sample = self._heatmaps.attach(sample)
-        if isinstance(self.judge, MaskReader):
-            sample = self.judge.add_masks_to_content(sample)
+        if isinstance(self.metric, MaskReader):
+            sample = self.metric.add_masks_to_content(sample)
         read_external_file = PlayersTraits(self.players).read_external_file
         external_file = read_external_file(sample) if read_external_file else None
         if external_file is None:
@@ -191,7 +191,7 @@ class CurvesWork(Explainer, Work):
             *super()._describe_reading(),
             stamp_external_files and stamp_external_files(),
             *self._heatmaps.stamps.values(),
-            *(self.judge.stamp_masks() if isinstance(self.judge, MaskReader) else []),
+            *(self.metric.stamp_masks() if isinstance(self.metric, MaskReader) else []),
         ]
 
     @cached_property
@@ -201,7 +201,7 @@ class CurvesWork(Explainer, Work):
     @property
     def reads_annotations(self) -> bool:
         """Whether the metric needs more of a sample than the methods do."""
-        return MetricTraits(self.judge).reads_annotations
+        return MetricTraits(self.metric).reads_annotations
 
     def prepare_image(
         self, ref: SampleRef, requested: RequestedRows, known: KnownRows
@@ -409,7 +409,7 @@ class CurvesWork(Explainer, Work):
         return [
             (name, objective)
             for name, method in self.methods.items()
-            for objective in MetricTraits(self.judge).select_objectives(method)
+            for objective in MetricTraits(self.metric).select_objectives(method)
         ]
 
     @cached_property
@@ -422,25 +422,25 @@ class CurvesWork(Explainer, Work):
     @property
     def metric_directions(self) -> dict[str, bool]:
         """Whether more is better, by measure name, as far as the metric declares it."""
-        return get_declared_directions(self.judge)
+        return get_declared_directions(self.metric)
 
     @property
     def own_provenance(self) -> dict[str, object]:
         """What a table must know about the metric, so that reading the rows needs no plugin."""
         traits = {
-            "has_curve": MetricTraits(self.judge).has_curve,
-            "is_over_players": MetricTraits(self.judge).is_over_players,
-            "smooths_heatmaps": bool(MetricTraits(self.judge).reads_pixels),
+            "has_curve": MetricTraits(self.metric).has_curve,
+            "is_over_players": MetricTraits(self.metric).is_over_players,
+            "smooths_heatmaps": bool(MetricTraits(self.metric).reads_pixels),
         }
         metric_list = self.metric_list and self.metric_list._asdict()
         # No fingerprint depends on the name of a function, so its stored rows may have another.
         names = {}
-        if isinstance(self.judge, UserFunction):
-            names = {"judge": self.judge.name, "measure": get_measure_name(self.judge)}
+        if isinstance(self.metric, UserFunction):
+            names = {"judge": self.metric.name, "measure": get_measure_name(self.metric)}
         player_maps = {
             name: "released" if self.has_released_map(method) else "revised"
             for name, method in self.methods.items()
-            if differs_from_released_map(self.judge, method)
+            if differs_from_released_map(self.metric, method)
         }
         return {
             "metric_names": names,
@@ -452,7 +452,7 @@ class CurvesWork(Explainer, Work):
         }
 
     @property
-    def parts(self) -> Sequence["CurvesWork"]:
+    def subworks(self) -> Sequence["CurvesWork"]:
         """This work alone."""
         return (self,)
 
@@ -504,16 +504,16 @@ class CurvesWork(Explainer, Work):
             self.blank_regions_HW,
             maskings=maskings,
             methods=self.methods,
-            judge=self.judge,
+            metric=self.metric,
             target=self.target if self.answer is None else "prediction",
             prior=self.prior,
             metric_setting=format_metric_key(self.metric_name),
         )
 
-    def find_inapplicable_methods(self, judge: Judge) -> dict[str, str]:
+    def find_inapplicable_methods(self, metric: Metric) -> dict[str, str]:
         """Return the reason for each method that a metric cannot score."""
         reasons = {
-            name: explain_inapplicable(judge, name, method, self.n_players, self.model.input_hw)
+            name: explain_inapplicable(metric, name, method, self.n_players, self.model.input_hw)
             for name, method in self.methods.items()
         }
         return {name: reason for name, reason in reasons.items() if reason}
@@ -526,7 +526,7 @@ class CurvesWork(Explainer, Work):
             self.blank_regions_HW,
             maskings={"masking": self.masking} | further,
             methods=self.methods,
-            judge=self.judge,
+            metric=self.metric,
             target="prediction",
             metric_setting=format_metric_key(self.metric_name),
             tries_methods=False,
@@ -535,7 +535,7 @@ class CurvesWork(Explainer, Work):
     @property
     def can_share_gpu(self) -> bool:
         """False with an `answer`, Captum, Segment Anything or a plugin, whose memory is unknown."""
-        components = [self.players, self.masking, self.curve_masking, self.judge]
+        components = [self.players, self.masking, self.curve_masking, self.metric]
         components += self.methods.values()
         return self.answer is None and not any(map(_needs_unknown_memory, components))
 
@@ -545,11 +545,11 @@ class CurvesWork(Explainer, Work):
 
     def describe_inputs(self) -> list[str]:
         """Say how the metric reads masks and labels. Missing labels raise UsageError."""
-        return describe_metric_inputs(self, self.judge, self.metric_name, self.methods)
+        return describe_metric_inputs(self, self.metric, self.metric_name, self.methods)
 
     def iter_trial_subjects(self, settings: Settings) -> Iterator[Subject]:
         """Yield the user's methods, metric and network."""
-        metrics = {self.metric_name: self.judge}
+        metrics = {self.metric_name: self.metric}
         return iter_subjects(Evaluation.read(settings), self.model, self.methods, metrics)
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:
@@ -581,14 +581,14 @@ class CurvesWork(Explainer, Work):
     @cached_property
     def coarse_methods(self) -> list[str]:
         """The names of the methods whose heatmaps the metric may have to enlarge."""
-        return [name for name, x in self.methods.items() if may_smooth_heatmap(self.judge, x)]
+        return [name for name, x in self.methods.items() if may_smooth_heatmap(self.metric, x)]
 
     def has_coarse_heatmap(self, ref: SampleRef, method_name: str) -> bool:
         """Explain one image without scoring it, and check whether its heatmap was enlarged."""
         objective = self.methods[method_name].objectives[0]
         requested = [(method_name, objective)]
         image = self.prepare_image(ref, requested, {})._replace(shared={})
-        task = replace(self, judge=Unscored()).compute_rows(image, requested, {})
+        task = replace(self, metric=Unscored()).compute_rows(image, requested, {})
         ((row,),) = Engine(self.model, counts_flops=False).run([task], in_flight=1)
         if not image.shared:
             raise ValueError(row["error"])
@@ -638,20 +638,20 @@ class CurvesWork(Explainer, Work):
         n_curves = len(requested)
         if self.uses_one_masking:  # A search has already seen the curve of its own order.
             n_curves -= sum(self.methods[name].searches for name, _ in to_search)
-        return total + n_curves * self.judge.forwards(self.n_players)
+        return total + n_curves * self.metric.forwards(self.n_players)
 
     def estimate_metric_forwards(self, method_name: str) -> int:
         """Return the forward passes per image that score a method, if no curve can be reused."""
         method = self.methods[method_name]
-        metric_forwards = self.judge.forwards(self.n_players)
+        metric_forwards = self.metric.forwards(self.n_players)
         if self._metric_repeats:  # The repeated explanations serve all objectives at once.
             return metric_forwards + self._metric_repeats * method.most_forwards(self.n_players)
-        return len(MetricTraits(self.judge).select_objectives(method)) * metric_forwards
+        return len(MetricTraits(self.metric).select_objectives(method)) * metric_forwards
 
     @property
     def _metric_repeats(self) -> int:
         """The number of additional times that the metric runs a method for each image."""
-        return MetricTraits(self.judge).explains_again
+        return MetricTraits(self.metric).explains_again
 
     def open_session(self, image: PreparedImage) -> EngineCoroutine[ImageSession]:
         """Open a session for timing an image, and run the model only if the players need it."""

@@ -20,8 +20,8 @@ from .verdicts import (
     INCONCLUSIVE,
     PASS,
     REGRESSION,
+    CheckOutcome,
     QuantityVerdict,
-    Verdict,
     combine_verdicts,
 )
 
@@ -77,7 +77,7 @@ class NightlyResult:
     styles: MethodStyles = field(default_factory=MethodStyles)
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> CheckOutcome:
         """The overall verdict, which is the worst verdict of any quantity."""
         return combine_verdicts(self.verdicts)
 

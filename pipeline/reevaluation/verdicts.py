@@ -63,8 +63,8 @@ ROUNDING_TOLERANCE = 1e-5
 PASS_MARGIN = 2
 """With `has_margin`, an interval may reach this multiple of the tolerance."""
 PASS, REGRESSION, INCONCLUSIVE = "pass", "regression", "inconclusive"
-Verdict = Literal["pass", "regression", "inconclusive"]
-VERDICTS_BY_SIDE: Mapping[Side, tuple[Verdict, str]] = {
+CheckOutcome = Literal["pass", "regression", "inconclusive"]
+VERDICTS_BY_SIDE: Mapping[Side, tuple[CheckOutcome, str]] = {
     "within": (PASS, "the interval lies inside the tolerance"),
     "above": (REGRESSION, "the interval lies entirely beyond the tolerance"),
     "below": (REGRESSION, "the interval lies entirely beyond the tolerance"),
@@ -188,7 +188,7 @@ class QuantityVerdict:
     subject: str
     tolerance: float
     two_sided: bool
-    word: Verdict
+    word: CheckOutcome
     n: int
     mean: float
     low: float
@@ -349,7 +349,7 @@ def decide_quantity(
 
 def _decide_loss(
     quantity: Quantity, mean: float, low: float, rule: DecisionRule, may_pass: bool
-) -> tuple[Verdict, str]:
+) -> tuple[CheckOutcome, str]:
     """Return the verdict and its reason for a loss of accuracy or of another metric."""
     if mean <= quantity.tolerance:
         return PASS, "the measured loss is within the tolerance"
@@ -374,7 +374,7 @@ def _depends_on_missing_images(quantity: Quantity, rule: DecisionRule) -> bool:
     return n_missing > 0 and float(values_n.sum()) + n_missing * quantity.scale > allowed
 
 
-def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdict, str]:
+def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[CheckOutcome, str]:
     """Return the verdict and its reason for a quantity that cannot get more images."""
     if math.isnan(mean):
         return INCONCLUSIVE, "the test could not be repeated"
@@ -385,7 +385,7 @@ def _decide_fixed_size(mean: float, low: float, tolerance: float) -> tuple[Verdi
     return PASS, "the shortcut has not grown by more than the tolerance"
 
 
-def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> Verdict:
+def combine_verdicts(verdicts: Sequence[QuantityVerdict]) -> CheckOutcome:
     """Return the worst of the verdicts, or "inconclusive" if there are none."""
     outcomes = {verdict.word for verdict in verdicts} or {INCONCLUSIVE}
     return next(outcome for outcome in (REGRESSION, INCONCLUSIVE, PASS) if outcome in outcomes)

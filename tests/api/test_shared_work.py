@@ -24,7 +24,7 @@ def test_two_curves_compute_their_equal_points_once():
     model = Model(module=pets.network().eval(), preprocessing=build_resize_config((3, 32, 32)))
     players, masking = PatchGrid(grid=4), Zero()
     explainer = Explainer(
-        model=model, players=players, masking=masking, curve_masking=masking, judge=Regions()
+        model=model, players=players, masking=masking, curve_masking=masking, metric=Regions()
     )
     image_CHW = torch.randn(3, 32, 32, generator=torch.Generator().manual_seed(0))
     engine, n_forwards, aucs = Engine(model), [], []

@@ -38,7 +38,7 @@ def model():
 
 def compute_interactions(model, judge):
     explainer = Explainer(
-        model=model, players=PatchGrid(grid=2), masking=Zero(), curve_masking=Zero(), judge=judge
+        model=model, players=PatchGrid(grid=2), masking=Zero(), curve_masking=Zero(), metric=judge
     )
     image_CHW = torch.randn(3, *model.input_hw, generator=torch.Generator().manual_seed(0))
     view = View(image_CHW, model.preprocessing)

@@ -34,16 +34,16 @@ def test_prior_method_reuses_its_heatmap_with_the_same_result(tiny_model, baseli
     groups = SaliencyGroups(prior=baseline, cells=3, size=3)
     methods = {"baseline": baseline}
     rows, n_forwards = compute_image_rows(
-        build_curves_work(tiny_model, players=groups, methods=methods, judge=STEPS),
+        build_curves_work(tiny_model, players=groups, methods=methods, metric=STEPS),
         make_image_sample(),
     )
     _, n_for_control = compute_image_rows(
-        build_curves_work(tiny_model, players=groups, methods=CONTROL, judge=STEPS),
+        build_curves_work(tiny_model, players=groups, methods=CONTROL, metric=STEPS),
         make_image_sample(),
     )
     assert n_forwards == n_for_control
     grid_rows, _ = compute_image_rows(
-        build_curves_work(tiny_model, methods=methods, judge=STEPS), make_image_sample()
+        build_curves_work(tiny_model, methods=methods, metric=STEPS), make_image_sample()
     )
     for row_id, row in rows.items():
         assert row["heat"] == grid_rows[row_id]["heat"]
@@ -70,7 +70,7 @@ def test_own_players_are_scored_like_the_players_of_the_run(tiny_model):
         "sharp": replace(pooled, sharp=True),
     }
     rows, _ = compute_image_rows(
-        build_curves_work(tiny_model, players=groups, methods=methods, judge=STEPS),
+        build_curves_work(tiny_model, players=groups, methods=methods, metric=STEPS),
         make_image_sample(),
     )
     curves = {name: rows[name, "insertion"]["log_odds"] for name in methods}

@@ -72,7 +72,7 @@ def build_work(network, shard, **methods):
         players=PatchGrid(grid=4),
         masking=Zero(),
         curve_masking=Zero(),
-        judge=Regions(),
+        metric=Regions(),
         methods=methods,
         names=dict.fromkeys(("model", "weights", "players", "masking", "curve_masking"), "x"),
         fingerprints={name: name for name in methods},

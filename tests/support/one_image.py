@@ -32,7 +32,7 @@ def build_curves_work(model, **changes) -> CurvesWork:
         "players": PatchGrid(grid=2),
         "masking": Zero(),
         "curve_masking": Zero(),
-        "judge": Regions(),
+        "metric": Regions(),
         "methods": SEARCHES | CONTROL,
     } | changes
     fingerprints = {name: name for name in settings["methods"]}

@@ -38,7 +38,7 @@ def build_fake_work(data, fingerprints: dict[str, str]) -> SimpleNamespace:
         select_settings=lambda settings: settings,
         estimate_forwards=lambda wanted, known: 10 * len(wanted) - 9 * len(known),
     )
-    work.parts = [work]
+    work.subworks = [work]
     return work
 
 

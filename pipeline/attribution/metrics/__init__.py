@@ -5,7 +5,7 @@ the row: `measure` names the result and `value` holds it. A metric that evaluate
 deletion curve also returns the columns of that curve.
 
 Shared modules:
-    protocol: The `Judge` protocol that every metric implements.
+    protocol: The `Metric` protocol that every metric implements.
     importance: The importance of each player or pixel according to an explanation.
     full_heatmaps: When a metric needs more than the stored copy of a heatmap.
     traits: Whether a metric has a curve, is over players, and applies to a method.
@@ -19,12 +19,12 @@ Each other module implements one metric. `regions` is the default.
 """
 
 from .importance import compute_pixel_importance, compute_player_importance
-from .protocol import Judge, Verdict
+from .protocol import Metric, MetricTask
 from .replay_cache import play_once
 
 __all__ = [
-    "Judge",
-    "Verdict",
+    "Metric",
+    "MetricTask",
     "compute_pixel_importance",
     "compute_player_importance",
     "play_once",

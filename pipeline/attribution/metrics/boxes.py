@@ -19,7 +19,7 @@ from ...inference.players.bounding_boxes import (
 from ..methods import Attribution
 from .importance import compute_pixel_importance, get_pointed_regions
 from .localisation import compute_energy, compute_pointing
-from .protocol import Verdict
+from .protocol import MetricTask
 from .replay_cache import compute_once
 
 
@@ -68,7 +68,7 @@ class Boxes(Component, place="judge"):
         """Return 0 forward passes, because this metric does not run the model."""
         return 0
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return a `value` of 0 or 1 (pointing), or the heatmap's fraction in the boxes (energy).
 
         A sample without boxes raises an error. The blank image of a dry run gets the value 0.

@@ -21,7 +21,7 @@ from ...errors import UsageError
 from ...inference.game import Game, Objective
 from ..methods import Attribution, Method
 from ..methods.gain_map import has_magnitudes
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -55,7 +55,7 @@ class Complexity(Component, place="judge"):
                 "ranks players without scores. Remove it from methods, or choose another metric."
             )
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return the sparseness or entropy of the absolute scores as `value`, for any objective.
 
         An order without scores raises UsageError. Scores that are all 0 count as equal scores.

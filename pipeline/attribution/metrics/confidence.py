@@ -23,7 +23,7 @@ from ...inference.masking.pixel_masking import PixelMasking
 from ...inference.masking.zero import Zero
 from ..methods import Attribution
 from .importance import compute_pixel_importance, scale_heatmap
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -59,7 +59,7 @@ class Confidence(Component, place="judge"):
         """Return 2 forward passes, for the two ends of the multiplied image's game."""
         return 2
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return the drop or the increase as `value`. A constant heatmap hides the whole image."""
         if game.ends.is_scalar:
             raise UsageError(

@@ -26,19 +26,19 @@ def is_estimated_measure(measure: str) -> bool:
     return re.fullmatch(f"{ESTIMATE_PREFIX}({areas})", measure) is not None
 
 
-def get_declared_directions(judge: Any) -> dict[str, bool]:
+def get_declared_directions(metric: Any) -> dict[str, bool]:
     """Return a copy of `more_is_better` of a metric or its class, which is empty by default."""
-    return dict(getattr(judge, "more_is_better", {}))
+    return dict(getattr(metric, "more_is_better", {}))
 
 
-def get_measure_name(judge: Any) -> str:
+def get_measure_name(metric: Any) -> str:
     """Return the value that a metric will write to the column `measure`, before any row exists.
 
     This is the metric's attribute `measure`, or else its first declared measure that is not an AUC,
     or else `auc_probability`.
     """
-    declared = [name for name in get_declared_directions(judge) if not name.startswith("auc_")]
-    return getattr(judge, "measure", None) or next(iter(declared), "auc_probability")
+    declared = [name for name in get_declared_directions(metric) if not name.startswith("auc_")]
+    return getattr(metric, "measure", None) or next(iter(declared), "auc_probability")
 
 
 def get_direction_sign(

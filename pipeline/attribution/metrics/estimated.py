@@ -11,7 +11,7 @@ from ..methods import Attribution
 from .curve_sampling import choose_stride
 from .direction import ESTIMATE_PREFIX, get_declared_directions
 from .pixel_steps import PixelSteps
-from .protocol import Judge, MetricTraits, Verdict
+from .protocol import Metric, MetricTask, MetricTraits
 from .regions import Regions
 from .srg import Srg
 
@@ -60,13 +60,13 @@ class Estimated:
         n_inner_points = self.metric.forwards(n_players) // n_curves
         return n_curves * math.ceil(n_inner_points / choose_stride(n_inner_points, self.points))
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Score an order. The name of the measure says that its value is an estimate."""
         columns = yield from self.metric.judge(attribution, objective, game, self.points)
         return columns | {"measure": ESTIMATE_PREFIX + columns["measure"]}
 
 
-def apply_curve_points(metric: Any, points: int | None) -> Judge:
+def apply_curve_points(metric: Any, points: int | None) -> Metric:
     """Wrap an AUC metric so that it samples `points` points. Other metrics stay unchanged."""
     is_area = type(metric) in (Regions, PixelSteps, Srg)  # A subclass may need whole curves.
     return Estimated(metric=metric, points=points) if points and is_area else metric

@@ -23,43 +23,45 @@ def has_pooled_heatmap(method: Any) -> bool:
     return is_plugin(method) and not MethodTraits(method).searches
 
 
-def needs_full_heatmap(judge: Any, method: Any, input_hw: Sequence[int]) -> bool:
+def needs_full_heatmap(metric: Any, method: Any, input_hw: Sequence[int]) -> bool:
     """Check whether the stored rows of a method may not be enough for a metric."""
     is_pooled = max(input_hw) > MAX_STORED_CELLS_PER_SIDE
-    return has_pooled_heatmap(method) and _rejects_copy(judge, is_pooled)
+    return has_pooled_heatmap(method) and _rejects_copy(metric, is_pooled)
 
 
-def lacks_heatmap(judge: Any, attribution: Attribution, input_hw: Sequence[int]) -> bool:
+def lacks_heatmap(metric: Any, attribution: Attribution, input_hw: Sequence[int]) -> bool:
     """Check whether the method of a stored order must run again for a metric."""
     if attribution.heat_hw is None or attribution.full_heat_HW is not None:
         return False
     if max(attribution.heat_hw.shape) > MAX_STORED_CELLS_PER_SIDE:
         return False  # The method has stored its whole heatmap, as `OwnPlayers.sharp` does.
-    return _rejects_copy(judge, attribution.heat_hw.shape != tuple(input_hw))
+    return _rejects_copy(metric, attribution.heat_hw.shape != tuple(input_hw))
 
 
-def may_smooth_heatmap(judge: Any, method: Any) -> bool:
+def may_smooth_heatmap(metric: Any, method: Any) -> bool:
     """Check whether a metric may read a smoothed heatmap, where version 0.2 has read blocks."""
     traits = MethodTraits(method)
-    return bool(MetricTraits(judge).reads_pixels) and (traits.scores_tokens or traits.may_be_coarse)
+    return bool(MetricTraits(metric).reads_pixels) and (
+        traits.scores_tokens or traits.may_be_coarse
+    )
 
 
-def select_heatmap(judge: Any, attribution: Attribution) -> Attribution:
+def select_heatmap(metric: Any, attribution: Attribution) -> Attribution:
     """Remove the full heatmap unless the metric needs it, so that stored orders score the same."""
     if attribution.full_heat_HW is None:
         return attribution
-    if attribution.is_smoothed and MetricTraits(judge).reads_pixels:
+    if attribution.is_smoothed and MetricTraits(metric).reads_pixels:
         return attribution
     stored = replace(attribution, full_heat_HW=None)
-    return attribution if lacks_heatmap(judge, stored, attribution.full_heat_HW.shape) else stored
+    return attribution if lacks_heatmap(metric, stored, attribution.full_heat_HW.shape) else stored
 
 
-def describe_heatmap_reading(judge: Any, method: Any, input_hw: Sequence[int]) -> dict[str, str]:
+def describe_heatmap_reading(metric: Any, method: Any, input_hw: Sequence[int]) -> dict[str, str]:
     """Return what sets a row's fingerprint apart from that of a row that has scored the copy."""
-    return {"heatmap": "full"} if needs_full_heatmap(judge, method, input_hw) else {}
+    return {"heatmap": "full"} if needs_full_heatmap(metric, method, input_hw) else {}
 
 
-def _rejects_copy(judge: Any, is_pooled: bool) -> bool:
-    if MetricTraits(judge).reads_heatmap_scale:
+def _rejects_copy(metric: Any, is_pooled: bool) -> bool:
+    if MetricTraits(metric).reads_heatmap_scale:
         return True  # Every stored copy is divided by its largest magnitude.
-    return is_pooled and bool(MetricTraits(judge).reads_pixels)
+    return is_pooled and bool(MetricTraits(metric).reads_pixels)

@@ -26,7 +26,7 @@ from .direction import collect_builtin_directions
 from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
-from .protocol import Verdict
+from .protocol import MetricTask
 from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
 from .traits import is_measure_over_players
 
@@ -122,7 +122,7 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """Return 0, because the function's forward passes are unknown before it has run."""
         return 0
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return the function's result as `value`, or raise ValueError if it is not finite."""
         heatmap_HW = compute_pixel_importance(attribution, game)
         annotations, value = self.read_annotations(game), 0.0

@@ -21,7 +21,7 @@ from .curves import (
     play_curve,
 )
 from .importance import compute_player_importance
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,7 +40,7 @@ class Mas(Component):
         """Return the largest number of forward passes: one per inner point of the curve."""
         return n_players - 1
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Evaluate the ordinary curve, and return its columns with the MAS score as `value`."""
         order = attribution.order
         outputs = yield from play_curve(

@@ -37,7 +37,7 @@ from .localisation import (
     count_overlap,
     threshold_at_mean,
 )
-from .protocol import Verdict
+from .protocol import MetricTask
 from .replay_cache import compute_once
 
 MaskMeasure = Literal["mask_pointing", "mask_energy", "mask_ap", "mask_iou", "mask_accuracy"]
@@ -202,7 +202,7 @@ class Masks(MaskReader, Component, place="judge"):
         """Return 0 forward passes, because this metric does not run the model."""
         return 0
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return the measure as `value`, for any objective."""
         yield from ()
         heatmap_HW = compute_pixel_importance(attribution, game)

@@ -6,11 +6,11 @@ from ...inference.game.outputs import THRESHOLD_RULE
 from ...models import Model
 from ..methods.user_calls import describe_single_logit
 from .function import FunctionMetric
-from .protocol import Judge, MetricTraits
+from .protocol import Metric, MetricTraits
 
 
-def describe_model_outputs(judge: Judge, model: Model) -> Mapping[str, str]:
+def describe_model_outputs(metric: Metric, model: Model) -> Mapping[str, str]:
     """Return the entries that set rows apart from those that earlier releases got wrong."""
-    if isinstance(judge, FunctionMetric):
+    if isinstance(metric, FunctionMetric):
         return describe_single_logit(model)
-    return THRESHOLD_RULE if model.is_multi_label and MetricTraits(judge).has_curve else {}
+    return THRESHOLD_RULE if model.is_multi_label and MetricTraits(metric).has_curve else {}

@@ -20,7 +20,7 @@ from .curves import (
     play_curve,
     reverse_order,
 )
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -45,7 +45,7 @@ class Monotonicity(Component):
         """Return True only for deletion, because insertion reverses the order."""
         return objective == "deletion"
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Evaluate the curve, and return its columns with the monotonicity as `value`.
 
         The value is the fraction of steps at which the log-odds do not fall (insertion) or do not

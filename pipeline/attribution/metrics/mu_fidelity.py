@@ -19,7 +19,7 @@ from ...inference.game import Coalitions, Game, Objective, VariantGameQuery
 from ...inference.players import build_grid_regions
 from ..methods import Attribution
 from .importance import compute_pixel_importance, compute_player_importance, is_constant
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +52,7 @@ class MuFidelity(Component, place="judge"):
         """Return the number of forward passes: one for each random set."""
         return self.samples
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return as `value` the correlation between importance and the effect of hiding cells.
 
         The cells are the patches of a grid with `grid` patches per side, or the players if `grid`
@@ -74,7 +74,7 @@ class MuFidelity(Component, place="judge"):
         play = partial(self._correlate, importance_N)
         return (yield VariantGameQuery(play, cut=lambda view: cells_HW))
 
-    def _correlate(self, importance_N: Tensor, game: Game) -> Verdict:
+    def _correlate(self, importance_N: Tensor, game: Game) -> MetricTask:
         """Hide random sets of the game's players, and correlate their importance with the drop."""
         n_hidden = max(1, round(self.subset * game.n_players))
         indices_CN = np.tile(np.arange(game.n_players), (self.samples, 1))

@@ -23,7 +23,7 @@ from .curve_metric import CurveMetric
 from .curve_sampling import CurveSample
 from .curves import compute_curve_fractions
 from .importance import compute_pixel_importance
-from .protocol import Verdict
+from .protocol import MetricTask
 
 TYPICAL_IMAGE_PIXELS = 224 * 224
 """The image size that is assumed when the cost is estimated."""
@@ -85,7 +85,7 @@ class PixelSteps(CurveMetric):
 
     def judge(
         self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
-    ) -> Verdict:
+    ) -> MetricTask:
         """Evaluate the curve in a game whose players are the steps, with its AUC as `value`.
 
         A step is a group of pixels that are shown or hidden together.

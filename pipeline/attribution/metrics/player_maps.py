@@ -19,18 +19,18 @@ from .curves import play_curve
 from .protocol import MetricTraits
 
 
-def reads_gain_map(judge: Any, method: Any) -> bool:
+def reads_gain_map(metric: Any, method: Any) -> bool:
     """Check whether a metric gets the gain map of a method in place of its ranks or scores."""
-    traits = MetricTraits(judge)
+    traits = MetricTraits(metric)
     declared = traits.reads_magnitudes
     return has_gains(method) and bool(traits.reads_pixels if declared is None else declared)
 
 
-def differs_from_released_map(judge: Any, method: Any) -> bool:
+def differs_from_released_map(metric: Any, method: Any) -> bool:
     """Check whether a metric may score a method differently from version 0.3."""
     traits = MethodTraits(method)
     may_lack_heatmap = traits.may_lack_heatmap or not traits.has_pooled_heatmap
-    return reads_gain_map(judge, method) or (MetricTraits(judge).reads_peak and may_lack_heatmap)
+    return reads_gain_map(metric, method) or (MetricTraits(metric).reads_peak and may_lack_heatmap)
 
 
 def add_gain_map(

@@ -7,11 +7,11 @@ from ...core.components.traits import Trait, Traits
 from ...inference.game import OBJECTIVES, Game, Objective, Query
 from ..methods import Attribution
 
-Verdict = Generator[Query, Any, dict[str, Any]]
+MetricTask = Generator[Query, Any, dict[str, Any]]
 """The coroutine of a metric. It yields queries to the model and returns the columns of the row."""
 
 
-class Judge(Protocol):
+class Metric(Protocol):
     """A metric: a frozen dataclass that scores the explanation of one image.
 
     A metric may also have these optional members:
@@ -45,7 +45,7 @@ class Judge(Protocol):
         """
         ...
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game, /) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game, /) -> MetricTask:
         """Score one explanation.
 
         Args:
@@ -61,7 +61,7 @@ class Judge(Protocol):
 
 
 class MetricTraits(Traits):
-    """Reads the optional attributes of a metric, with their defaults. See `Judge`."""
+    """Reads the optional attributes of a metric, with their defaults. See `Metric`."""
 
     has_curve = Trait(True)
     reads_pixels = Trait[bool | None](None)

@@ -11,7 +11,7 @@ from ..methods import Attribution
 from .curve_metric import CurveMetric
 from .curve_sampling import CurveSample, is_searched_curve
 from .curves import compute_curve_fractions, reverse_order
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,7 +40,7 @@ class Regions(CurveMetric):
 
     def judge(
         self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
-    ) -> Verdict:
+    ) -> MetricTask:
         """Evaluate the curve, and return its columns with the AUC of `read` as `value`."""
         masking = self.get_masking(objective)
         order = attribution.order

@@ -24,7 +24,7 @@ from ...models import Model
 from ...models.merged_layers import copy_merged_weights
 from ..methods import Attribution, Explanation
 from .importance import compute_player_importance
-from .protocol import Verdict
+from .protocol import MetricTask
 from .replay_cache import play_once
 
 _SHUFFLED_MODELS: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictionary()
@@ -55,7 +55,7 @@ class Sanity(Component):
         """
         return 2
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Return as `value` the rank correlation with the explanation of the shuffled model.
 
         An explanation that gives all players the same importance is empty. The value is 0 if only

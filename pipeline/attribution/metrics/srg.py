@@ -14,7 +14,7 @@ from ...inference.game import Game, Objective
 from ..methods import Attribution
 from .curve_sampling import CurveSample, is_searched_curve
 from .curves import compute_curve_fractions, reverse_order
-from .protocol import Verdict
+from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,7 +35,7 @@ class Srg(Component):
 
     def judge(
         self, attribution: Attribution, objective: Objective, game: Game, points: int | None = None
-    ) -> Verdict:
+    ) -> MetricTask:
         """Evaluate both curves, and return the area between them as `value`."""
         order = attribution.order
         own_points = None if is_searched_curve(attribution, game) else points

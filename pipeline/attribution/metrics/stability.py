@@ -27,7 +27,7 @@ from ...inference.players import View
 from ..methods import Attribution, Explanation, Method
 from .importance import compute_player_importance
 from .player_maps import add_gain_map
-from .protocol import Verdict
+from .protocol import MetricTask
 from .replay_cache import play_once
 
 
@@ -91,7 +91,7 @@ class Stability(Component, place="judge"):
                 "`most`, or reduce its `samples`."
             )
 
-    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> Verdict:
+    def judge(self, attribution: Attribution, objective: Objective, game: Game) -> MetricTask:
         """Explain the perturbed images, and return the largest change as `value`.
 
         The change is relative to the norm of the original importance. `relative_stability` divides

@@ -20,21 +20,21 @@ def is_measure_over_players(measure: str) -> bool:
 
 
 def explain_inapplicable(
-    judge: Any, name: str, method: Any, n_players: int, input_hw: Sequence[int]
+    metric: Any, name: str, method: Any, n_players: int, input_hw: Sequence[int]
 ) -> str | None:
     """Return why a metric cannot score the method with this name, or None if it can."""
     is_placeholder = MethodTraits(method).is_placeholder
     is_finished = is_placeholder or MethodTraits(method).is_stored
-    if is_finished and MetricTraits(judge).explains_again:
+    if is_finished and MetricTraits(metric).explains_again:
         return f"This metric explains the image again, but {name} has only stored results."
-    if is_placeholder and needs_full_heatmap(judge, method, input_hw):
+    if is_placeholder and needs_full_heatmap(metric, method, input_hw):
         return (
             f"This metric reads every pixel, but the other run has only small copies of the "
             f"heatmaps of {name}. Use a metric over patches, such as regions, or pass the full "
             "heatmaps as stored heatmaps."
         )
     try:
-        if check_methods_fit := MetricTraits(judge).fits:
+        if check_methods_fit := MetricTraits(metric).fits:
             check_methods_fit({name: method}, n_players)
     except UsageError as error:
         return str(error).removeprefix("metrics: ").removeprefix("judge: ")

@@ -23,7 +23,7 @@ from ...analysis.statistics.intervals import (
     locate_interval,
 )
 
-Verdict = Literal["better", "no better", "open"]
+Standing = Literal["better", "no better", "open"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,7 +37,7 @@ class Comparison:
 
     method: str
     against: str
-    verdict: Verdict
+    verdict: Standing
     gain: Estimate
 
 
@@ -85,7 +85,7 @@ class Race:
         """
         confidence = 1 - self.alpha / self.rounds
         gain = estimate_gain(qualities[method], qualities[against], confidence)
-        verdict: Verdict = "open"
+        verdict: Standing = "open"
         if not has_too_few_samples(gain, 1 - self.alpha):
             if locate_interval(gain.low, gain.high) == "above" and gain.mean > self.margin:
                 verdict = "better"

@@ -74,9 +74,9 @@ class DriverModel:
 
     def check_files(self, work: "Work") -> None:
         """Say how files such as heatmaps match the images, and if another model has used them."""
-        for part in work.parts:
-            _check_external_files(part)
-            for line in part.describe_inputs():
+        for subwork in work.subworks:
+            _check_external_files(subwork)
+            for line in subwork.describe_inputs():
                 if line not in self._announced_matches:
                     self._announced_matches.add(line)
                     print(redact_secrets(line), flush=True)
@@ -117,6 +117,6 @@ def _check_external_files(work: "Work") -> None:
     methods = getattr(work, "methods", None)
     owners = [work, *(methods.values() if isinstance(methods, Mapping) else ())]
     players = [getattr(owner, "players", None) for owner in owners]
-    for component in (*players, getattr(work, "judge", None)):
+    for component in (*players, getattr(work, "metric", None)):
         if check := getattr(component, "check_external_files", None):
             check(work.data)

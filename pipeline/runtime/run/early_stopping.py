@@ -55,7 +55,7 @@ class EarlyStopping:
         self.data = work.data
         self.seed = read_options(UntilOptions, until).seed
         question = read_options(DecisionQuestion, until)
-        directions = get_declared_directions(getattr(work, "judge", None))
+        directions = get_declared_directions(getattr(work, "metric", None))
         self.results = PairedResults(
             question=question, directions=dict.fromkeys(work.fingerprints.values(), directions)
         )

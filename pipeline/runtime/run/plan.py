@@ -48,15 +48,15 @@ class PlannedResult:
 
 
 @dataclass(frozen=True, kw_only=True)
-class PlannedPart:
+class PlannedSubwork:
     """The results of one metric under one masking, which share their Parquet files.
 
     Attributes:
         expected_rows: The method and the variant of each row that an image should have.
-        reading_stamp: A text that changes when the part reads other samples from the same shards.
+        reading_stamp: It changes when the subwork reads other samples from the same shards.
         provenance: The entries of the rows' metadata that a later command may rename.
-        own_settings: The settings in which the part differs from its run.
-        omitted_settings: The settings of the run that the part lacks.
+        own_settings: The settings in which the subwork differs from its run.
+        omitted_settings: The settings of the run that the subwork lacks.
     """
 
     results: tuple[PlannedResult, ...]
@@ -72,7 +72,7 @@ class PlannedPart:
         return {result.method: result.fingerprint for result in self.results}
 
     def select_settings(self, settings: Settings) -> Settings:
-        """Return the settings that would compute this part alone, given those of its run."""
+        """Return the settings that would compute this subwork alone, given those of its run."""
         kept = {name: settings[name] for name in settings if name not in self.omitted_settings}
         return {**kept, **self.own_settings}
 
@@ -90,7 +90,7 @@ class Plan:
     """Everything that a run requests of a run directory.
 
     Attributes:
-        parts: They are in the order of the work's parts.
+        subworks: They are in the order of the work's subworks.
         borrows_orders: Whether the orders are those of another run directory.
         retries_failed: Whether failed rows count as missing.
         completes_rows: Whether rows without their `required_column` count as missing.
@@ -100,7 +100,7 @@ class Plan:
         trials: The trials that decide whether stored rows are current, by their keys.
     """
 
-    parts: tuple[PlannedPart, ...]
+    subworks: tuple[PlannedSubwork, ...]
     dataset: str = ""
     model: str = ""
     borrows_orders: bool = False
@@ -112,17 +112,17 @@ class Plan:
 
     @cached_property
     def results(self) -> list[PlannedResult]:
-        """The results of all parts."""
-        return [result for part in self.parts for result in part.results]
+        """The results of all subworks."""
+        return [result for subwork in self.subworks for result in subwork.results]
 
     @cached_property
     def rows(self) -> list[tuple[PlannedResult, Variant]]:
         """Each row that an image should have, in the order of the work's `expected_rows`."""
         return [
             (by_method[method], variant)
-            for part in self.parts
-            for by_method in [{result.method: result for result in part.results}]
-            for method, variant in part.expected_rows
+            for subwork in self.subworks
+            for by_method in [{result.method: result for result in subwork.results}]
+            for method, variant in subwork.expected_rows
         ]
 
     @cached_property
@@ -152,32 +152,34 @@ def build_plan(work: "Work", settings: Settings) -> Plan:
 
     class_names = describe_class_names(work)
 
-    def plan_part(part: "Work") -> PlannedPart:
-        own = part.select_settings(settings)
+    def plan_subwork(subwork: "Work") -> PlannedSubwork:
+        own = subwork.select_settings(settings)
         results = (
             PlannedResult(
                 method=method,
-                metric=part.metric_name,
-                masking=part.names.get("curve_masking", ""),
+                metric=subwork.metric_name,
+                masking=subwork.names.get("curve_masking", ""),
                 fingerprint=fingerprint,
-                order_fingerprint=part.order_fingerprints.get(method, ""),
-                required_column=part.added_column if method in part.completed_methods else None,
-                uses_gradients=method in part.gradient_baselines,
-                may_be_coarse=method in part.coarse_methods,
+                order_fingerprint=subwork.order_fingerprints.get(method, ""),
+                required_column=subwork.added_column
+                if method in subwork.completed_methods
+                else None,
+                uses_gradients=method in subwork.gradient_baselines,
+                may_be_coarse=method in subwork.coarse_methods,
             )
-            for method, fingerprint in part.fingerprints.items()
+            for method, fingerprint in subwork.fingerprints.items()
         )
-        return PlannedPart(
+        return PlannedSubwork(
             results=tuple(results),
-            expected_rows=tuple(part.expected_rows),
-            reading_stamp=part.reading_stamp,
-            provenance={**part.own_provenance, "class_names": class_names},
+            expected_rows=tuple(subwork.expected_rows),
+            reading_stamp=subwork.reading_stamp,
+            provenance={**subwork.own_provenance, "class_names": class_names},
             own_settings={name: own[name] for name in own if own[name] != settings.get(name)},
             omitted_settings=tuple(name for name in settings if name not in own),
         )
 
     return Plan(
-        parts=tuple(map(plan_part, work.parts)),
+        subworks=tuple(map(plan_subwork, work.subworks)),
         dataset=work.data.name,
         model=work.model.name,
         borrows_orders=bool(work.source_run),

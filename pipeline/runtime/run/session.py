@@ -225,7 +225,7 @@ class RunSession(ExitStack):
         self.model.check_labels(settings, work)
         self._try_own_code(run, work, code, sites)
         self._record_run(
-            run, [part.select_settings(run.settings) for part in work.parts], work.data
+            run, [subwork.select_settings(run.settings) for subwork in work.subworks], work.data
         )
         unranked = work
         run, work = self._settle_ranking(run, work)
@@ -342,11 +342,11 @@ class RunSession(ExitStack):
         if trials.forget_overtaken():
             code.run_trials(trials, run.settings, work, sites)
 
-    def _record_run(self, run: _Run, part_settings: Sequence[Settings], data: Shards) -> None:
+    def _record_run(self, run: _Run, subwork_settings: Sequence[Settings], data: Shards) -> None:
         """Lock the run directory, and store the checked settings and a summary of the dataset."""
         self.lock_run_directory(run.settings)
         is_helper = not run.study.record_scope
-        self._locked.record_settings(part_settings, run.study.record, is_helper=is_helper)
+        self._locked.record_settings(subwork_settings, run.study.record, is_helper=is_helper)
         self._locked.announce_dataset(run.options, data, is_helper=is_helper)
 
     def _open_rows(self, run: _Run, plan: Plan) -> CurrentRows:
@@ -371,7 +371,9 @@ class RunSession(ExitStack):
         self.lock_run_directory(run.settings)
         if (counts := self._open_rows(run, plan).count_if_finished(selections)) is None:
             return None
-        self._record_run(run, [part.select_settings(run.settings) for part in plan.parts], data)
+        self._record_run(
+            run, [subwork.select_settings(run.settings) for subwork in plan.subworks], data
+        )
         self._announce_nothing_to_compute(run, counts.present)
         record_removed_shards(run.directory, data, run.options.dataset)
         scope = self._remember_request(run, plan, selections)
@@ -418,7 +420,7 @@ class RunSession(ExitStack):
         Nothing is computed if no row is missing, or if early stopping already has a verdict. A stop
         during the computation is returned as the outcome's `error`, and other errors are raised.
         """
-        early_stopping = self._build_early_stopping(run, inspector.work.parts[0])
+        early_stopping = self._build_early_stopping(run, inspector.work.subworks[0])
         worklist, stamps = rows.find_missing(inspector, selections)
         record_removed_shards(run.directory, inspector.work.data, run.options.dataset)
         scan = threading.Thread(target=worklist.scan, args=(stamps,), name="index", daemon=True)
@@ -447,15 +449,15 @@ class RunSession(ExitStack):
         computed = replace(computed, scope=scope)
         return self._conclude(run, rows.plan, worklist, computed, early_stopping)
 
-    def _build_early_stopping(self, run: _Run, part: "Work") -> "EarlyStopping | None":
+    def _build_early_stopping(self, run: _Run, subwork: "Work") -> "EarlyStopping | None":
         """Return the sequential test that the `until` settings request, or None without one."""
         if not run.options.stops_early:
             return None
         from .early_stopping import EarlyStopping
 
-        if part.metric_name:
-            _log(f"Early stopping decides by the first metric, {part.metric_name}.")
-        return EarlyStopping(run.directory, part, run.options.until or {}, self.stop)
+        if subwork.metric_name:
+            _log(f"Early stopping decides by the first metric, {subwork.metric_name}.")
+        return EarlyStopping(run.directory, subwork, run.options.until or {}, self.stop)
 
     def _compute_missing_rows(
         self, run: _Run, worklist: Worklist, early_stopping: "EarlyStopping | None"

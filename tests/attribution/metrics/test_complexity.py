@@ -57,7 +57,7 @@ def test_higher_sparseness_and_lower_entropy_are_better():
 def test_orders_without_scores_are_refused_before_any_work(tiny_model):
     settings = {
         "maskings": {"masking": Zero()},
-        "judge": Complexity(),
+        "metric": Complexity(),
         "target": "prediction",
     }
     regions_HW = PatchGrid(grid=2).cut(*tiny_model.input_hw)

@@ -39,7 +39,7 @@ def test_curve_takes_the_pixels_of_a_fine_heatmap_in_their_own_order():
 def test_stored_order_gets_the_value_of_a_new_order(tiny_model, metric):
     sample, methods = make_image_sample(), {"saliency": Saliency()}
     stored, _ = compute_image_rows(build_curves_work(tiny_model, methods=methods), sample)
-    work = build_curves_work(tiny_model, methods=methods, judge=build_preset("judge", metric))
+    work = build_curves_work(tiny_model, methods=methods, metric=build_preset("judge", metric))
     new, new_forwards = compute_image_rows(work, sample)
     resumed, resumed_forwards = compute_image_rows(work, sample, stored)
     assert resumed_forwards == new_forwards - (metric == "sparseness")

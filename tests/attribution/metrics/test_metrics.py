@@ -370,7 +370,7 @@ def test_dry_run_of_box_metric_needs_no_boxes(tiny_model):
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
         maskings={"masking": Zero()},
         methods={"random": Random()},
-        judge=Boxes(),
+        metric=Boxes(),
         target="prediction",
     )
 
@@ -389,6 +389,6 @@ def test_dry_run_accepts_constant_heatmap(tiny_model):
         PatchGrid(grid=2).cut(*tiny_model.input_hw),
         maskings={"masking": Zero()},
         methods={"flat": ConstantHeatmap(), "within": LibraGrad(method=ConstantHeatmap())},
-        judge=Regions(),
+        metric=Regions(),
         target="prediction",
     )

@@ -25,7 +25,7 @@ def test_stored_and_new_orders_score_equally_under_any_curve_masking(tiny_model,
     results = []
     for curve_masking in (Zero(), Blur()):
         evaluation = build_curves_work(
-            tiny_model, methods=METHODS, curve_masking=curve_masking, judge=judge
+            tiny_model, methods=METHODS, curve_masking=curve_masking, metric=judge
         )
         rows, forwards = compute_image_rows(evaluation, make_image_sample(), stored_rows)
         assert {row["status"] for row in rows.values()} == {"ok"}

@@ -39,7 +39,7 @@ class Scripted(Random):
 def test_flat_explanations_have_a_value_and_failures_have_none(tiny_model, results, value, error):
     methods = {"scripted": Scripted(results=list(results))}
     rows, _ = compute_image_rows(
-        build_curves_work(tiny_model, methods=methods, judge=Sanity()), make_image_sample()
+        build_curves_work(tiny_model, methods=methods, metric=Sanity()), make_image_sample()
     )
     for row in rows.values():
         assert row.get("value") == value

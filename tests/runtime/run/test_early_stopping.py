@@ -163,7 +163,7 @@ def test_early_stopping_and_decide_agree_when_lower_auc_is_better(tmp_path, work
     rows = [row | {"measure": "monotonicity"} for key in KEYS for row in make_pair(key)]
     judge = {"_target_": "pipeline.metrics.monotonicity.Monotonicity"}
     write_parts(tmp_path / "run", (rows, make_provenance("x", judge=judge) | FINGERPRINTS))
-    judged_work = SimpleNamespace(**vars(work), judge=Monotonicity())
+    judged_work = SimpleNamespace(**vars(work), metric=Monotonicity())
     assert make_stopper(tmp_path / "run", judged_work).finish().verdict == "worse"
     decide.main.job(compose_settings(tmp_path / "run"))
     assert ": worse; difference -" in capsys.readouterr().out

@@ -185,7 +185,7 @@ class CurrentRows:
             if shard in comparison.changed_shards:
                 stamps.mark_changed(fingerprint, shard)
         for index, _ in self._copy_selections():
-            stamps.record(index, self.plan.parts[step.part])
+            stamps.record(index, self.plan.subworks[step.subwork])
         stamps.save()
 
     def _index_rows(self, work: "Work") -> CommittedIndex:

@@ -29,7 +29,7 @@ from ....core.storage import Storage
 from ....core.system.reference_location import get_reference_location
 from ....core.system.training_files import read_options_beside
 from ....data import build_dataset
-from ..plan import Plan, PlannedPart, PlannedResult
+from ..plan import Plan, PlannedResult, PlannedSubwork
 from ..settings import UntilOptions
 
 logger = logging.getLogger(__name__)
@@ -108,7 +108,10 @@ def load_cached_plan(storage: Storage, cache_key: str | None) -> Plan | None:
     # A broken directory is reported when the run first writes to it.
     with suppress(OSError, KeyError, TypeError):
         entry = storage.read_optional_json(CACHE_FILE, dict)[cache_key]
-        return Plan(**entry | {"parts": tuple(_decode_part(**part) for part in entry["parts"])})
+        return Plan(
+            **entry
+            | {"subworks": tuple(_decode_subwork(**subwork) for subwork in entry["subworks"])}
+        )
     return None
 
 
@@ -127,10 +130,10 @@ def save_cached_plan(storage: Storage, cache_key: str | None, plan: Plan) -> Non
         logger.debug("%s could not be written: %s", CACHE_FILE, error)
 
 
-def _decode_part(
+def _decode_subwork(
     results: list[dict], expected_rows: list[list], omitted_settings: list[str], **others: Any
-) -> PlannedPart:
-    return PlannedPart(
+) -> PlannedSubwork:
+    return PlannedSubwork(
         results=tuple(PlannedResult(**result) for result in results),
         expected_rows=tuple((method, variant) for method, variant in expected_rows),
         omitted_settings=tuple(omitted_settings),

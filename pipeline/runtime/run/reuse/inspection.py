@@ -38,19 +38,19 @@ class Inspector:
         self, question: steps.Step, selections: Iterable[ShardSelection], evidence: steps.Evidence
     ) -> None:
         """Add the answer to a question to the evidence."""
-        parts, site = self.work.parts, self.sites.functions
+        subworks, site = self.work.subworks, self.sites.functions
         match question:
             case steps.AskTrials():
                 evidence.is_reproduced[question.fingerprint] = self._reproduces_rows(question)
             case steps.AskSamples(number, groups):
                 indexes = [index for index, _ in selections]
-                comparison = compare_with_samples(self.run, parts[number], indexes, groups)
+                comparison = compare_with_samples(self.run, subworks[number], indexes, groups)
                 evidence.comparisons[number] = comparison
             case steps.AskPatches():
                 evidence.patches = site.ask(Examiner.list_harmful_patches, "the gradients")
             case steps.AskHeatmap(number, method):
-                fingerprint = parts[number].fingerprints[method]
-                is_coarse = partial(Examiner.has_coarse_heatmap, part=number, method=method)
+                fingerprint = subworks[number].fingerprints[method]
+                is_coarse = partial(Examiner.has_coarse_heatmap, subwork=number, method=method)
                 evidence.is_coarse[fingerprint] = site.ask(is_coarse, f"methods.{method}")
             case steps.AskFingerprints(source, shares_orders):
                 evidence.fingerprints[source.key] = self._rebuild_fingerprints(
@@ -61,10 +61,10 @@ class Inspector:
 
     def _reproduces_rows(self, question: steps.AskTrials) -> bool:
         """Check whether the user's code gives some stored rows again."""
-        part, method, fingerprint = question.part, question.method, question.fingerprint
+        subwork, method, fingerprint = question.subwork, question.method, question.fingerprint
         n_confirmed_methods = 0
         for subject, trial, place in self.code.tried:
-            if place.part == part and subject.key in question.keys:
+            if place.subwork == subwork and subject.key in question.keys:
                 compare = partial(
                     Examiner.reproduces_rows, place=place, trial=trial, fingerprint=fingerprint
                 )
@@ -73,7 +73,9 @@ class Inspector:
                     return False
                 n_confirmed_methods += bool(verdict) and subject.role == "method"
         return question.n_plugins <= n_confirmed_methods or self.sites.functions.ask(
-            partial(Examiner.reproduces_image, part=part, method=method, fingerprint=fingerprint),
+            partial(
+                Examiner.reproduces_image, subwork=subwork, method=method, fingerprint=fingerprint
+            ),
             f"methods.{method}",
         )
 

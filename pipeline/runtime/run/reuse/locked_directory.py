@@ -12,7 +12,7 @@ from ....core.system.credentials import redact_secrets
 from ....data.shards import Shards
 from ....data.summary import SUMMARY_FILE, summarize_dataset
 from ..errors import translate_write_errors
-from ..plan import Plan, PlannedPart
+from ..plan import Plan, PlannedSubwork
 from ..settings import RunOptions
 from .current_rows import CurrentRows
 from .lock import Lock
@@ -46,7 +46,7 @@ class LockedDirectory(ExitStack):
         self._is_last_command = is_last_command
         self._recorded_settings: list[Settings] = []
         self._dataset_summaries: dict[str, str] = {}
-        self._parts: list[PlannedPart] = []
+        self._subworks: list[PlannedSubwork] = []
         self._readers: dict[str, StateReader] = {}
         self._log = partial(print, flush=True)
         self.lock = self.enter_context(Lock(directory, wait_s=wait_s, log=self._log))
@@ -58,14 +58,14 @@ class LockedDirectory(ExitStack):
         return self._readers.setdefault(run.kind.folder, StateReader(run))
 
     def record_settings(
-        self, part_settings: Sequence[Settings], record: SettingsRecorder, *, is_helper: bool
+        self, subwork_settings: Sequence[Settings], record: SettingsRecorder, *, is_helper: bool
     ) -> None:
-        """Record the settings of each part of a run after those of the earlier runs."""
+        """Record the settings of each subwork of a run after those of the earlier runs."""
         if not (is_helper or self._recorded_settings):
             # If this process is killed, the previous command must not pass for the last one.
             self._directory.remove(self._directory.path(LAST_SCOPE_FILE))
-        record([*self._recorded_settings, *part_settings], bool(self._recorded_settings))
-        self._recorded_settings += part_settings
+        record([*self._recorded_settings, *subwork_settings], bool(self._recorded_settings))
+        self._recorded_settings += subwork_settings
 
     def announce_dataset(self, options: RunOptions, data: Shards, *, is_helper: bool) -> None:
         """Print how a dataset was read unless an earlier run has, and store that for the report."""
@@ -88,30 +88,30 @@ class LockedDirectory(ExitStack):
         """Add the rows of a run to `scope`, and return its own scope."""
         keys = {index.shard: index.keys.take(positions) for index, positions in selections}
         entries = []
-        for part in plan.parts:
+        for subwork in plan.subworks:
             provenance = {
                 "metric_list": None,  # A command with other metrics may have stored the rows.
-                **part.provenance,
-                "config": redact_secrets(json.loads(json.dumps(part.select_settings(settings)))),
-                "fingerprints": part.fingerprints,
-                "wanted": [list(row) for row in part.expected_rows],
+                **subwork.provenance,
+                "config": redact_secrets(json.loads(json.dumps(subwork.select_settings(settings)))),
+                "fingerprints": subwork.fingerprints,
+                "wanted": [list(row) for row in subwork.expected_rows],
             }
             entries.append(ScopeEntry(provenance=provenance, model=plan.model, keys_by_shard=keys))
         scope = RowScope(tuple(entries))
         self.scope |= scope
-        self._parts += plan.parts
+        self._subworks += plan.subworks
         return scope
 
     def forget_runs(self) -> None:
         """Forget the settings and the requests so far, because another study follows."""
         self.scope = RowScope()
         self._recorded_settings = []
-        self._parts = []
+        self._subworks = []
 
     def _drop_estimates(self, error_type: object, *_: object) -> None:
         """Remove replaced estimates after the last run, unless an error has ended the command."""
-        if error_type is None and self._parts:
-            plan = Plan(parts=tuple(self._parts))
+        if error_type is None and self._subworks:
+            plan = Plan(subworks=tuple(self._subworks))
             CurrentRows(self.open_reader(self._directory), plan, self._log).drop_estimates()
 
     def _save_scope(self) -> None:

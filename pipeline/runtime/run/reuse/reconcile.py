@@ -11,7 +11,7 @@ from typing import Literal, NamedTuple
 
 from ....core.components.user_code.description import name_changed_parts
 from ....core.storage.versions import RowVersion
-from ..plan import SMOOTHED_COLUMN, Plan, PlannedPart, PlannedResult
+from ..plan import SMOOTHED_COLUMN, Plan, PlannedResult, PlannedSubwork
 from . import steps
 from .steps import Evidence, Step
 from .stored_state import RowGroup, StoredState
@@ -73,7 +73,7 @@ def restore_known_versions(plan: Plan, stored: StoredState, _: Evidence) -> Iter
 
 def verify_untried_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
     """Compare the code with the usable rows and orders that were stored without a trial of it."""
-    for part, method, new in _iter_usable_rows(plan, stored):
+    for subwork, method, new in _iter_usable_rows(plan, stored):
         old = stored.versions.get(new.fingerprint)
         keys = new.results.keys() - (old.results if old else {})
         n_plugins = 0 if old else sum(bool(plan.code[name].files) for name in new.code)
@@ -81,7 +81,7 @@ def verify_untried_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> 
         is_trusted = plan.borrows_orders or not (keys or n_plugins)
         is_valid = is_trusted or evidence.is_reproduced.get(new.fingerprint)
         if is_valid is None:
-            yield steps.AskTrials(part, method, new.fingerprint, keys, n_plugins)
+            yield steps.AskTrials(subwork, method, new.fingerprint, keys, n_plugins)
         elif not is_valid:
             text = f"{method}: No trial confirms the stored rows, so they are computed again."
             yield steps.Shelve(old or new, is_verified=False, message=text)
@@ -133,14 +133,14 @@ def drop_failed_rows(plan: Plan, stored: StoredState, _: Evidence) -> Iterator[S
 
 
 def drop_stale_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iterator[Step]:
-    """Compare doubtful rows with their samples, one part at a time, and drop the stale ones."""
-    for number, part in enumerate(plan.parts):
+    """Compare doubtful rows with their samples, one subwork at a time, and drop the stale ones."""
+    for number, subwork in enumerate(plan.subworks):
         if comparison := evidence.comparisons.get(number):
             step = steps.DropStale(number, comparison, message=comparison.describe())
             if step not in evidence.done:
                 yield step
                 return
-        elif doubtful := _find_doubtful_groups(plan, part, stored):
+        elif doubtful := _find_doubtful_groups(plan, subwork, stored):
             text = "Comparing the stored rows with the current images and annotations ..."
             yield steps.AskSamples(number, doubtful, message=text)
             return
@@ -150,8 +150,8 @@ def drop_block_rows(plan: Plan, stored: StoredState, evidence: Evidence) -> Iter
     """Drop the rows in which version 0.2 has scored a coarse heatmap over pixels as flat blocks."""
     old_rows = {x: n for x, n in stored.groups.items() if SMOOTHED_COLUMN in x.empty_columns}
     suspects = {group.fingerprint for group in old_rows if group.status == "ok"}
-    for number, part in enumerate(plan.parts):
-        for result in (x for x in part.results if x.may_be_coarse and x.fingerprint in suspects):
+    for number, subwork in enumerate(plan.subworks):
+        for result in (x for x in subwork.results if x.may_be_coarse and x.fingerprint in suspects):
             if result.fingerprint not in evidence.is_coarse:
                 yield steps.AskHeatmap(number, result.method)
             elif evidence.is_coarse[result.fingerprint]:
@@ -286,21 +286,21 @@ def _record_patched(
 
 
 def _find_doubtful_groups(
-    plan: Plan, part: PlannedPart, stored: StoredState
+    plan: Plan, subwork: PlannedSubwork, stored: StoredState
 ) -> set[tuple[str, str]]:
     """Return the fingerprint and shard of the rows whose stamps do not prove that they are valid.
 
-    The rows of other settings matter if their shard has changed, or if the part needs their orders.
-    An order is valid if it has been verified for any part of the plan.
+    The rows of other settings matter if their shard has changed, or if their orders are needed.
+    An order is valid if it has been verified for any subwork of the plan.
     """
-    own = {result.fingerprint for result in part.results}
-    orders = {result.order_fingerprint for result in part.results}
-    readings = {other.reading_stamp for other in plan.parts}
+    own = {result.fingerprint for result in subwork.results}
+    orders = {result.order_fingerprint for result in subwork.results}
+    readings = {other.reading_stamp for other in plan.subworks}
 
     def is_unverified(group: RowGroup) -> bool:
         reading = stored.verified.get((group.fingerprint, group.shard))
         if group.fingerprint in own:
-            return stored.shards[group.shard] or reading != part.reading_stamp
+            return stored.shards[group.shard] or reading != subwork.reading_stamp
         if group.order_fingerprint in orders:
             return stored.shards[group.shard] or reading not in readings
         return stored.shards[group.shard] and group.dataset == plan.dataset
@@ -312,15 +312,15 @@ def _find_doubtful_groups(
 
 
 def _iter_usable_rows(plan: Plan, stored: StoredState) -> Iterator[tuple[int, str, RowVersion]]:
-    """Yield the part, the method and the due version of the rows that the user's code builds on.
+    """Yield the subwork, the method and the due version of the rows that the user's code builds on.
 
     They are the stored rows of a planned result, and those of other metrics with its orders.
     """
     orders = {group.fingerprint: group.order_fingerprint for group in stored.groups}
     seen = {version.shelf for version in stored.previous.values()}
     seen |= {result.fingerprint for result in plan.results if result.version}
-    for number, part in enumerate(plan.parts):
-        for result in part.results:
+    for number, subwork in enumerate(plan.subworks):
+        for result in subwork.results:
             if result.version is None:
                 continue
             if result.fingerprint in orders:

@@ -22,7 +22,7 @@ from ....data.shards import STAMP_SEPARATOR
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
-    from ..plan import PlannedPart
+    from ..plan import PlannedSubwork
 
 STAMPS_FILE = "shards.json"
 SAVE_INTERVAL_S = 10.0
@@ -48,7 +48,7 @@ class ShardStamps:
         self._saved_row_stamps: dict[str, str] = run.read_optional_json(self._row_file_name, dict)
         self._row_stamps = dict(self._saved_row_stamps)
 
-    def record(self, index: ShardIndex, work: "Work | PlannedPart | None" = None) -> None:
+    def record(self, index: ShardIndex, work: "Work | PlannedSubwork | None" = None) -> None:
         """Record a shard's current stamp, and save the file if the last save is long enough ago.
 
         A stamp is a short text that changes when the shard's file or its decoding changes. Pass
@@ -73,7 +73,7 @@ class ShardStamps:
         self._saved_at = time.monotonic()
 
     @staticmethod
-    def compute_row_stamp(index: ShardIndex, work: "Work | PlannedPart") -> str:
+    def compute_row_stamp(index: ShardIndex, work: "Work | PlannedSubwork") -> str:
         """Compute the text that changes when a work may get other samples from a shard.
 
         It is a hash of the shard's stamp, its labels and the work's `reading_stamp`.

@@ -73,7 +73,7 @@ class DropCompleted(Step):
 class DropStale(Step):
     """Remove a comparison's stale rows, hide its outdated rows, and stamp the others as valid."""
 
-    part: int
+    subwork: int
     comparison: SampleComparison
 
 
@@ -99,7 +99,7 @@ class AskTrials(Step):
     computed again.
     """
 
-    part: int
+    subwork: int
     method: str
     fingerprint: str
     keys: Collection[str]
@@ -110,7 +110,7 @@ class AskTrials(Step):
 class AskSamples(Step):
     """Ask which rows of some fingerprints and shards have a changed image or annotation."""
 
-    part: int
+    subwork: int
     groups: Collection[tuple[str, str]]
 
 
@@ -123,7 +123,7 @@ class AskPatches(Step):
 class AskHeatmap(Step):
     """Ask whether the heatmaps of a method are coarser than the image."""
 
-    part: int
+    subwork: int
     method: str
 
 
@@ -153,7 +153,7 @@ class Evidence:
     """The answers to the questions so far, by fingerprint unless their keys say otherwise.
 
     Attributes:
-        comparisons: The answers to `AskSamples`, by the number of the part.
+        comparisons: The answers to `AskSamples`, by the number of the subwork.
         fingerprints: The answers to `AskFingerprints`, by the key of the source.
         edited_plugins: The names of the plugins whose files have changed during the run.
         computed: The fingerprints for which the run has computed rows.

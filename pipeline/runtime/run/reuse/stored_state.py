@@ -127,8 +127,10 @@ class StateReader:
             counts_nW = committed.get_shard_status(index.shard, index.keys).row_counts_nW
             missing.update(compress(fingerprints, (counts_nW[positions] == 0).any(0)))
             shards[index.shard] = stamps.has_changed(index)
-            for part in plan.parts:
-                readings[index.shard, stamps.compute_row_stamp(index, part)] = part.reading_stamp
+            for subwork in plan.subworks:
+                readings[index.shard, stamps.compute_row_stamp(index, subwork)] = (
+                    subwork.reading_stamp
+                )
         verified = {
             (fingerprint, shard): readings[key]
             for fingerprint, shard, *_ in state.groups

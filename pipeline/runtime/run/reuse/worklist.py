@@ -114,8 +114,8 @@ class Worklist:
                 if self.is_cancelled:
                     return
                 if stamps is not None:
-                    for part in self.work.parts:
-                        stamps.record(index, part)
+                    for subwork in self.work.subworks:
+                        stamps.record(index, subwork)
                 self._scan_shard(index, positions)
         except BaseException as error:
             self.scan_error = error

@@ -33,14 +33,14 @@ ROW_TOLERANCE = 1e-3
 class Place(NamedTuple):
     """Names a subject in every process. A plugin's key can differ between hosts."""
 
-    part: int
+    subwork: int
     position: int
 
 
 def iter_placed_subjects(settings: Settings, work: Work) -> Iterator[tuple[Place, Subject]]:
-    """Yield the subjects of all parts of a work, without calling them."""
-    for number, part in enumerate(work.parts):
-        for position, subject in enumerate(part.iter_trial_subjects(settings)):
+    """Yield the subjects of all subworks of a work, without calling them."""
+    for number, subwork in enumerate(work.subworks):
+        for position, subject in enumerate(subwork.iter_trial_subjects(settings)):
             yield Place(number, position), subject
 
 
@@ -76,7 +76,7 @@ class Examiner:
         subject = self._find_subject(place)
         image = stored and self._load_image(stored)
         if not (stored and image and (trial := self.calls.renew(subject, image, stored, earlier))):
-            if not (tried := self.calls.try_new_images(subject, self.work.parts[place.part])):
+            if not (tried := self.calls.try_new_images(subject, self.work.subworks[place.subwork])):
                 return None
             trial, image = tried
         self.calls.warnings += [f"{subject.setting}: {x}" for x in subject.list_warnings(trial)]
@@ -102,7 +102,7 @@ class Examiner:
 
         The result is None if no row can tell.
         """
-        subject, work = self._find_subject(place), self.work.parts[place.part]
+        subject, work = self._find_subject(place), self.work.subworks[place.subwork]
         if work.answer is not None or not trial.is_repeatable:
             return None
         for ref, rows in self._iter_stored_images(work, fingerprint):
@@ -122,12 +122,12 @@ class Examiner:
                 return not error
         return None
 
-    def reproduces_image(self, part: int, method: str, fingerprint: str) -> bool:
+    def reproduces_image(self, subwork: int, method: str, fingerprint: str) -> bool:
         """Check whether one image gives its stored rows again.
 
         This is the trial of plugins that are not tried on their own, such as maskings and searches.
         """
-        work = self.work.parts[part]
+        work = self.work.subworks[subwork]
         requested = [row_id for row_id in work.expected_rows if row_id[0] == method]
         variant = self._run.kind.identity_columns[-1]
         for ref, stored in self._iter_stored_images(work, fingerprint):
@@ -145,16 +145,16 @@ class Examiner:
 
     def list_harmful_patches(self) -> list[str]:
         """Name the patches of libraries in this process, if they falsify the gradients."""
-        work = self.work.parts[0]
+        work = self.work.subworks[0]
         patches = list_library_patches(work.model.unmerged_module)
         for ref in work.iter_spread_refs(MAX_TRIED_IMAGES) if patches else ():
             with suppress(ValueError):  # The rows of an unreadable image report the cause.
                 return [] if has_true_gradient(work.model, work.load_image(ref)[1]) else patches
         return []
 
-    def has_coarse_heatmap(self, part: int, method: str) -> bool:
+    def has_coarse_heatmap(self, subwork: int, method: str) -> bool:
         """Explain one stored image again, because its rows do not record the heatmap's size."""
-        work = self.work.parts[part]
+        work = self.work.subworks[subwork]
         rows = self._run.read(["shard", "key"], fingerprint=work.fingerprints[method], status="ok")
         ref = next(work.iter_refs_of_rows(rows), None)
         try:
@@ -169,7 +169,7 @@ class Examiner:
         return RunDir(str(self.settings["out"]), self.work.kind)
 
     def _find_subject(self, place: Place) -> Subject:
-        subjects = self.work.parts[place.part].iter_trial_subjects(self.settings)
+        subjects = self.work.subworks[place.subwork].iter_trial_subjects(self.settings)
         return next(islice(subjects, place.position, None))
 
     def _load_image(self, trial: Trial) -> TrialImage | None:

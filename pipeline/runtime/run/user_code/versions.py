@@ -16,7 +16,7 @@ from ....core.storage.versions import RowVersion, VersionRecord
 from ....errors import UsageError
 from ....studies.base import registry
 from ..errors import translate_write_errors
-from ..plan import Plan, PlannedPart, PlannedResult, PlannedTrial
+from ..plan import Plan, PlannedResult, PlannedSubwork, PlannedTrial
 
 if TYPE_CHECKING:
     from ....studies.base.work import Work
@@ -80,25 +80,25 @@ class UserCode:
         if unversioned != settings:
             lineages = registry.build_work(self._run.kind.study, unversioned, model=work.model)
 
-        def add_to_part(number: int, part: PlannedPart) -> PlannedPart:
-            lineage = lineages.parts[number]
-            tried = [code for code in self.tried if code.place.part == number]
-            components = read_options(_Components, part.select_settings(settings))
+        def add_to_subwork(number: int, subwork: PlannedSubwork) -> PlannedSubwork:
+            lineage = lineages.subworks[number]
+            tried = [code for code in self.tried if code.place.subwork == number]
+            components = read_options(_Components, subwork.select_settings(settings))
             results = []
-            for result in part.results:
+            for result in subwork.results:
                 version = self._describe(result, components, lineage, tried)
                 if lineage.source_run:
                     _check_source_version(RunDir(lineage.source_run, lineage.kind), version)
                 has_code = version.code or version.results
                 results.append(replace(result, version=version) if has_code else result)
-            return replace(part, results=tuple(results))
+            return replace(subwork, results=tuple(results))
 
         trials = {
             subject.key: PlannedTrial(trial.revision, subject.setting, subject.role == "network")
             for subject, trial, _ in self.tried
         }
-        parts = tuple(add_to_part(*numbered) for numbered in enumerate(plan.parts))
-        return replace(plan, parts=parts, code=self._code, trials=trials)
+        subworks = tuple(add_to_subwork(*numbered) for numbered in enumerate(plan.subworks))
+        return replace(plan, subworks=subworks, code=self._code, trials=trials)
 
     def find_edited_files(self) -> dict[str, str]:
         """Return a file of each plugin that has been edited since the run began, by its name."""

@@ -144,7 +144,9 @@ class WorkerCore:
     def _list_late_patches(self) -> list[str]:
         """Look for harmful patches again if the run has called code that has had no trial."""
         examiner = self._examiner
-        if examiner is None or not any(part.gradient_baselines for part in examiner.work.parts):
+        if examiner is None or not any(
+            subwork.gradient_baselines for subwork in examiner.work.subworks
+        ):
             return []
         subjects = iter_placed_subjects(examiner.settings, examiner.work)
         is_untried = any(subject.has_declared_version for _, subject in subjects)

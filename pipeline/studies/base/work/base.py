@@ -153,20 +153,20 @@ class Work:
         return [(method_name, "image") for method_name in self.fingerprints]
 
     @property
-    def parts(self) -> Sequence["Work"]:
+    def subworks(self) -> Sequence["Work"]:
         """The works whose rows this work computes in one pass, such as one for each metric.
 
-        The rows of each part are stored, checked and replaced as if the part had run alone.
+        The rows of each subwork are stored, checked and replaced as if the subwork had run alone.
         """
         return (self,)
 
     def select_settings(self, settings: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Return the settings that would build this part alone, given those of its whole run."""
+        """Return the settings that would build this subwork alone, given those of its whole run."""
         return settings
 
     @property
     def metric_name(self) -> str:
-        """The name of this part's entry in the setting `metrics`, if it has one."""
+        """The name of this subwork's entry in the setting `metrics`, if it has one."""
         return UNNAMED
 
     @property
@@ -232,7 +232,7 @@ class Work:
         return []
 
     def iter_trial_subjects(self, settings: Mapping[str, Any]) -> Iterator[Subject]:
-        """Yield the user's code behind this part's rows. Try each before asking for the next."""
+        """Yield the user's code behind this subwork's rows. Try each before asking for the next."""
         return iter(())
 
     def read_trial_image(self, ref: SampleRef, subject: Subject) -> TrialImage:

@@ -23,8 +23,8 @@ def build_provenance(settings: Mapping[str, Any], work: Work) -> dict[str, Any]:
     The result can be written as JSON, and secrets are removed from its settings. For a work that
     joins others, it has only the key `parts`, with the metadata of each.
     """
-    if work.parts[0] is not work:
-        return {"parts": [build_provenance(settings, part) for part in work.parts]}
+    if work.subworks[0] is not work:
+        return {"parts": [build_provenance(settings, subwork) for subwork in work.subworks]}
     versions = {"python": platform.python_version()}
     versions |= {package: version(package) for package in RECORDED_PACKAGES}
     return {

@@ -6,7 +6,7 @@ from PIL import Image
 from jobs import evaluate
 from pipeline.core.storage import Storage
 from pipeline.data.shards import Shards
-from pipeline.runtime.run.plan import Plan, PlannedPart, PlannedResult
+from pipeline.runtime.run.plan import Plan, PlannedResult, PlannedSubwork
 from pipeline.runtime.run.reuse import fingerprint_cache
 from pipeline.runtime.run.reuse.stamps import ShardStamps
 from pipeline.runtime.run.session import RunSession
@@ -14,11 +14,11 @@ from pipeline.runtime.run.stopping import StopSignal
 from tests.support.files import encode, write_tar
 from tests.support.synthetic import make_curve_row, make_provenance, write_parts
 
-PART = PlannedPart(
+SUBWORK = PlannedSubwork(
     results=(PlannedResult(method="moxi", fingerprint="ab"),),
     expected_rows=(("moxi", "insertion"), ("moxi", "deletion")),
 )
-PLAN = Plan(parts=(PART,), dataset="x")
+PLAN = Plan(subworks=(SUBWORK,), dataset="x")
 
 
 class ModelLoadedError(Exception):
@@ -35,7 +35,7 @@ def make_rows(*keys, **overrides) -> list[dict]:
     return [
         make_curve_row(key, "ab", objective=o, **columns)
         for key in keys
-        for _, o in PART.expected_rows
+        for _, o in SUBWORK.expected_rows
     ]
 
 
@@ -47,7 +47,7 @@ def make_settings(tmp_path, monkeypatch):
     run = write_parts(tmp_path / "run", (make_rows("red", "blue"), make_provenance("ab")))
     stamps = ShardStamps(run)
     for index, _ in Shards(name="x", shards=str(tar)).select_samples():
-        stamps.record(index, PART)
+        stamps.record(index, SUBWORK)
     stamps.save()
 
     def settings(*overrides):

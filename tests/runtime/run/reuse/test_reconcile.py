@@ -7,7 +7,7 @@ import pytest
 
 from pipeline.core.components.user_code.versions import CodeVersion
 from pipeline.core.storage.versions import RowVersion
-from pipeline.runtime.run.plan import Plan, PlannedPart, PlannedResult, PlannedTrial
+from pipeline.runtime.run.plan import Plan, PlannedResult, PlannedSubwork, PlannedTrial
 from pipeline.runtime.run.reuse import steps
 from pipeline.runtime.run.reuse.reconcile import reconcile
 from pipeline.runtime.run.reuse.steps import Evidence
@@ -21,8 +21,8 @@ VERSION = RowVersion(fingerprint="f", lineage="l", order_code={"ours": "2"}, met
 
 
 def make_plan(result=RESULT, **changes):
-    part = PlannedPart(results=(result,), expected_rows=(("ours", "x"),), reading_stamp="r")
-    return Plan(parts=(part,), dataset="toy", **changes)
+    subwork = PlannedSubwork(results=(result,), expected_rows=(("ours", "x"),), reading_stamp="r")
+    return Plan(subworks=(subwork,), dataset="toy", **changes)
 
 
 def make_state(*groups, **changes):
