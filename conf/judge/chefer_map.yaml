@@ -1,4 +1,5 @@
 # mAP (Chefer et al., CVPR 2021): the average precision with which the heatmap retrieves the object, and its complement the background.
+# Column title: mAP
 _target_: pipeline.attribution.metrics.masks.Masks
 measure: mask_ap
 background: true

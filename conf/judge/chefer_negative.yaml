@@ -1,4 +1,5 @@
 # Negative perturbation (Chefer et al., CVPR 2021): the area under the accuracy while 0% to 90% of the pixels turn black, the least important first.
+# Column title: negative perturbation AUC
 _target_: pipeline.attribution.metrics.pixel_steps.PixelSteps
 first: least
 read: accuracy

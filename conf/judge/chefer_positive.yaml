@@ -1,4 +1,5 @@
 # Positive perturbation (Chefer et al., CVPR 2021): the area under the accuracy while 0% to 90% of the pixels turn black, the most important first.
+# Column title: positive perturbation AUC
 _target_: pipeline.attribution.metrics.pixel_steps.PixelSteps
 read: accuracy
 end: 0.9

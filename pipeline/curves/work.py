@@ -31,6 +31,7 @@ from ..attribution.metrics import Metric
 from ..attribution.metrics.direction import get_declared_directions, get_measure_name
 from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
+from ..attribution.metrics.measures import get_own_measures
 from ..attribution.metrics.player_maps import differs_from_released_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
@@ -431,6 +432,7 @@ class CurvesWork(Explainer, Work):
             "has_curve": MetricTraits(self.metric).has_curve,
             "is_over_players": MetricTraits(self.metric).is_over_players,
             "smooths_heatmaps": bool(MetricTraits(self.metric).reads_pixels),
+            "reads_magnitudes": MetricTraits(self.metric).depends_on_magnitudes,
         }
         metric_list = self.metric_list and self.metric_list._asdict()
         # No fingerprint depends on the name of a function, so its stored rows may have another.
@@ -446,6 +448,7 @@ class CurvesWork(Explainer, Work):
             "metric_names": names,
             "player_maps": player_maps,
             "more_is_better": self.metric_directions,
+            "measures": {name: vars(x) for name, x in get_own_measures(self.metric).items()},
             "metric_traits": traits,
             "metric_list": metric_list,
             "whole_fingerprints": self.whole_fingerprints or {},

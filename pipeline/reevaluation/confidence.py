@@ -9,17 +9,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from ..analysis.statistics.intervals import UNBOUNDED
-from ..analysis.statistics.value_ranges import get_value_range
 from .series import Series, average_series, compute_mean
 
 MIN_LIFT = 0.02
 """If the mean of all curves moves by more, the model's confidence counts as changed."""
-CONFIDENCE_MEASURES = (
-    *("average_drop", "confidence_increase", "srg", "mas", "monotonicity", "mu_fidelity"),
-    *("max_sensitivity", "relative_stability"),
-)
-"""Our measures, other than areas, that depend on the size of the model's outputs."""
 MIN_TOP1_RANGE = 0.1
 """Top-1 curves with less room to become worse are too flat to excuse a loss."""
 DOUBT = "a change of the model's confidence may explain it"
@@ -29,8 +22,7 @@ def measure_lift(series: Sequence[Series]) -> float:
     """Return how far the curves have risen on average, or NaN if no metric has curves."""
 
     def measure(entry: Series) -> float:
-        is_bounded_area = entry.is_area and get_value_range(entry.measure) != UNBOUNDED
-        return compute_mean(entry["difference" if is_bounded_area else "auc_difference"])
+        return compute_mean(entry["difference" if entry.is_bounded_area else "auc_difference"])
 
     return compute_mean(np.array([measure(entry) for entry in series]))
 
@@ -64,10 +56,11 @@ def compute_single_loss(
         if has_top1 := MIN_TOP1_RANGE < series.top1_area < 1 - MIN_TOP1_RANGE:
             losses.append(-series.sign * scale * series["auc_top1_difference"])
         is_doubtful = not controls and (lift if has_top1 else abs(lift)) > MIN_LIFT
-    elif series.is_own_metric:  # It may be meant to notice a loss of confidence.
+    elif series.is_own_metric and not series.declaration.follows_confidence:
+        # It may be meant to notice a loss of confidence.
         is_doubtful = lift > MIN_LIFT
     else:
-        is_doubtful = series.measure in CONFIDENCE_MEASURES and not abs(lift) <= MIN_LIFT
+        is_doubtful = series.declaration.follows_confidence and not abs(lift) <= MIN_LIFT
     if controls and (series.is_area or is_doubtful or np.isnan(lift)):
         losses.append(series["loss"] - average_series(controls, "loss"))
     return _choose_smallest(losses), DOUBT if is_doubtful else ""

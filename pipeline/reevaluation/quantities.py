@@ -24,12 +24,12 @@ from ..analysis.statistics.value_ranges import get_difference_range, get_value_r
 from ..core.components.metric_settings import UNNAMED
 from ..curves.analysis.row_settings import RowSettings
 from ..curves.comparison.matching import RowType
-from ..curves.report.column_titles import PRESET_TITLES
+from ..curves.report.column_titles import find_title, read_presets
 from .accuracy import ACCURACY, CLASS_ACCURACY, GROUP_ACCURACY, METRIC
 from .collapse import CONFIDENCE
 from .confidence import compute_gap_loss, compute_single_loss, measure_lift
 from .series import Series, compute_mean, split_drift
-from .tolerances import MEASURE_TOLERANCES, SINGLE_CURVE_TOLERANCE, measure_scale
+from .tolerances import SINGLE_CURVE_TOLERANCE, measure_scale
 from .verdicts import Quantity
 
 OTHER_KINDS = (
@@ -104,7 +104,7 @@ class _MetricTests:
                 self._by_method[entry.key.method].append(entry)
         self._fullest = fullest = max(series, key=lambda entry: len(entry.rows))
         baseline_N = np.concatenate([entry["against_value"] for entry in series])
-        self._scale = measure_scale(fullest.measure, baseline_N)
+        self._scale = measure_scale(fullest, baseline_N)
         is_auc = fullest.measure.startswith("auc_")
         kind = fullest.metric or ("auc" if is_auc else fullest.stored_measure)
         self._kind = f"own_{kind}" if kind in OTHER_KINDS else kind
@@ -123,8 +123,14 @@ class _MetricTests:
                 yield from map(build, series)
 
     def _build(self, series: Series, loss_N: np.ndarray, tolerance: float) -> Quantity:
-        title = PRESET_TITLES.get(self._kind, self._kind.replace("_", " "))
-        if self._fullest.is_area and self._kind not in PRESET_TITLES:
+        declared = find_title(self._kind, series.stored_metric)
+        title = declared or self._kind.replace("_", " ")
+        if (
+            self._fullest.measure in series.stored_metric.own_measures
+            or self._kind in read_presets()
+        ):
+            title = declared or self._fullest.declaration.title or title
+        if self._fullest.is_area and not declared:
             title = f"{series.key.objective} AUC{self._suffix}"
         elif self._has_both_signs:
             title = f"{series.key.objective} {title}"
@@ -136,15 +142,17 @@ class _MetricTests:
         )
 
     def _build_plain(self, series: Series) -> Quantity:
+        own_measures = series.stored_metric.own_measures
+        value_range = get_value_range(series.stored_measure, own_measures=own_measures)
         return replace(
             self._build(series, series["loss"], self._tolerance),
-            within=get_difference_range(get_value_range(series.stored_measure)),
+            within=get_difference_range(value_range),
         )
 
     def _build_single(self, series: Series) -> Quantity:
         loss_N, doubt = compute_single_loss(series, self._controls, self._scale, self._lift)
         usual = SINGLE_CURVE_TOLERANCE if self._fullest.is_area else self._tolerance
-        tolerance = self._scale * MEASURE_TOLERANCES.get(self._fullest.measure, usual)
+        tolerance = self._scale * (self._fullest.declaration.tolerance or usual)
         return replace(self._build(series, loss_N, tolerance), doubt=doubt, has_margin=True)
 
     def _build_gap(self, pair: Sequence[Series]) -> Quantity:

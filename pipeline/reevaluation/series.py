@@ -8,13 +8,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from ..analysis.statistics.intervals import UNBOUNDED
 from ..analysis.statistics.units import Units, list_image_names
+from ..analysis.statistics.value_ranges import get_value_range
 from ..attribution.methods.base import MethodTraits
 from ..attribution.metrics.direction import ESTIMATE_PREFIX, get_direction_sign
 from ..attribution.metrics.function import FunctionMetric
+from ..attribution.metrics.measures import Measure
 from ..core.components.metric_settings import UNNAMED
 from ..core.storage.parts import find_distinct_rows, to_float_array
-from ..curves.analysis.row_settings import RowSettings
+from ..curves.analysis.row_settings import RowSettings, StoredMetric
 from ..curves.comparison.agreement import iter_groups
 from ..curves.comparison.matching import RowType
 from ..curves.report.column_titles import CURVE_MEASURE
@@ -62,10 +65,19 @@ class Series:
         return self.stored_measure.removeprefix(ESTIMATE_PREFIX)
 
     @property
+    def stored_metric(self) -> StoredMetric:
+        """The baseline's metric with all its settings."""
+        return self.settings.metric if self.settings else StoredMetric()
+
+    @property
+    def declaration(self) -> Measure:
+        """What the metric declares about the measured quantity."""
+        return self.stored_metric.find_measure(self.measure)
+
+    @property
     def sign(self) -> int:
         """+1 if a higher value is better, and otherwise -1."""
-        directions = self.settings.metric.directions if self.settings else None
-        return get_direction_sign(self.measure, self.key.objective, directions)
+        return get_direction_sign(self.measure, self.key.objective, self.stored_metric.directions)
 
     @property
     def is_control(self) -> bool:
@@ -82,6 +94,11 @@ class Series:
     def is_area(self) -> bool:
         """Whether the value is the area under a curve of the model's output."""
         return CURVE_MEASURE.match(self.measure) is not None
+
+    @property
+    def is_bounded_area(self) -> bool:
+        """Whether that output lies between 0 and 1."""
+        return self.is_area and get_value_range(self.measure) != UNBOUNDED
 
     @property
     def has_same_rows(self) -> bool:

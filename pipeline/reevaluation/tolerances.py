@@ -5,29 +5,21 @@ from typing import Any
 
 import numpy as np
 
-from ..analysis.statistics.intervals import UNBOUNDED
-from ..analysis.statistics.value_ranges import get_value_range
 from ..errors import UsageError
+from .series import Series
 
 AUTO_TOLERANCES = {"auc": 0.1, "orders": 0.9, "flips": 0.05, "moved": 0.05}
 """The value of `auto` for each setting. That of `orders` is a share of a random order's change."""
 SINGLE_CURVE_TOLERANCE = 0.05
-MEASURE_TOLERANCES = {
-    **dict.fromkeys(("mask_iou", "mask_accuracy", "pooled_mask_iou", "pooled_mask_accuracy"), 0.02),
-    **dict.fromkeys(("energy", "mask_energy", "mask_ap"), 0.05),
-    "sparseness": 0.2,  # A better model often uses more of the object.
-}
-"""The measures whose default differs from that of `auc`."""
-SIGNED_UNIT_MEASURES = ("sanity", "mu_fidelity", "srg")
-"""Correlations and differences of AUCs, which have the scale of an AUC."""
 
 
-def measure_scale(measure: str, baseline_n: np.ndarray) -> float:
-    """Return 1 for a binary metric or one with a fixed range, or else its mean absolute value."""
+def measure_scale(series: Series, baseline_n: np.ndarray) -> float:
+    """Return the scale that a metric declares, 1 for a binary metric, or else its mean size."""
+    if scale := series.declaration.fixed_scale:
+        return scale
     value_n = baseline_n[np.isfinite(baseline_n)]
-    has_range = get_value_range(measure) != UNBOUNDED or measure in SIGNED_UNIT_MEASURES
-    is_binary = ((value_n == 0) | (value_n == 1)).all()
-    return 1.0 if has_range or is_binary else float(f"{np.abs(value_n).mean():.2g}")
+    is_unit = series.is_bounded_area or ((value_n == 0) | (value_n == 1)).all()
+    return 1.0 if is_unit else float(f"{np.abs(value_n).mean():.2g}")
 
 
 def check_metric_tolerances(tolerances: Mapping[str, Any], metrics: Sequence[str]) -> None:

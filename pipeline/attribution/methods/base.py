@@ -84,6 +84,8 @@ class Method(Protocol):
     - `has_separate_orders`: True if it computes an order for each objective, so that the costs of
       its rows add up. The default is False, which means that one order serves both.
     - `is_control`: True if it ignores the model. A table folds it into the row of `controls`.
+      Nothing else makes a method a control.
+    - `description`: For a control, the phrase by which a table's protocol names it.
     - `is_stored`: True if its result was computed elsewhere, so that no metric can run it again.
     - `has_pooled_heatmap`: True if it returns the result of `rank_players_by_heatmap`.
     - `scores_tokens`: True if its heatmap is constant on each patch of a Vision Transformer.
@@ -142,6 +144,7 @@ class MethodTraits(Traits):
     has_separate_orders = Trait[bool | None](None)
     is_stored = Trait(False)
     is_control = Trait(False)
+    description = Trait("")
     is_placeholder = Trait(False)
     has_one_heatmap = Trait(False)
     has_pooled_heatmap = Trait[bool | None](None)

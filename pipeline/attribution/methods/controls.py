@@ -34,6 +34,11 @@ class CenterGaussian(HeatMap, place="center_gaussian"):
     forwards = 0
     is_control = True
 
+    @property
+    def description(self) -> str:
+        """The control's name in a protocol."""
+        return f"a Gaussian in the centre whose deviation is {self.sigma:g} of the side"
+
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return a Gaussian heatmap (H, W) around the image's centre, without running the model."""
         yield from ()
@@ -62,6 +67,7 @@ class BlurredRandom(ScoringMethod, place="blurred_random"):
 
     forwards = 0
     is_control = True
+    description = "blurred noise"
     has_pooled_heatmap = True
 
     def explain(self, game: Game) -> MethodCoroutine:
@@ -91,6 +97,7 @@ class PixelNoise(ScoringMethod, place="pixel_noise"):
 
     forwards = 0
     is_control = True
+    description = "uniform noise in each pixel"
     has_pooled_heatmap = True
 
     def explain(self, game: Game) -> MethodCoroutine:
@@ -110,6 +117,7 @@ class AlmostFlat(HeatMap, place="almost_flat"):
 
     forwards = 0
     is_control = True
+    description = "a map that is flat except in one corner pixel"
 
     def heat(self, image_CHW: Tensor, target: int) -> HeatmapCoroutine:
         """Return the heatmap (H, W), without running the model."""

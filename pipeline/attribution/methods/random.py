@@ -23,6 +23,7 @@ class Random(ScoringMethod):
 
     forwards = 0
     is_control = True
+    description = "a random order"
 
     def explain(self, game: Game) -> MethodCoroutine:
         """Shuffle the players without running the model."""

@@ -6,6 +6,7 @@ deletion curve also returns the columns of that curve.
 
 Shared modules:
     protocol: The `Metric` protocol that every metric implements.
+    measures: What a metric declares about its values, such as their title and range.
     importance: The importance of each player or pixel according to an explanation.
     full_heatmaps: When a metric needs more than the stored copy of a heatmap.
     traits: Whether a metric has a curve, is over players, and applies to a method.
@@ -19,10 +20,13 @@ Each other module implements one metric. `regions` is the default.
 """
 
 from .importance import compute_pixel_importance, compute_player_importance
+from .measures import BaseMetric, Measure
 from .protocol import Metric, MetricTask
 from .replay_cache import play_once
 
 __all__ = [
+    "BaseMetric",
+    "Measure",
     "Metric",
     "MetricTask",
     "compute_pixel_importance",

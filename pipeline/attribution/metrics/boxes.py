@@ -7,7 +7,7 @@ from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 
-from ...core.components.limits import Component, at_least, setting
+from ...core.components.limits import at_least, setting
 from ...data import Sample
 from ...errors import UsageError
 from ...inference.game import Game, Objective
@@ -19,12 +19,13 @@ from ...inference.players.bounding_boxes import (
 from ..methods import Attribution
 from .importance import compute_pixel_importance, get_pointed_regions
 from .localisation import compute_energy, compute_pointing
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 from .replay_cache import compute_once
 
 
 @dataclass(frozen=True, kw_only=True)
-class Boxes(Component, place="judge"):
+class Boxes(BaseMetric, place="judge"):
     """Score how well a heatmap localises the object in the sample's bounding boxes.
 
     The boxes refer to the image as it is stored, and are rotated with it. With `dataset.exif=true`
@@ -45,7 +46,12 @@ class Boxes(Component, place="judge"):
     # target: those of the explained class, or the row fails | all: every box
     classes: Literal["target_or_all", "target", "all"] = setting("target_or_all", later=True)
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {"pointing": True, "energy": True}
+    measures: ClassVar[Measures] = {
+        "pointing": Measure(title="pointing game", value_range=UNIT_RANGE, needs_controls=True),
+        "energy": Measure(
+            title="energy in boxes", value_range=UNIT_RANGE, tolerance=0.05, needs_controls=True
+        ),
+    }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
 

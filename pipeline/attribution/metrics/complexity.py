@@ -16,16 +16,16 @@ from typing import ClassVar, Literal
 
 import numpy as np
 
-from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.game import Game, Objective
 from ..methods import Attribution, Method
 from ..methods.gain_map import has_magnitudes
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class Complexity(Component, place="judge"):
+class Complexity(BaseMetric, place="judge"):
     """Score how strongly the importance is concentrated on a few players.
 
     The metric needs scores or the gains of a search. The scores of a heatmap are its means over the
@@ -37,7 +37,11 @@ class Complexity(Component, place="judge"):
     # sparseness: the Gini index of the scores | entropy: their entropy in nats
     measure: Literal["sparseness", "entropy"] = "sparseness"
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {"sparseness": True, "entropy": False}
+    measures: ClassVar[Measures] = {
+        # A better model often uses more of the object, so the tolerance is wide.
+        "sparseness": Measure(value_range=UNIT_RANGE, tolerance=0.2, needs_controls=True),
+        "entropy": Measure(more_is_better=False, needs_controls=True),
+    }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = False
     reads_magnitudes: ClassVar[bool] = True

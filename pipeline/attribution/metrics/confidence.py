@@ -5,14 +5,14 @@ the heatmap, scaled to the range 0 to 1. The drop is max(0, p - q) / p. The incr
 and otherwise 0. Papers report both means as percentages.
 """
 
-from collections.abc import Generator, Mapping
+from collections.abc import Generator
 from dataclasses import dataclass
 from typing import Any, ClassVar, Literal
 
 from torch import Tensor
 from torch.nn.functional import logsigmoid
 
-from ...core.components.limits import Component, setting
+from ...core.components.limits import setting
 from ...errors import UsageError
 from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.masking import Masking
@@ -23,11 +23,12 @@ from ...inference.masking.pixel_masking import PixelMasking
 from ...inference.masking.zero import Zero
 from ..methods import Attribution
 from .importance import compute_pixel_importance, scale_heatmap
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class Confidence(Component, place="judge"):
+class Confidence(BaseMetric, place="judge"):
     """Score how the target's probability changes when the image is multiplied by its heatmap."""
 
     component_id: ClassVar[str] = "pipeline.judges.confidence.Confidence"
@@ -39,9 +40,16 @@ class Confidence(Component, place="judge"):
     # black multiplies the image before its normalisation.
     masking: Masking | None = setting(None, later=True)
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {
-        "average_drop": False,
-        "confidence_increase": True,
+    measures: ClassVar[Measures] = {
+        "average_drop": Measure(
+            more_is_better=False,
+            value_range=UNIT_RANGE,
+            follows_confidence=True,
+            needs_controls=True,
+        ),
+        "confidence_increase": Measure(
+            value_range=UNIT_RANGE, follows_confidence=True, needs_controls=True
+        ),
     }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True

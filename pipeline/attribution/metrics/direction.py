@@ -1,18 +1,16 @@
 """Determine whether a higher value of a measure is better. All other code uses this module.
 
-A metric declares `more_is_better`, which maps the names of its measures to True or False for both
-objectives. A measure that is not declared is treated as the AUC of a curve that takes the most
-important players first: more is better for insertion, and less is better for deletion. If its name
-ends in `_least_first`, the directions are swapped.
+A metric declares its `measures`, or only `more_is_better`, which maps their names to True or False
+for both objectives. A measure without a direction is treated as the AUC of a curve that takes the
+most important players first: more is better for insertion, and less is better for deletion. If its
+name ends in `_least_first`, the directions are swapped.
 """
 
-import pkgutil
 import re
-from collections.abc import Iterator, Mapping
-from functools import cache
-from importlib import import_module
-from pathlib import Path
+from collections.abc import Mapping
 from typing import Any
+
+from .measures import find_builtin_metrics, get_declared_measures, select_directions
 
 Directions = Mapping[str, bool]
 """Whether more is better, by the name of the measure."""
@@ -27,8 +25,8 @@ def is_estimated_measure(measure: str) -> bool:
 
 
 def get_declared_directions(metric: Any) -> dict[str, bool]:
-    """Return a copy of `more_is_better` of a metric or its class, which is empty by default."""
-    return dict(getattr(metric, "more_is_better", {}))
+    """Return the directions that a metric or its class declares, which are none by default."""
+    return dict(getattr(metric, "more_is_better", select_directions(get_declared_measures(metric))))
 
 
 def get_measure_name(metric: Any) -> str:
@@ -52,7 +50,7 @@ def get_direction_sign(
     if is_estimated_measure(measure):
         measure = measure.removeprefix(ESTIMATE_PREFIX)
     if directions is None:
-        directions = collect_builtin_directions().get(measure, {})
+        directions = get_declared_directions(find_builtin_metrics().get(measure))
     if quantity == "value":
         name = measure
     elif quantity in directions:
@@ -74,24 +72,10 @@ def is_most_important_first(
     return get_direction_sign(measure, objective, directions, "auc_probability") == usual_sign
 
 
-@cache
 def collect_builtin_directions() -> dict[str, dict[str, bool]]:
-    """Map each built-in measure that is not an AUC to the whole declaration of its metric.
-
-    The result is cached and shared, so do not change it.
-    """
-    by_measure = {}
-    for metric_class in _iter_builtin_metric_classes():
-        directions = get_declared_directions(metric_class)
-        by_measure |= {name: directions for name in directions if not name.startswith("auc_")}
-    return by_measure
-
-
-def _iter_builtin_metric_classes() -> Iterator[type]:
-    """Import every module of this package, and yield the classes with fixed directions."""
-    for module_info in pkgutil.iter_modules([str(Path(__file__).parent)]):
-        module = import_module(f".{module_info.name}", __package__)
-        for value in vars(module).values():
-            is_declared = isinstance(getattr(value, "more_is_better", None), Mapping)
-            if isinstance(value, type) and is_declared:
-                yield value
+    """Map each built-in measure that has a direction to all directions of its metric."""
+    return {
+        name: get_declared_directions(metric_class)
+        for name, metric_class in find_builtin_metrics().items()
+        if name in metric_class.more_is_better
+    }

@@ -4,7 +4,7 @@ import inspect
 import math
 import re
 from collections.abc import Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, replace
 from functools import cached_property, partial
 from typing import Any, ClassVar, Literal, NamedTuple
 
@@ -22,13 +22,12 @@ from ...inference.players import View
 from ...models import Model
 from ..methods import Attribution
 from ..methods.user_calls import UserCallProgram, call_user_function
-from .direction import collect_builtin_directions
 from .importance import compute_pixel_importance
 from .labels import read_labels
 from .masks import MaskReader
+from .measures import Measure, Measures, find_builtin_metrics
 from .protocol import MetricTask
 from .quantus_objects import QuantusMetric, adapt_network, list_quantus_classes
-from .traits import is_measure_over_players
 
 INPUT_NAMES = ("model", "images", "targets", "heatmaps")
 """The positional arguments of a metric's function."""
@@ -81,7 +80,7 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
     @property
     def measure(self) -> str:
         """The metric's name, with a prefix if reports would take it for a built-in measure."""
-        is_taken = self.name in collect_builtin_directions() or is_measure_over_players(self.name)
+        is_taken = self.name in find_builtin_metrics()
         return (
             f"own_{self.name}"
             if is_taken or self.name.startswith(CURVE_MEASURE_PREFIXES)
@@ -93,10 +92,21 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         """The direction. A process that may not load it gets UsageError, and reads the metadata."""
         is_declared = self.better == "declared"
         return {
-            self.measure: self._declaration.more_is_better
+            self.measure: bool(self._declaration.measure.more_is_better)
             if is_declared
             else self.better == "higher"
         }
+
+    @property
+    def measures(self) -> Measures:
+        """What the function's attributes declare. It raises UsageError like `more_is_better`."""
+        is_higher = self.more_is_better[self.measure]
+        return {self.measure: replace(self._declaration.measure, more_is_better=is_higher)}
+
+    @property
+    def reads_magnitudes(self) -> bool:
+        """True unless the function's attribute of this name says that it reads only the order."""
+        return not self.is_admitted or self._declaration.reads_magnitudes
 
     @property
     def reads_masks(self) -> bool:
@@ -157,17 +167,20 @@ class FunctionMetric(MaskReader, UserFunction, place="judge"):
         with self.open() as function:
             if list_quantus_classes(function):
                 metric = QuantusMetric(function)
-                return _Declaration(metric.more_is_better, metric.reads_masks)
+                return _Declaration(
+                    Measure(more_is_better=metric.more_is_better), metric.reads_masks
+                )
             parameters = _read_parameters(function)
             masks, labels = parameters.get("masks"), parameters.get("labels")
             misnamed = _find_misnamed_targets(list(parameters))
             reads_labels = bool(labels and labels.default is labels.empty and misnamed != "labels")
             is_located = bool(self.folder or self.member)
             reads_masks = masks is not None and (is_located or masks.default is masks.empty)
-            while isinstance(function, partial) and not hasattr(function, "more_is_better"):
-                function = function.func
-            more_is_better = bool(getattr(function, "more_is_better", True))
-            return _Declaration(more_is_better, reads_masks, reads_labels, misnamed)
+            declared = _read_attributes(function)
+            reads_magnitudes = bool(declared.pop("reads_magnitudes", True))
+            return _Declaration(
+                Measure(**declared), reads_masks, reads_labels, misnamed, reads_magnitudes
+            )
 
 
 def wrap_metric_function(metric: Any) -> Any:
@@ -178,10 +191,11 @@ def wrap_metric_function(metric: Any) -> Any:
 
 
 class _Declaration(NamedTuple):
-    more_is_better: bool
+    measure: Measure
     reads_masks: bool
     reads_labels: bool = False
     misnamed_targets: str = ""
+    reads_magnitudes: bool = True
 
 
 class _MetricCall(NamedTuple):
@@ -212,6 +226,21 @@ class _MetricCall(NamedTuple):
         if list_quantus_classes(function):
             function, inputs["model"] = QuantusMetric(function), adapt_network(network, model)
         return _read_value(self.metric.name, _call_with_inputs(self.metric.name, function, inputs))
+
+
+def _read_attributes(function: Any) -> dict[str, Any]:
+    """Return what a function declares, also from within a `partial`.
+
+    A callable object may have settings called `tolerance` or `scale`, so it declares them in a
+    `Measure` in its attribute `measure`, which a function may do as well.
+    """
+    declared = _read_attributes(function.func) if isinstance(function, partial) else {}
+    names = ["more_is_better", "reads_magnitudes"]
+    if isinstance(measure := getattr(function, "measure", None), Measure):
+        declared |= vars(measure)
+    if inspect.isfunction(function) or isinstance(function, partial):
+        names += [entry.name for entry in fields(Measure)]
+    return declared | {name: getattr(function, name) for name in names if hasattr(function, name)}
 
 
 def _read_parameters(function: Any) -> Mapping[str, inspect.Parameter]:

@@ -11,7 +11,6 @@ from typing import ClassVar
 
 import numpy as np
 
-from ...core.components.limits import Component
 from ...inference.game import Game, Objective
 from ..methods import Attribution
 from .curves import (
@@ -21,11 +20,12 @@ from .curves import (
     play_curve,
 )
 from .importance import compute_player_importance
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class Mas(Component):
+class Mas(BaseMetric):
     """Score a curve by how well it follows the magnitudes of the players' scores.
 
     The curve takes one step per player. A search has the magnitudes of its gain map, and an order
@@ -33,6 +33,12 @@ class Mas(Component):
     """
 
     component_id: ClassVar[str] = "pipeline.judges.mas.Mas"
+
+    measures: ClassVar[Measures] = {
+        "mas": Measure(
+            title="MAS", more_is_better=None, value_range=UNIT_RANGE, follows_confidence=True
+        )
+    }
     reads_pixels: ClassVar[bool] = False
     reads_magnitudes: ClassVar[bool] = True
 

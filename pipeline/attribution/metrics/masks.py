@@ -1,19 +1,19 @@
 """Localisation metrics against the mask of an image's object."""
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from statistics import fmean
-from typing import Any, ClassVar, Literal, get_args
+from typing import Any, ClassVar, Literal
 
 import numpy as np
 import torch
 from torch import Tensor
 
 from ...core.components import format_with_changed_settings
-from ...core.components.limits import Component, at_least, setting
+from ...core.components.limits import at_least, setting
 from ...data import Sample
 from ...data.content import MASKS_INPUT, add_inputs
 from ...data.mask_files import READER_VERSION, MaskFolder, find_reread_mark
@@ -37,12 +37,13 @@ from .localisation import (
     count_overlap,
     threshold_at_mean,
 )
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 from .replay_cache import compute_once
 
 MaskMeasure = Literal["mask_pointing", "mask_energy", "mask_ap", "mask_iou", "mask_accuracy"]
-POOLED_MEASURES = ("pooled_mask_iou", "pooled_mask_accuracy")
 _CLASS_RULE = re.compile(r"(target|label)([+-]\d+)?")
+_declare_share = partial(Measure, value_range=UNIT_RANGE, needs_controls=True)
 
 
 class MaskReader:
@@ -150,7 +151,7 @@ class MaskReader:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Masks(MaskReader, Component, place="judge"):
+class Masks(MaskReader, BaseMetric, place="judge"):
     """Score how well a heatmap localises the object, whose mask is cropped like the image."""
 
     component_id: ClassVar[str] = "pipeline.judges.masks.Masks"
@@ -170,16 +171,22 @@ class Masks(MaskReader, Component, place="judge"):
     # The values of the pixels that do not count, as in masks.ignore.
     ignored_values: int | Sequence[int] | None = setting(None, later=True)
 
-    more_is_better: ClassVar[Mapping[str, bool]] = dict.fromkeys(
-        (*get_args(MaskMeasure), *POOLED_MEASURES), True
-    )
+    measures: ClassVar[Measures] = {
+        "mask_pointing": _declare_share(title="pointing game, masks"),
+        "mask_energy": _declare_share(title="energy in masks", tolerance=0.05),
+        "mask_ap": _declare_share(title="mask AP", tolerance=0.05),
+        "mask_iou": _declare_share(title="mask IoU", tolerance=0.02),
+        "mask_accuracy": _declare_share(tolerance=0.02),
+        "pooled_mask_iou": _declare_share(title="pooled mask IoU", tolerance=0.02),
+        "pooled_mask_accuracy": _declare_share(title="pixel accuracy", tolerance=0.02),
+    }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         super().__post_init__()
         self.normalise_mask_values()
-        if self.pooled and f"pooled_{self.measure}" not in POOLED_MEASURES:
+        if self.pooled and f"pooled_{self.measure}" not in self.measures:
             raise UsageError(
                 f"metrics: {self.measure} is no ratio of pixel counts. Remove its setting "
                 "`pooled`, or use mask_iou or mask_accuracy."

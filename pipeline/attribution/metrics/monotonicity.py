@@ -11,7 +11,6 @@ from typing import ClassVar
 
 import numpy as np
 
-from ...core.components.limits import Component
 from ...inference.game import Game, Objective
 from ..methods import Attribution
 from .curves import (
@@ -20,15 +19,19 @@ from .curves import (
     play_curve,
     reverse_order,
 )
+from .measures import UNIT_RANGE, BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class Monotonicity(Component):
+class Monotonicity(BaseMetric):
     """Score the fraction of steps at which the target's output moves in the expected direction."""
 
     component_id: ClassVar[str] = "pipeline.judges.monotonicity.Monotonicity"
 
+    measures: ClassVar[Measures] = {
+        "monotonicity": Measure(value_range=UNIT_RANGE, follows_confidence=True)
+    }
     more_is_better: ClassVar[Mapping[str, bool]] = {
         "monotonicity": True,
         # The important players appear last and vanish first, so both curves should be low.

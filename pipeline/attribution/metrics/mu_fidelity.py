@@ -4,7 +4,6 @@ The metric hides random sets S of grid cells. It is the correlation between the 
 S and the drop f(x) - f(x without S), where f is the target's probability.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, ClassVar, Literal
@@ -14,16 +13,17 @@ import torch
 from scipy.stats import pearsonr, spearmanr
 from torch import Tensor
 
-from ...core.components.limits import Component, at_least, inside, setting
+from ...core.components.limits import at_least, inside, setting
 from ...inference.game import Coalitions, Game, Objective, VariantGameQuery
 from ...inference.players import build_grid_regions
 from ..methods import Attribution
 from .importance import compute_pixel_importance, compute_player_importance, is_constant
+from .measures import BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class MuFidelity(Component, place="judge"):
+class MuFidelity(BaseMetric, place="judge"):
     """Correlate the importance of random sets of cells with the effect of hiding them.
 
     The cells are hidden with the run's evaluation masking.
@@ -39,7 +39,9 @@ class MuFidelity(Component, place="judge"):
     correlation: Literal["spearman", "pearson"] = "spearman"
     seed: int = 0  # The seed of the random sets.
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {"mu_fidelity": True}
+    measures: ClassVar[Measures] = {
+        "mu_fidelity": Measure(title="mu-fidelity", scale=1, follows_confidence=True)
+    }
     has_curve: ClassVar[bool] = False
     reads_magnitudes: ClassVar[bool] = True
 

@@ -21,9 +21,7 @@ from .protocol import MetricTraits
 
 def reads_gain_map(metric: Any, method: Any) -> bool:
     """Check whether a metric gets the gain map of a method in place of its ranks or scores."""
-    traits = MetricTraits(metric)
-    declared = traits.reads_magnitudes
-    return has_gains(method) and bool(traits.reads_pixels if declared is None else declared)
+    return has_gains(method) and MetricTraits(metric).depends_on_magnitudes
 
 
 def differs_from_released_map(metric: Any, method: Any) -> bool:

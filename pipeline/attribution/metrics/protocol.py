@@ -16,8 +16,9 @@ class Metric(Protocol):
 
     A metric may also have these optional members:
 
-    - `more_is_better`: A mapping from each measure's name to whether a higher value is better. See
-      `pipeline.attribution.metrics.direction` for the default.
+    - `measures`: A mapping from each name in the column `measure` to its `Measure`, which holds its
+      title, direction, range, definition and tolerance.
+    - `more_is_better`: A mapping from these names to their direction alone, which takes precedence.
     - `has_curve`: False if the value does not depend on the objective. The default is True.
     - `reads_pixels`: True if it calls `compute_pixel_importance`, which then returns the heatmap at
       its own resolution. False if it scores the players, so that its results say "over patches".
@@ -88,6 +89,11 @@ class MetricTraits(Traits):
     def is_over_players(self) -> bool:
         """Whether the metric declares that it scores whole patches or regions, and not pixels."""
         return self.reads_pixels is not None and not self.reads_pixels
+
+    @property
+    def depends_on_magnitudes(self) -> bool:
+        """The declaration `reads_magnitudes`, or its default."""
+        return bool(self.reads_pixels if self.reads_magnitudes is None else self.reads_magnitudes)
 
     @property
     def reads_annotations(self) -> bool:

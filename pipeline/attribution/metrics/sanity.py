@@ -6,7 +6,7 @@ that the explanation does not depend on what the model has learned.
 """
 
 import copy
-from collections.abc import Generator, Mapping
+from collections.abc import Generator
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, ClassVar
@@ -16,7 +16,6 @@ import numpy as np
 import torch
 from torch import nn
 
-from ...core.components.limits import Component
 from ...errors import UsageError
 from ...inference.engine import ForwardCounter, ProgramWrapper
 from ...inference.game import Game, Objective, Query, VariantGameQuery
@@ -24,6 +23,7 @@ from ...models import Model
 from ...models.merged_layers import copy_merged_weights
 from ..methods import Attribution, Explanation
 from .importance import compute_player_importance
+from .measures import BaseMetric, Measure, Measures
 from .protocol import MetricTask
 from .replay_cache import play_once
 
@@ -32,7 +32,7 @@ _SHUFFLED_MODELS: WeakKeyDictionary[nn.Module, dict[int, Model]] = WeakKeyDictio
 
 
 @dataclass(frozen=True, kw_only=True)
-class Sanity(Component):
+class Sanity(BaseMetric):
     """Correlate an explanation with the explanation of a model whose weights are shuffled.
 
     The method runs a second time for each image, so its cost doubles.
@@ -43,7 +43,7 @@ class Sanity(Component):
     seed: int = 0  # The seed of the shuffle, which is the same for every image.
 
     version: ClassVar[int] = 2
-    more_is_better: ClassVar[Mapping[str, bool]] = {"sanity": False}
+    measures: ClassVar[Measures] = {"sanity": Measure(more_is_better=False, scale=1)}
     explains_again: ClassVar[bool] = True
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = False

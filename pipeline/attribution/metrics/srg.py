@@ -5,20 +5,19 @@ is AUC(least important first) - AUC(most important first), and for insertion it 
 difference. An effect that the masking has on both curves cancels out.
 """
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar
 
-from ...core.components.limits import Component
 from ...inference.game import Game, Objective
 from ..methods import Attribution
 from .curve_sampling import CurveSample, is_searched_curve
 from .curves import compute_curve_fractions, reverse_order
+from .measures import BaseMetric, Measure, Measures
 from .protocol import MetricTask
 
 
 @dataclass(frozen=True, kw_only=True)
-class Srg(Component):
+class Srg(BaseMetric):
     """Score the area between the probability curves of an order and of its reverse.
 
     Higher is better for both objectives. The row stores the curve of the order itself.
@@ -26,7 +25,7 @@ class Srg(Component):
 
     component_id: ClassVar[str] = "pipeline.judges.srg.Srg"
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {"srg": True}
+    measures: ClassVar[Measures] = {"srg": Measure(title="SRG", scale=1, follows_confidence=True)}
     reads_pixels: ClassVar[bool] = False
 
     def forwards(self, n_players: int) -> int:

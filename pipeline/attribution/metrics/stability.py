@@ -20,12 +20,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from ...core.components.limits import Component, above, at_least, setting
+from ...core.components.limits import above, at_least, setting
 from ...errors import UsageError
 from ...inference.game import Game, Objective, Query, VariantGameQuery
 from ...inference.players import View
 from ..methods import Attribution, Explanation, Method
 from .importance import compute_player_importance
+from .measures import BaseMetric, Measure, Measures
 from .player_maps import add_gain_map
 from .protocol import MetricTask
 from .replay_cache import play_once
@@ -40,7 +41,7 @@ class _Perturbation(NamedTuple):
 
 
 @dataclass(frozen=True, kw_only=True)
-class Stability(Component, place="judge"):
+class Stability(BaseMetric, place="judge"):
     """Score the largest change of an explanation when a little noise is added to the image."""
 
     component_id: ClassVar[str] = "pipeline.judges.stability.Stability"
@@ -56,9 +57,9 @@ class Stability(Component, place="judge"):
     most: int = setting(1000, at_least(1))
     seed: int = 0  # The seed of the noise.
 
-    more_is_better: ClassVar[Mapping[str, bool]] = {
-        "max_sensitivity": False,
-        "relative_stability": False,
+    measures: ClassVar[Measures] = {
+        name: Measure(more_is_better=False, follows_confidence=True, needs_controls=True)
+        for name in ("max_sensitivity", "relative_stability")
     }
     has_curve: ClassVar[bool] = False
     reads_pixels: ClassVar[bool] = False

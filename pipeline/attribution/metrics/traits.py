@@ -6,17 +6,13 @@ from typing import Any
 from ...errors import UsageError
 from ..methods.base import MethodTraits
 from .full_heatmaps import needs_full_heatmap
+from .measures import find_builtin_metrics
 from .protocol import MetricTraits
-
-MEASURES_OVER_PLAYERS = frozenset(
-    ("sparseness", "entropy", "sanity", "max_sensitivity", "relative_stability")
-) | frozenset(("mas", "monotonicity", "srg"))
-"""The measures that we always compute over players, whereas other tools may use pixels."""
 
 
 def is_measure_over_players(measure: str) -> bool:
     """Check whether a row's `measure` alone shows that its value is over players."""
-    return measure in MEASURES_OVER_PLAYERS
+    return MetricTraits(find_builtin_metrics().get(measure)).is_over_players
 
 
 def explain_inapplicable(

@@ -40,7 +40,9 @@ class Provenance(TypedDict):
         class_names: The model's class names, `imagenet`, or None for those of the dataset.
         n_classes: The number of the model's outputs, if it is a classifier.
         recorded_kwargs: The arguments of the network that its checkpoint records.
-        metric_traits: Whether the metric `has_curve`, `is_over_players` and `smooths_heatmaps`.
+        measures: The fields of each `Measure` of a metric that is not built in.
+        metric_traits: Whether the metric `has_curve`, `is_over_players`, `smooths_heatmaps` and
+            `reads_magnitudes`.
         metric_list: The metric's place in the setting `metrics`, if the command had that setting.
         metric_names: The columns `judge` and `measure` of a user's function, under its name.
         player_maps: For each method that the metric reads differently since version 0.3, whether
@@ -60,6 +62,7 @@ class Provenance(TypedDict):
     class_names: NotRequired[list[str] | str | None]
     n_classes: NotRequired[int | None]
     recorded_kwargs: NotRequired[dict[str, Any]]
+    measures: NotRequired[dict[str, dict[str, Any]]]
     metric_traits: NotRequired[dict[str, bool]]
     metric_list: NotRequired[StoredMetricList | None]
     metric_names: NotRequired[dict[str, str]]
@@ -76,6 +79,7 @@ class StoredSettings:
     preprocessing: Mapping[str, Any] = field(default_factory=dict)
     versions: Mapping[str, str] = field(default_factory=dict)
     class_names: Sequence[str] | str | None = None
+    measures: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
     metric_traits: Mapping[str, bool] = field(default_factory=dict)
     metric_list: StoredMetricList | None = None
     player_maps: Mapping[str, str] | None = None

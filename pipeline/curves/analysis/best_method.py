@@ -8,7 +8,6 @@ from dataclasses import dataclass, replace
 
 from ...analysis.report.tables import format_interval
 from ...analysis.statistics.intervals import Interval, get_min_sample_size
-from ...attribution.methods.base import MethodTraits
 from ...core.system.counts import format_subject, join_words
 from ...studies.base.titles import shorten_title
 from .comparison_groups import ComparisonGroup, GroupLabels, find_differing_labels, format_labels
@@ -209,7 +208,7 @@ def _build_best_method(
         has_untested=len(rows) < len(group.members) - 1,
         conflict=choose_reference(group)[1],
         is_weak=(leader.fingerprints[0], group.labels.objective) in weak,
-        is_control=MethodTraits(leader.component).is_control,
+        is_control=leader.is_control,
     )
 
 

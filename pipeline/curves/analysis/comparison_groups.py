@@ -14,7 +14,9 @@ import numpy as np
 
 from ...analysis.report import GroupName
 from ...analysis.statistics.groups import split_by_group
+from ...analysis.statistics.intervals import UNBOUNDED, Range
 from ...analysis.statistics.stored_rows import StoredRows
+from ...analysis.statistics.value_ranges import get_value_range
 from ...attribution.methods.base import Method, MethodTraits
 from ...attribution.methods.controls import AlmostFlat, PixelNoise
 from ...attribution.metrics.direction import get_direction_sign
@@ -108,6 +110,11 @@ class ScoredRows:
         """Return the indices of the `keys` that have one of some fingerprints."""
         return [index for index, key in enumerate(self.keys) if key["fingerprint"] in fingerprints]
 
+    def get_value_range(self, group: int, quantity: str = "value") -> Range:
+        """Return the bounds of a column of one group of rows."""
+        metric = self.settings[self.keys[group]["fingerprint"]].metric
+        return get_value_range(self.measures[group], quantity, metric.own_measures)
+
     def list_seeds(self, fingerprint: str) -> tuple[str, ...]:
         """Return the fingerprints of all seeds that are pooled with a fingerprint, including it."""
         pools = (pool.fingerprints for pool in self.pools)
@@ -123,7 +130,6 @@ class ComparedMethod:
         fingerprints: The fingerprint of the method's rows, or one for each of its seeds.
         own_masking: Whether the method searched under the masking with which it is scored here,
             which gives it an advantage.
-        is_control: Whether the method does not use the model, as a random order does not.
         component: The method, if it can be built from the stored settings.
     """
 
@@ -131,8 +137,12 @@ class ComparedMethod:
     label: str
     fingerprints: tuple[str, ...]
     own_masking: bool
-    is_control: bool = False
     component: Method | None = None
+
+    @property
+    def is_control(self) -> bool:
+        """Whether the method declares that it ignores the model."""
+        return MethodTraits(self.component).is_control
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -148,6 +158,7 @@ class ComparisonGroup:
         seeds_sd: For each method, the standard deviation of the means of its seeds. It is NaN for a
             method with one seed.
         sign: +1 if higher values are better, and -1 if lower values are better.
+        value_range: The lowest and the highest possible value.
     """
 
     labels: GroupLabels
@@ -159,6 +170,7 @@ class ComparisonGroup:
     unit_n: np.ndarray
     seeds_sd: Sequence[float]
     sign: int
+    value_range: Range = UNBOUNDED
 
     @cached_property
     def complete_n(self) -> np.ndarray:
@@ -269,6 +281,7 @@ def _build_group(
         unit_n=scored_rows.unit_C[cluster_n],
         seeds_sd=seeds_sd,
         sign=get_direction_sign(labels.measure, labels.objective, directions, scored_rows.quantity),
+        value_range=scored_rows.get_value_range(all_key_indices[0], scored_rows.quantity),
     )
 
 
@@ -296,15 +309,11 @@ def _build_member(
             label = pool.name.method
     method = scored_rows.settings[key["fingerprint"]].method
     traits = MethodTraits(method)
-    is_free = (
-        method is not None and hasattr(method, "most_forwards") and not method.most_forwards(2)
-    )
     return ComparedMethod(
         name=name,
         label=str(label),
         fingerprints=fingerprints,
         own_masking=bool(traits.searches) and key.get("masking") == key.get("curve_masking"),
-        is_control=is_free and not traits.is_stored,
         component=method,
     )
 

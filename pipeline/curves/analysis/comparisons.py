@@ -25,7 +25,7 @@ from ...analysis.statistics.standings import (
     compute_standings,
 )
 from ...analysis.statistics.two_phase import estimate_two_phase_mean
-from ...analysis.statistics.value_ranges import get_difference_range, get_value_range
+from ...analysis.statistics.value_ranges import get_difference_range
 from ...core.components import suggest_names
 from ...errors import UsageError
 from ...studies.base import AggregationOptions
@@ -163,8 +163,7 @@ def _test_all_pairs(
 
     The result has both (i, j) and (j, i). `best` is the index of the leading method, or None.
     """
-    value_range = get_value_range(group.labels.measure, options.quantity)
-    within = get_difference_range(value_range)
+    within = get_difference_range(group.value_range)
     differences = {}
     for pair in combinations(range(len(group.members)), 2):
         difference_n, cluster_n = group.subtract(*pair)
@@ -347,7 +346,7 @@ def _estimate_two_phase(group: ComparisonGroup, options: AggregationOptions) -> 
         return None
     exact_n = group.value_nM[:, exact]
     cheap_n = group.value_nM[:, cheap]
-    within = get_value_range(group.labels.measure, options.quantity)
+    within = group.value_range
     reference = group.find_method(options.against)
     if reference is not None:
         exact_n = exact_n - group.value_nM[:, reference]
@@ -395,7 +394,7 @@ def _iter_attribute_rows(
                 scored_rows.value_N[row_n] if counts.null_count else linearise_ratios(counts),
                 scored_rows.cluster_N[row_n],
                 confidence=confidence,
-                within=get_value_range(scored_rows.measures[index], scored_rows.quantity),
+                within=scored_rows.get_value_range(index, scored_rows.quantity),
             )
             yield {
                 **key,

@@ -7,7 +7,6 @@ Beating all of them is a single claim, so its p value is the largest of its pair
 import numpy as np
 
 from ...analysis.statistics.intervals import apply_holm_steps, estimate_mean, has_too_few_samples
-from ...attribution.methods.base import MethodTraits
 from .comparison_groups import ComparisonGroup
 from .comparisons import MIN_COMMON_IMAGES
 
@@ -20,7 +19,7 @@ def find_wins_over_controls(group: ComparisonGroup, confidence: float) -> list[b
     wins: list[bool | None] = [None] * len(group.members)
     if not group.has_controls:
         return wins
-    is_control_M = np.array([MethodTraits(member.component).is_control for member in group.members])
+    is_control_M = np.array([member.is_control for member in group.members])
     value_nM = group.sign * group.value_nM
     tested = compare_with_controls(
         value_nM[:, ~is_control_M], value_nM[:, is_control_M], group.cluster_n, confidence

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ...attribution.methods.base import Method, MethodTraits, list_used_maskings
 from ...attribution.methods.controls import AlmostFlat
 from ...attribution.metrics.direction import ESTIMATE_PREFIX, is_most_important_first
+from ...attribution.metrics.measures import Measure
 from ...attribution.metrics.regions import Regions
 from ...core.components import get_component_name
 from ...inference.game import OBJECTIVES
@@ -103,6 +104,11 @@ class GridColumn:
     def stored_metric(self) -> StoredMetric:
         """The metric with all its settings."""
         return self.settings.metric if self.settings else StoredMetric(names=[self.metric])
+
+    @property
+    def declaration(self) -> Measure:
+        """What the metric declares about the displayed quantity."""
+        return self.stored_metric.find_measure(self.measure)
 
 
 class GridMethod(NamedTuple):

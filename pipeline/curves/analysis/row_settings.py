@@ -13,12 +13,14 @@ from ...attribution.methods.base import Method
 from ...attribution.metrics.direction import Directions, is_most_important_first
 from ...attribution.metrics.estimated import Estimated, apply_curve_points
 from ...attribution.metrics.function import FunctionMetric
+from ...attribution.metrics.measures import Measure, Measures, find_measure, get_own_measures
 from ...attribution.metrics.pixel_steps import PixelSteps
 from ...attribution.metrics.player_maps import differs_from_released_map
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
 from ...core.components import build_component, compute_fingerprint, describe_component
 from ...core.components.building import PROJECT_PACKAGES
+from ...core.components.options import read_options
 from ...core.storage.provenance import (
     ComponentSettings,
     Provenance,
@@ -39,6 +41,7 @@ class StoredMetric:
         names: Its names in the setting `metrics`, with that of the last command first.
         own_class: The name of its class, or an empty string for the class of a plugin.
         directions: Its declaration `more_is_better`, if that is known.
+        own_measures: What it declares about its values, unless a built-in metric declares that.
         curve_points: The number of points from which its area was estimated, if it was.
     """
 
@@ -51,6 +54,13 @@ class StoredMetric:
     has_curve: bool = True
     is_over_players: bool = False
     smooths_heatmaps: bool = False
+    reads_magnitudes: bool = False
+    reads_peak: bool = False
+    own_measures: Measures = field(default_factory=dict)
+
+    def find_measure(self, name: str) -> Measure:
+        """Return the declaration of one of its measures."""
+        return find_measure(name, self.own_measures)
 
     def has_class(self, *classes: type) -> bool:
         """Check whether the metric is of one of our classes, even if it cannot be built."""
@@ -148,6 +158,9 @@ def _read_metric(
         )
         computation = describe_component(component)
     is_function = isinstance(component, FunctionMetric)
+    own_measures = {name: read_options(Measure, x) for name, x in stored.measures.items()}
+    with suppress(UsageError):  # This process may not be allowed to load a function.
+        own_measures = own_measures if component is None else get_own_measures(component)
     declared, traits = MetricTraits(component), stored.metric_traits
     is_estimate = isinstance(component, Estimated) or (
         component is None and package in PROJECT_PACKAGES
@@ -163,6 +176,9 @@ def _read_metric(
         has_curve=traits.get("has_curve", declared.has_curve),
         is_over_players=traits.get("is_over_players", declared.is_over_players),
         smooths_heatmaps=traits.get("smooths_heatmaps", False),
+        reads_magnitudes=traits.get("reads_magnitudes", declared.depends_on_magnitudes),
+        reads_peak=declared.reads_peak,
+        own_measures=own_measures,
     )
 
 

@@ -13,7 +13,6 @@ from ...analysis.report.tables import Record
 from ...analysis.statistics import Band
 from ...analysis.statistics.intervals import Interval
 from ...analysis.statistics.means import Sample, count_distinct, estimate_means
-from ...analysis.statistics.value_ranges import get_value_range
 from ...attribution.methods.base import Method, MethodTraits
 from ...core.components.limits import AUC_COLUMNS, NORMALISED_AUC
 from ...studies.base import AggregationOptions
@@ -155,7 +154,7 @@ class GroupSummarizer:
         for column in filter(self._columns.__contains__, MEAN_COLUMNS):
             values_n = self._columns[column][row_n]
             summary[column] = _average(values_n[np.isfinite(values_n)])
-        lowest, highest = get_value_range(summary["measure"])
+        lowest, highest = self._rows.get_value_range(group)
         summary["value_low"] = max(summary["value_low"], lowest)
         summary["value_high"] = min(summary["value_high"], highest)
         correct_n = self._rows.stored_rows.correct_N[row_n]

@@ -12,33 +12,18 @@ from ...attribution.metrics.pixel_steps import PixelSteps
 from ...core.storage.provenance import ComponentSettings
 from ...runtime.config.yaml_files import CONF_DIR, fill_in_defaults, read_text
 from ..analysis.metric_grid import GridColumn, number_twins
+from ..analysis.row_settings import StoredMetric
 
-PRESET_TITLES = {
-    "chefer_positive": "positive perturbation AUC",
-    "chefer_negative": "negative perturbation AUC",
-    "chefer_pixel_accuracy": "pixel accuracy",
-    "chefer_map": "mAP",
-    "chefer_miou": "mIoU",
-    "pointing": "pointing game",
-    "energy": "energy in boxes",
-    "mask_pointing": "pointing game, masks",
-    "mask_energy": "energy in masks",
-    "mask_ap": "mask AP",
-    "mask_iou": "mask IoU",
-    "pooled_mask_iou": "pooled mask IoU",
-    "pooled_mask_accuracy": "pixel accuracy",
-    "mas": "MAS",
-    "srg": "SRG",
-    "mu_fidelity": "mu-fidelity",
-}
+TITLE_COMMENT = re.compile("^# Column title: (.*)", re.MULTILINE)
 CURVE_MEASURE = re.compile("(auc|mean)_(probability|log_odds|logit|top1|accuracy|output)(.*)")
 QUANTITY_NAMES = {"log_odds": "log-odds", "top1": "top-1"}
 
 
 class Preset(NamedTuple):
-    """A preset of a metric. Its first comment defines it."""
+    """A preset of a metric. Its first comment defines it, and `TITLE_COMMENT` may name it."""
 
     definition: str
+    title: str
     class_name: str
     settings: ComponentSettings
 
@@ -51,7 +36,8 @@ def read_presets() -> dict[str, Preset]:
         text = read_text(path)
         settings = yaml.safe_load(fill_in_defaults(text))
         class_name = settings.get("_target_", "").rpartition(".")[2]
-        presets[path.stem] = Preset(text.splitlines()[0].removeprefix("# "), class_name, settings)
+        definition, title = text.splitlines()[0].removeprefix("# "), TITLE_COMMENT.search(text)
+        presets[path.stem] = Preset(definition, title[1] if title else "", class_name, settings)
     return presets
 
 
@@ -61,6 +47,12 @@ def build_column_titles(columns: Sequence[GridColumn]) -> list[str]:
     for describe in (_describe_fill, _describe_preset, _describe_settings):
         titles = _add_differences(titles, list(map(describe, columns)))
     return number_twins(titles)
+
+
+def find_title(name: str, metric: StoredMetric) -> str:
+    """Return the title that the preset or the measure of a name declares, if any."""
+    preset = read_presets().get(name)
+    return (preset and preset.title) or metric.find_measure(name).title
 
 
 def has_own_name(column: GridColumn) -> bool:
@@ -79,11 +71,18 @@ def _name_column(column: GridColumn) -> str:
     prefix = "estimated " if column.stored_metric.curve_points else ""
     unit = "pixels" if column.stored_metric.has_class(PixelSteps) else column.over
     name = column.metric
+    if column.measure in column.stored_metric.own_measures:
+        name = column.declaration.title or name
     if not has_own_name(column):
         curve = CURVE_MEASURE.match(column.measure)
-        if name in PRESET_TITLES and curve and curve[2] == "accuracy":
-            return prefix + PRESET_TITLES[name]
-        name = _name_area(curve) if curve else PRESET_TITLES.get(name, name.replace("_", " "))
+        declared = find_title(column.metric, column.stored_metric)
+        if declared and curve and curve[2] == "accuracy":
+            return prefix + declared
+        name = (
+            _name_area(curve)
+            if curve
+            else declared or column.declaration.title or name.replace("_", " ")
+        )
     title = " ".join(filter(None, [column.objective, name]))
     return prefix + ", ".join(filter(None, [title, unit]))
 

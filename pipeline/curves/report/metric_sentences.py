@@ -79,6 +79,9 @@ def _describe_metric(columns: Sequence[GridColumn]) -> str:
     first = columns[0]
     metric = first.stored_metric
     settings = read_options(_StatedSettings, metric.settings)
+    if meaning := first.declaration.definition.removesuffix("."):
+        text = f"The metric {first.metric} is {meaning}{_list_settings(_find_changes(metric))}"
+        return f"{text} {_describe_fills(columns)}" if first.objective else text
     if metric.has_class(FunctionMetric):
         text = f"The metric {first.metric} was computed by our code {settings.name}"
         return text + _list_settings(settings.arguments)
@@ -93,7 +96,7 @@ def _describe_metric(columns: Sequence[GridColumn]) -> str:
     else:
         meaning = name[:1].lower() + name[1:] or f"computed by {metric.label}"
         text = f"The metric {first.metric} is {meaning}"
-    if "pointing" in first.labels.measure and settings.tolerance is not None:
+    if metric.reads_peak and settings.tolerance is not None:
         text += f", within {settings.tolerance} pixels"
     if definition and settings.masking and not first.objective:
         fill = describe_fill(_name_masking(settings.masking))
@@ -159,6 +162,15 @@ def _list_settings(settings: ComponentSettings) -> str:
     """Format settings as a suffix for the sentence that defines a metric."""
     words = [f"{name.replace('_', ' ')} set to {value}" for name, value in settings.items()]
     return f", with {join_words(words)}." if words else "."
+
+
+def _find_changes(metric: StoredMetric) -> ComponentSettings:
+    """Return a function's arguments, a plugin's settings, or the changes to one of our presets."""
+    if metric.has_class(FunctionMetric):
+        return read_options(_StatedSettings, metric.settings).arguments
+    if metric.own_class:
+        return _find_definition(metric)[1]
+    return {name: value for name, value in metric.settings.items() if name != "_target_"}
 
 
 def _find_definition(metric: StoredMetric) -> tuple[str, ComponentSettings]:

@@ -16,12 +16,7 @@ from ...analysis.report.tables import (
     format_interval,
     format_number,
 )
-from ...attribution.metrics.boxes import Boxes
-from ...attribution.metrics.complexity import Complexity
-from ...attribution.metrics.confidence import Confidence
-from ...attribution.metrics.masks import Masks
 from ...attribution.metrics.pixel_steps import PixelSteps
-from ...attribution.metrics.stability import Stability
 from ...core.system.counts import format_count, join_words
 from ...core.system.error_messages import end_sentence
 from ..analysis.aggregate import CurvesAggregate, TableAggregate
@@ -41,8 +36,6 @@ PARTIAL_MEANS_NOTE = (
     "the images that both have."
 )
 CONTROL_ROW = "best control"
-GAMEABLE_METRICS = (Boxes, Masks, Confidence, Complexity, Stability)
-"""The metrics in which a heatmap that never asks the model can beat real methods."""
 Intervals = Literal["brackets", "beside", "below", "footer"]
 """Where a layout puts the intervals. A footer has only the widest of each column."""
 
@@ -324,7 +317,7 @@ def suggest_controls(tables: Iterable[MetricTable]) -> str:
         for column, title in zip(table.grid.columns, table.titles, strict=True):
             metric = column.stored_metric
             is_deletion = metric.has_class(PixelSteps) and column.objective == "deletion"
-            if metric.has_class(*GAMEABLE_METRICS) or (is_deletion and column.sign < 0):
+            if column.declaration.needs_controls or (is_deletion and column.sign < 0):
                 return f'Add `controls` to methods: a map that ignores the model may win "{title}".'
     return ""
 

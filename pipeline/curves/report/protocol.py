@@ -4,23 +4,12 @@ from collections.abc import Iterator, Sequence
 
 from ...analysis.statistics.moments import MIN_UNITS
 from ...attribution.methods.base import MethodTraits, uses_masking
-from ...attribution.methods.controls import AlmostFlat, BlurredRandom, CenterGaussian, PixelNoise
 from ...attribution.methods.gain_map import EXPONENTS
-from ...attribution.methods.random import Random
 from ...attribution.metrics.full_heatmaps import has_pooled_heatmap
 from ...core.system.counts import join_words
 from ..analysis.aggregate import CurvesAggregate
 from ..analysis.metric_grid import GridMethod, MetricGrid
 from .metric_sentences import describe_fill, describe_metrics
-
-POINTING_MEASURES = ("pointing", "mask_pointing")
-CONTROL_DESCRIPTIONS: dict[type, str] = {
-    Random: "a random order",
-    CenterGaussian: "a Gaussian in the centre whose deviation is {sigma:g} of the side",
-    PixelNoise: "uniform noise in each pixel",
-    AlmostFlat: "a map that is flat except in one corner pixel",
-    BlurredRandom: "blurred noise",
-}
 
 
 def describe_protocol(aggregate: CurvesAggregate, grid: MetricGrid) -> str:
@@ -87,7 +76,7 @@ def _describe_player_maps(aggregate: CurvesAggregate, grid: MetricGrid) -> Itera
             fingerprint = cell.summary.get("fingerprint", "")
             settings = aggregate.settings.get(fingerprint)
             if settings and settings.stored.get_player_map(fingerprint) == "revised":
-                if column.measure in POINTING_MEASURES:
+                if column.stored_metric.reads_peak:
                     points_at_middle |= _ranks_players(method)
                 else:
                     titles[aggregate.styles.format_title(method.title)] = None
@@ -125,8 +114,7 @@ def _describe_statistics(grid: MetricGrid, confidence: float) -> Iterator[str]:
 
 
 def _describe_control(method: GridMethod) -> str:
-    template = CONTROL_DESCRIPTIONS.get(type(method.component))
-    return template.format_map(vars(method.component)) if template else method.title
+    return MethodTraits(method.component).description or method.title
 
 
 def _ranks_players(method: GridMethod) -> bool:

@@ -1,0 +1,123 @@
+"""What a metric declares about its values, and the declarations of the built-in metrics."""
+
+import math
+import pkgutil
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import Any, ClassVar
+
+from ...core.components.limits import Component
+from ...errors import UsageError
+
+UNIT_RANGE = (0.0, 1.0)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Measure:
+    """How tables, intervals and nightly checks treat one kind of value of a metric.
+
+    Attributes:
+        title: The heading of its column. The default is the metric's name.
+        more_is_better: Whether a higher value is better. None means that it is so for insertion,
+            and that a lower value is better for deletion, as for an AUC.
+        value_range: The lowest and the highest possible value. Intervals stay within them.
+        definition: A phrase that completes "The metric x is" in a table's protocol. The default
+            for a built-in metric is the first comment of its preset.
+        tolerance: The loss that a nightly check accepts by default, as a share of `scale`. None
+            uses the default of `tolerance.auc`.
+        scale: The typical size of a value. The default is the width of `value_range`, or else the
+            baseline's mean absolute value.
+        follows_confidence: Whether it depends on the size of the model's outputs, so that a change
+            of the model's confidence may explain a loss.
+        needs_controls: Whether a heatmap that never asks the model can beat real methods.
+
+    Raises:
+        UsageError: If the range is empty, or the tolerance or the scale is not positive.
+    """
+
+    title: str = ""
+    more_is_better: bool | None = True
+    value_range: tuple[float, float] | None = None
+    definition: str = ""
+    tolerance: float | None = None
+    scale: float | None = None
+    follows_confidence: bool = False
+    needs_controls: bool = False
+
+    def __post_init__(self) -> None:
+        if (bounds := self.value_range) is not None:
+            is_pair = isinstance(bounds, tuple | list) and len(bounds) == 2
+            if not (is_pair and all(map(_is_number, bounds)) and bounds[0] < bounds[1]):
+                raise UsageError(
+                    f"metrics: The value_range {bounds} of a metric is not valid. Give its lowest "
+                    "and its highest value, as in (0, 1)."
+                )
+            object.__setattr__(self, "value_range", tuple(map(float, bounds)))
+        for name, value in {"tolerance": self.tolerance, "scale": self.scale}.items():
+            if value is not None and not (_is_number(value) and 0 < value < math.inf):
+                raise UsageError(f"metrics: The {name} {value} of a metric must be above 0.")
+
+    @property
+    def fixed_scale(self) -> float | None:
+        """The typical size of a value, or None if only the values themselves can show it."""
+        low, high = self.value_range or (0, math.inf)
+        return self.scale or (high - low if math.isfinite(high - low) else None)
+
+
+Measures = Mapping[str, Measure]
+"""The declaration of each measure, by its name in the column `measure`."""
+
+
+class BaseMetric(Component):
+    """An optional base class of metrics. It derives `more_is_better` from `measures`."""
+
+    measures: ClassVar[Measures] = {}
+    more_is_better: ClassVar[Mapping[str, bool]] = {}
+
+    def __init_subclass__(cls, place: str = "") -> None:
+        super().__init_subclass__(place)
+        if "measures" in vars(cls) and "more_is_better" not in vars(cls):
+            cls.more_is_better = select_directions(cls.measures)
+
+
+def select_directions(measures: Measures) -> dict[str, bool]:
+    """Return whether more is better, for each measure that has one direction."""
+    return {name: x.more_is_better for name, x in measures.items() if x.more_is_better is not None}
+
+
+def get_declared_measures(metric: Any) -> Measures:
+    """Return `measures` of a metric or its class, which is empty by default."""
+    return getattr(metric, "measures", {})
+
+
+def get_own_measures(metric: Any) -> dict[str, Measure]:
+    """Return those declarations of a metric that no built-in metric makes. Rows store them."""
+    declared = get_declared_measures(metric)
+    return {name: x for name, x in declared.items() if x != find_measure(name)}
+
+
+def find_measure(name: str, own_measures: Measures | None = None) -> Measure:
+    """Return the declaration of a row's own metric, or of the built-in metric, or the defaults."""
+    builtin = get_declared_measures(find_builtin_metrics().get(name))
+    return (own_measures or {}).get(name) or builtin.get(name) or Measure()
+
+
+@cache
+def find_builtin_metrics() -> Mapping[str, type[BaseMetric]]:
+    """Map the name of each built-in measure to the class that declares it."""
+    return {name: cls for cls in _iter_metric_classes() for name in cls.measures}
+
+
+def _iter_metric_classes() -> Iterator[type[BaseMetric]]:
+    for module_info in pkgutil.iter_modules([str(Path(__file__).parent)]):
+        module = import_module(f".{module_info.name}", __package__)
+        for value in vars(module).values():
+            if isinstance(value, type) and issubclass(value, BaseMetric):
+                yield value
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)

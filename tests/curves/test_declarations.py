@@ -1,0 +1,62 @@
+"""What a metric declares reaches its interval, title, protocol and nightly tolerance."""
+
+from pathlib import Path
+
+import pytest
+
+from pipeline.attribution.metrics import Measure
+from pipeline.curves.study import summarize_curves
+from pipeline.errors import UsageError
+from pipeline.studies.base import AggregationOptions
+from pixel_quorum import load_comparison
+from tests.support import paper
+from tests.support.synthetic import make_curve_row, make_provenance, write_parts
+
+CODE = """
+def brightness(images, heatmaps):
+    return 50 + images.mean()
+
+brightness.title = "mean brightness"
+brightness.definition = "the mean of all channels"
+brightness.value_range = (0, 100)
+brightness.tolerance = 0.03
+"""
+
+
+@pytest.mark.parametrize(
+    "fields", [{"value_range": (1, 0)}, {"value_range": 1}, {"tolerance": 0}, {"scale": "1"}]
+)
+def test_impossible_declaration_is_refused(fields):
+    with pytest.raises(UsageError, match=next(iter(fields))):
+        Measure(**fields)
+
+
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_stored_declaration_serves_a_plugin_that_cannot_be_imported(tmp_path, is_declared):
+    columns = {"judge": "share", "measure": "share", "auc_probability": None}
+    rows = [make_curve_row(key, "f", "a", value=1.0) | columns for key in "xyz"]
+    metadata = make_provenance("f", "a", judge={"_target_": "gone.Share"})
+    metadata["more_is_better"] = {"share": True}
+    if is_declared:
+        metadata["measures"] = {"share": {"title": "fair share", "value_range": [0, 1]}}
+    rows[0]["value"] = 0.0
+    summary = summarize_curves(write_parts(tmp_path, (rows, metadata)), AggregationOptions())
+    (row,) = summary.rows
+    assert (row["value_low"] >= 0 and row["value_high"] <= 1) == is_declared
+    assert ("fair" in summary.tables["results"].heads[1]) == is_declared
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("one_thread")
+def test_attributes_of_a_function_reach_the_table_and_the_night(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    paper.create_project(8)
+    Path("mine.py").write_text(CODE)
+    paper.run("methods=[saliency]", "metrics=[mine.py:brightness]")
+    assert "mean brightness" in " ".join(repr(load_comparison("run")).split())
+    report = Path("run/report/index.html").read_text()
+    assert "The metric brightness is the mean of all channels." in report
+    paper.promote()
+    _, quantities = paper.check("second.pth")
+    tested = {(x["measure"], x["tolerance"]) for x in quantities if x["kind"] == "brightness"}
+    assert tested == {("mean brightness", 3)}
