@@ -13,11 +13,10 @@ from ..attribution.methods import Method
 from ..attribution.methods.function import place_method
 from ..attribution.metrics import Metric
 from ..attribution.metrics.estimated import apply_curve_points
-from ..attribution.metrics.full_heatmaps import describe_heatmap_reading
-from ..attribution.metrics.model_outputs import describe_model_outputs
-from ..attribution.metrics.player_maps import differs_from_released_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.regions import Regions
+from ..core.compat.corrections import describe_corrections
+from ..core.compat.player_maps import wrap_metric
 from ..core.components import (
     build_component,
     compute_fingerprint,
@@ -163,12 +162,9 @@ def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) 
         shared["curve_masking"] = describe_component(curve_masking)
 
         def identify_rows(metric: Metric, name: str) -> str:
-            reading = describe_heatmap_reading(metric, methods[name], model.input_hw)
-            own = shared | {"judge": describe_component(metric)} | reading
-            own |= describe_model_outputs(metric, model)
-            is_released = name in evaluation.released_maps
-            if differs_from_released_map(metric, methods[name]) and not is_released:
-                own["player_map"] = "revised"
+            scorer = wrap_metric(metric, {name: methods[name]}, settings).get(name, metric)
+            own = shared | {"judge": describe_component(metric)}
+            own |= describe_corrections(scorer, methods[name], model)
             return compute_row_fingerprints(own, {name: order_fingerprints[name]})[name]
 
         own_methods = {name: method for name, method in methods.items() if name not in left_out}
@@ -188,7 +184,7 @@ def _prepare_subworks(settings: Settings, evaluation: Evaluation, model: Model) 
             curve_masking=curve_masking,
             metric=estimated,
             methods=own_methods,
-            released_methods=[x for name, x in methods.items() if name in evaluation.released_maps],
+            wrapped_metrics=wrap_metric(estimated, own_methods, settings),
             names=names | {role: get_component_name(x) for role, x in scoring_components.items()},
             fingerprints=fingerprints,
             whole_fingerprints=whole_fingerprints,

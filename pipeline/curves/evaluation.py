@@ -32,8 +32,6 @@ class Evaluation(ModelOptions):
     Attributes:
         metrics: The settings of each metric by its name, which is `UNNAMED` for that of `judge=`.
         curve_maskings: The settings of the further maskings. A command gives their names.
-        released_maps: The methods whose players the metrics read as version 0.3 did. It is no
-            setting of a command. A night gives it, so that its values match its baseline's.
     """
 
     methods: Mapping[str, Settings] = field(default_factory=dict)
@@ -46,7 +44,6 @@ class Evaluation(ModelOptions):
     curve_maskings: Sequence[Settings] = ()
     curve_points: int | None = None
     orders: Settings | str | None = None
-    released_maps: Sequence[str] = ()
     until: UntilOptions = field(default_factory=UntilOptions)
     published: Settings | None = None
     table: Settings | None = None

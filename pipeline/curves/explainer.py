@@ -78,7 +78,6 @@ class Explainer:
         curve_masking: Hides players while the metric scores an order. A second masking shows
             whether an order only exploits the masking that it was optimised for.
         metric: The metric.
-        released_methods: The methods whose players the metric reads as version 0.3 did.
     """
 
     model: Model
@@ -86,7 +85,6 @@ class Explainer:
     masking: Masking
     curve_masking: Masking
     metric: Metric
-    released_methods: Sequence[Method] = ()
 
     @property
     def prior(self) -> Any:
@@ -151,7 +149,7 @@ class Explainer:
                 if not order.is_scored:
                     interactions = shared.interactions.get(objective, {})
                     order = order._replace(columns=order.columns | interactions)
-                    if self._reads_gain_map(method):
+                    if reads_gain_map(self.metric, method):
                         order = yield from self._add_interactions(
                             session, games, method, objective, order, shared.singles
                         )
@@ -173,13 +171,6 @@ class Explainer:
             except Exception as error:
                 results[objective] = error
         return results
-
-    def _reads_gain_map(self, method: Method) -> bool:
-        return reads_gain_map(self.metric, method) and not self.has_released_map(method)
-
-    def has_released_map(self, method: Method) -> bool:
-        """Check whether a method must be scored by the heatmap rules of version 0.3."""
-        return any(method is released for released in self.released_methods)
 
     def _is_scored_alike(self, first: OrderResult, second: OrderResult) -> bool:
         """Check whether the metric must give the orders of two objectives the same value."""
@@ -235,7 +226,8 @@ class Explainer:
         """Run the metric on an order, and return the metric's columns."""
         attribution = order.attribution
         # The map comes from the columns, so that a stored order gets exactly the same value.
-        gains_N = read_gain_map(order.columns, objective) if self._reads_gain_map(method) else None
+        reads_gains = reads_gain_map(self.metric, method)
+        gains_N = read_gain_map(order.columns, objective) if reads_gains else None
         if gains_N is not None:
             attribution = replace(
                 attribution, scores_N=torch.from_numpy(gains_N), has_gain_map=True
@@ -247,7 +239,6 @@ class Explainer:
             # Some metrics run the method again, which is not possible for a user's fixed heatmap.
             method=None if MethodTraits(method).is_stored else method,
             masking=self.masking,
-            has_released_map=self.has_released_map(method),
         )
         scoring = self.metric.judge(metric_input, objective, games[self.curve_masking])
         metric = self.metric.metric if isinstance(self.metric, Estimated) else self.metric

@@ -18,6 +18,7 @@ from ..attribution.methods import (
 from ..attribution.methods.base import MethodTraits
 from ..attribution.methods.gain_map import has_gains, has_magnitudes
 from ..attribution.metrics.full_heatmaps import has_pooled_heatmap
+from ..attribution.metrics.player_maps import reads_gain_map
 from ..core.components.metric_settings import format_metric_key
 from ..core.components.options import Settings
 from ..data.content import ORDER_INPUTS, have_different_inputs
@@ -160,7 +161,8 @@ class TransferWork(CurvesWork):
                 f"The run {run} has an order of {method_name} for another image or label with this "
                 "key. Use the same data as that run, or compute its orders again."
             )
-        if stored_row["own_value"] is None and self._reads_gain_map(self.methods[method_name]):
+        reads_gains = reads_gain_map(self.get_metric(method_name), self.methods[method_name])
+        if reads_gains and stored_row["own_value"] is None:
             return (
                 f"The run {run} did not store the gains of {method_name}, which this metric reads. "
                 "Repeat that run's command, which adds them without a search."

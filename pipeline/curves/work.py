@@ -32,9 +32,9 @@ from ..attribution.metrics.direction import get_declared_directions, get_measure
 from ..attribution.metrics.full_heatmaps import may_smooth_heatmap
 from ..attribution.metrics.masks import MaskReader
 from ..attribution.metrics.measures import get_own_measures
-from ..attribution.metrics.player_maps import differs_from_released_map
 from ..attribution.metrics.protocol import MetricTraits
 from ..attribution.metrics.traits import explain_inapplicable
+from ..core.compat.corrections import record_corrections
 from ..core.components.metric_settings import UNNAMED, format_metric_key
 from ..core.components.options import Settings
 from ..core.components.plugin_errors import is_plugin
@@ -141,6 +141,7 @@ class CurvesWork(Explainer, Work):
 
     Attributes:
         methods: The explanation methods, by their names in the settings.
+        wrapped_metrics: The wrapper that takes the place of `metric`, for a method that has one.
         metric_list: It is given if the setting `metrics` names the metric.
         own_settings: The settings in which a run with this work alone differs from its whole run.
         whole_fingerprints: For each fingerprint of estimates, that of the rows with whole curves.
@@ -151,6 +152,7 @@ class CurvesWork(Explainer, Work):
     has_large_steps: ClassVar[bool] = True
     added_column: ClassVar[str | None] = "own_value"
     methods: Mapping[str, Method]
+    wrapped_metrics: Mapping[str, Metric] = field(default_factory=dict)
     metric_list: MetricList | None = None
     own_settings: Settings = field(default_factory=dict)
     whole_fingerprints: Mapping[str, str] | None = None
@@ -289,7 +291,10 @@ class CurvesWork(Explainer, Work):
                 if (method_name, objective) in known
             }
             method = self.methods[method_name]
-            results = yield from self.explain_and_score(
+            explainer = self
+            if method_name in self.wrapped_metrics:
+                explainer = replace(self, metric=self.wrapped_metrics[method_name])
+            results = yield from explainer.explain_and_score(
                 session, games, method, objectives, known_orders, method_results[method_name]
             )
             rows += [
@@ -297,6 +302,10 @@ class CurvesWork(Explainer, Work):
                 for objective in objectives
             ]
         return [self._heatmaps.keep_own_inputs(row | image_columns) for row in rows]
+
+    def get_metric(self, method_name: str) -> Metric:
+        """Return the metric in the form in which it scores a method."""
+        return self.wrapped_metrics.get(method_name, self.metric)
 
     def _open_image(self, image: PreparedImage, columns: Row) -> EngineCoroutine[_OpenedImage]:
         """Select the target. `columns` keeps its new values after an error."""
@@ -439,14 +448,9 @@ class CurvesWork(Explainer, Work):
         names = {}
         if isinstance(self.metric, UserFunction):
             names = {"judge": self.metric.name, "measure": get_measure_name(self.metric)}
-        player_maps = {
-            name: "released" if self.has_released_map(method) else "revised"
-            for name, method in self.methods.items()
-            if differs_from_released_map(self.metric, method)
-        }
         return {
             "metric_names": names,
-            "player_maps": player_maps,
+            **record_corrections({x: self.get_metric(x) for x in self.methods}, self.methods),
             "more_is_better": self.metric_directions,
             "measures": {name: vars(x) for name, x in get_own_measures(self.metric).items()},
             "metric_traits": traits,

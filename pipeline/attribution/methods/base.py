@@ -7,6 +7,7 @@ from typing import Any, Protocol
 import torch
 from torch import Tensor
 
+from ...core.compat.old_members import serve_old_members
 from ...core.components.limits import Component
 from ...core.components.traits import Trait, Traits
 from ...inference.game import (
@@ -20,6 +21,7 @@ from ...inference.game import (
 )
 
 
+@serve_old_members
 @dataclass(frozen=True, kw_only=True)
 class Attribution:
     """The result of one method for one image and one objective.
@@ -45,8 +47,6 @@ class Attribution:
         masking: The masking that the method used, also filled in for the metric. None means that
             the method and the metric use the same masking.
         has_gain_map: Whether the evaluation has replaced `scores_N` by a search's gain map.
-        has_released_map: Whether the metric must read the players as version 0.3 did. See
-            `pipeline.attribution.metrics.player_maps`.
     """
 
     order: list[int]
@@ -62,7 +62,6 @@ class Attribution:
     method: "Method | None" = None
     masking: Any = None
     has_gain_map: bool = False
-    has_released_map: bool = False
 
 
 Explanation = dict[Objective, Attribution]

@@ -39,7 +39,7 @@ def lacks_heatmap(metric: Any, attribution: Attribution, input_hw: Sequence[int]
 
 
 def may_smooth_heatmap(metric: Any, method: Any) -> bool:
-    """Check whether a metric may read a smoothed heatmap, where version 0.2 has read blocks."""
+    """Check whether a metric may read the bilinear enlargement of a method's coarse cells."""
     traits = MethodTraits(method)
     return bool(MetricTraits(metric).reads_pixels) and (
         traits.scores_tokens or traits.may_be_coarse
@@ -54,11 +54,6 @@ def select_heatmap(metric: Any, attribution: Attribution) -> Attribution:
         return attribution
     stored = replace(attribution, full_heat_HW=None)
     return attribution if lacks_heatmap(metric, stored, attribution.full_heat_HW.shape) else stored
-
-
-def describe_heatmap_reading(metric: Any, method: Any, input_hw: Sequence[int]) -> dict[str, str]:
-    """Return what sets a row's fingerprint apart from that of a row that has scored the copy."""
-    return {"heatmap": "full"} if needs_full_heatmap(metric, method, input_hw) else {}
 
 
 def _rejects_copy(metric: Any, is_pooled: bool) -> bool:

@@ -41,7 +41,7 @@ def compute_pixel_importance(attribution: Attribution, game: Game) -> Tensor:
 def get_pointed_regions(attribution: Attribution, game: Game) -> Tensor | None:
     """Return the player of each pixel for `compute_pointing`, or None to point at a pixel."""
     has_heatmap = attribution.heat_hw is not None or attribution.full_heat_HW is not None
-    return None if has_heatmap or attribution.has_released_map else game.regions_HW
+    return None if has_heatmap else game.regions_HW
 
 
 def is_constant(values: Tensor) -> bool:

@@ -1,8 +1,4 @@
-"""Decide how a metric reads a result that has players instead of a heatmap.
-
-Up to version 0.3, a search was read by its ranks or scores, and the pointing game took a corner of
-the first player. These are the released maps, which a night keeps if its baseline has used them.
-"""
+"""Decide how a metric reads a result that has players instead of a heatmap."""
 
 from collections.abc import Generator
 from dataclasses import replace
@@ -13,7 +9,6 @@ import torch
 
 from ...inference.game import Game, Objective, Query
 from ..methods import Attribution
-from ..methods.base import MethodTraits
 from ..methods.gain_map import compute_gain_map, has_gains
 from .curves import play_curve
 from .protocol import MetricTraits
@@ -22,13 +17,6 @@ from .protocol import MetricTraits
 def reads_gain_map(metric: Any, method: Any) -> bool:
     """Check whether a metric gets the gain map of a method in place of its ranks or scores."""
     return has_gains(method) and MetricTraits(metric).depends_on_magnitudes
-
-
-def differs_from_released_map(metric: Any, method: Any) -> bool:
-    """Check whether a metric may score a method differently from version 0.3."""
-    traits = MethodTraits(method)
-    may_lack_heatmap = traits.may_lack_heatmap or not traits.has_pooled_heatmap
-    return reads_gain_map(metric, method) or (MetricTraits(metric).reads_peak and may_lack_heatmap)
 
 
 def add_gain_map(

@@ -29,6 +29,7 @@ _UNMOVED_PATHS = {f"pipeline.{new}": f"pipeline.{old}" for old, new in _TABLE["m
 OLD_MODULES: Mapping[str, str] = _TABLE["moved"] | _TABLE["modules"]
 OLD_ATTRIBUTES: Mapping[str, Mapping[str, str]] = _TABLE["attributes"]
 OLD_MEMBERS: Mapping[str, Mapping[str, str]] = _TABLE["members"]
+REMOVED_MEMBERS: Mapping[str, Mapping[str, Any]] = _TABLE["removed_members"]
 
 
 def resolve_module_name(name: str) -> str:

@@ -1,12 +1,12 @@
 """Serve the method and attribute names that our classes had in earlier releases.
 
-The old names are listed in the `[members]` tables of `old_names.toml`.
+The old names are listed in the `[members]` and `[removed_members]` tables of `old_names.toml`.
 """
 
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from .imports import OLD_MEMBERS, PACKAGE
+from .imports import OLD_MEMBERS, PACKAGE, REMOVED_MEMBERS
 
 _Class = TypeVar("_Class", bound=type)
 
@@ -21,7 +21,10 @@ def serve_old_members(cls: _Class) -> _Class:
     classes, gets no old names.
     """
     module_name = cls.__module__.removeprefix(f"{PACKAGE}.")
-    renames = OLD_MEMBERS.get(f"{module_name}.{cls.__qualname__}", {})
+    class_path = f"{module_name}.{cls.__qualname__}"
+    for name, value in REMOVED_MEMBERS.get(class_path, {}).items():
+        setattr(cls, name, value)
+    renames = OLD_MEMBERS.get(class_path, {})
     for old_name, new_name in renames.items():
         _add_alias(cls, old_name, new_name, vars(cls).get(new_name))
     existing_hook = vars(cls).get("__init_subclass__")

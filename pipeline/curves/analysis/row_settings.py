@@ -15,9 +15,9 @@ from ...attribution.metrics.estimated import Estimated, apply_curve_points
 from ...attribution.metrics.function import FunctionMetric
 from ...attribution.metrics.measures import Measure, Measures, find_measure, get_own_measures
 from ...attribution.metrics.pixel_steps import PixelSteps
-from ...attribution.metrics.player_maps import differs_from_released_map
 from ...attribution.metrics.protocol import MetricTraits
 from ...attribution.metrics.regions import Regions
+from ...core.compat.player_maps import differs_from_released_map
 from ...core.components import build_component, compute_fingerprint, describe_component
 from ...core.components.building import PROJECT_PACKAGES
 from ...core.components.options import read_options

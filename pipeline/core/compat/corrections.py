@@ -1,0 +1,48 @@
+"""Set the fingerprints of corrected rows apart from those that earlier releases got wrong.
+
+Increasing a component's `version` would replace all its rows. A correction that concerns only some
+methods or models adds an entry to their fingerprints instead, so that right rows are not computed
+again. The entries must never change.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ...attribution.methods import Method
+from ...attribution.methods.user_calls import describe_single_logit
+from ...attribution.metrics import Metric
+from ...attribution.metrics.full_heatmaps import needs_full_heatmap
+from ...attribution.metrics.function import FunctionMetric
+from ...attribution.metrics.protocol import MetricTraits
+from ...inference.game.outputs import THRESHOLD_RULE
+from ...models import Model
+from .player_maps import ReleasedMapMetric, name_player_map
+
+
+def describe_corrections(metric: Metric, method: Method, model: Model) -> dict[str, str]:
+    """Return the entries for the rows of a method under a metric, which may be wrapped."""
+    entries = {"player_map": "revised"} if name_player_map(metric, method) == "revised" else {}
+    if isinstance(metric, ReleasedMapMetric):
+        metric = metric.metric
+    entries |= describe_heatmap_reading(metric, method, model.input_hw)
+    return entries | dict(_describe_model_outputs(metric, model))
+
+
+def record_corrections(
+    metrics: Mapping[str, Metric], methods: Mapping[str, Method]
+) -> dict[str, object]:
+    """Return what the metadata says of the corrections, given the metric of each method."""
+    maps = {name: name_player_map(metrics[name], method) for name, method in methods.items()}
+    return {"player_maps": {name: value for name, value in maps.items() if value}}
+
+
+def describe_heatmap_reading(metric: Any, method: Any, input_hw: Sequence[int]) -> dict[str, str]:
+    """Return an entry if the metric used to score the stored copy in place of the full heatmap."""
+    return {"heatmap": "full"} if needs_full_heatmap(metric, method, input_hw) else {}
+
+
+def _describe_model_outputs(metric: Metric, model: Model) -> Mapping[str, str]:
+    """Return an entry if the metric used to misread a single logit or a multi-label model."""
+    if isinstance(metric, FunctionMetric):
+        return describe_single_logit(model)
+    return THRESHOLD_RULE if model.is_multi_label and MetricTraits(metric).has_curve else {}
