@@ -42,6 +42,7 @@ COMMANDS = {
     "edited": (*OWN_NETWORK, "methods=[mine.py:ours,saliency]"),
 }
 ORDERS = ("moxi_fast", "random_0")
+RELEASED_TRAITS = ("has_curve", "is_over_players", "smooths_heatmaps")
 RELEASED_TOLERANCES = ("tolerance.auc=0.02", "tolerance.orders=0.2", "tolerance.moved=0.05")
 NIGHT = ("reevaluate", "baseline=main", "plugins=[tests,torch]", "label_check=skip")
 
@@ -66,19 +67,18 @@ def read_values(out):
     }
 
 
-def read_metadata(out):
-    """Return the metadata of each method of each file, without installation and directories."""
+def read_metadata(out, entry_names):
+    """Return some metadata of each method of each file, without installation and directories."""
     schemas = map(pq.read_schema, read_row_files(out))
     entries = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
     for entry in entries:
-        del entry["versions"], entry["config"]["out"]
+        del entry["config"]["out"]
         del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.
-        entry.pop("working_directory", None)
-        entry.pop("player_maps", None)
+        entry["metric_traits"] = {name: entry["metric_traits"][name] for name in RELEASED_TRAITS}
     # A user's method now has files of its own.
     return [
         {
-            **entry,
+            **{name: entry[name] for name in entry_names},
             "fingerprints": fingerprint,
             "wanted": [row for row in entry["wanted"] if row[0] == method],
             "config": entry["config"] | {"methods": entry["config"]["methods"][method]},
@@ -181,8 +181,10 @@ def test_the_rows_serve_another_spelling_of_their_metric(out, arguments):
 def test_a_new_run_gives_the_stored_fingerprints_values_and_metadata(out):
     assert run_job_inline("run", *COMMANDS[out], "out=new") == 0
     assert read_values("new") == pytest.approx(read_values(out), abs=1e-4)
-    stored = read_metadata(out)  # `edited` also has a file that the edit has left behind.
-    assert [metadata for metadata in read_metadata("new") if metadata not in stored] == []
+    footer = pq.read_schema(next(iter(read_row_files(out)))).metadata[b"pixel_quorum"]
+    names = json.loads(footer).keys() - {"versions"}  # A later release may add entries.
+    stored = read_metadata(out, names)  # `edited` also has a file that the edit has left behind.
+    assert [metadata for metadata in read_metadata("new", names) if metadata not in stored] == []
 
 
 def test_undoing_an_edit_restores_the_shelved_rows():
