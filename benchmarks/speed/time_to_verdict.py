@@ -54,7 +54,7 @@ def profile_steps(out: Path) -> str:
     """Return the passes of each step, and the seconds from the previous step's last file."""
     run, ends, passes = RunDir(str(out / "run"), EVIDENCE), {}, Counter[str]()
     for path in map(run.get_part_path, run.list_parts()):
-        step = run.read_part_metadata(path)["config"]["step"]
+        step = run.read_part_provenances(path)[0]["config"]["step"]
         ends[step] = max(ends.get(step, 0), Path(path).stat().st_mtime)
         passes[step] += pc.sum(run.read_part(path, ["evaluations"])["evaluations"]).as_py() or 0
     steps = sorted(ends, key=ends.__getitem__)

@@ -191,9 +191,11 @@ def _read_run_variants(run: RunDir, data: Shards, plugins: Sequence[str]) -> lis
     Files without settings or fingerprints are skipped. `UsageError` is raised if no file remains.
     """
     part_names = run.list_parts()
-    all_metadata = run.map_part_paths(run.read_part_metadata, part_names)
+    by_part = zip(
+        part_names, run.map_part_paths(run.read_part_provenances, part_names), strict=True
+    )
     variants: dict[str, RunVariant] = {}
-    for part_name, metadata in zip(part_names, all_metadata, strict=True):
+    for part_name, metadata in ((name, x) for name, provenances in by_part for x in provenances):
         stored = read_options(_Metadata, metadata)
         if not stored.config or not stored.fingerprints:
             continue

@@ -11,6 +11,7 @@ Terms:
     part: One finished Parquet file of such a table.
     group: A small staged Parquet file that is not yet in any part.
     claim: A small file that announces which groups become which parts.
+    provenance: The record of what produced the rows of one metric. See `provenance` and `footers`.
     identity: The shard, key, fingerprint and variant of a row. A table should hold each identity
         once.
     scope: The rows that a command has requested, among all that the directory holds. See `scope`.

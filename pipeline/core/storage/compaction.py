@@ -1,12 +1,15 @@
-"""Remove duplicate rows, and merge many small parts into a few large parts.
+"""Remove duplicate rows, merge small parts into large ones, and unite the parts of several metrics.
 
 The caller must hold the lock of the run directory. `replacement` makes each step safe to interrupt.
 """
 
+import json
 import posixpath
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -15,6 +18,7 @@ import pyarrow.parquet as pq
 from ..compat.old_rows import METADATA_KEY
 from . import parts
 from .directory import RunDir
+from .footers import find_owners, list_fingerprints, split_footer
 from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
@@ -36,7 +40,7 @@ class PartSummary:
 
     Attributes:
         name: The file name of the part.
-        provenance: The encoded metadata. Only parts with equal provenance can be merged.
+        provenance: The encoded footer.
         first_sample: The shard and key of the first row, as far as the statistics reveal them.
         rows: The number of rows.
         bytes: The size of the rows before compression.
@@ -49,8 +53,16 @@ class PartSummary:
     bytes: int
 
 
+class _Union(NamedTuple):
+    """Parts that become one, with all their fingerprints and the orders of the first."""
+
+    parts: list[PartSummary]
+    fingerprints: set[str]
+    orders: frozenset[str]
+
+
 def compact_parts(run: RunDir, limit: PartSizeLimit) -> Iterator[int]:
-    """Remove duplicate rows, and then merge small parts that have the same provenance.
+    """Remove duplicate rows, and then replace the groups of `plan_unions` and `plan_merges`.
 
     A part is one finished Parquet file, and its provenance is the stored record of the settings and
     versions that produced its rows. The caller must hold the lock of the run directory.
@@ -62,10 +74,12 @@ def compact_parts(run: RunDir, limit: PartSizeLimit) -> Iterator[int]:
     for name, duplicate_R in find_duplicate_rows(run).items():
         remove_rows_from_part(run, name, duplicate_R)
         yield 1
-    summaries = run.map_part_paths(lambda path: read_part_summary(run, path))
-    for group in plan_merges(summaries, limit):
-        replace_parts(run, [summary.name for summary in group], _read_merged_rows(run, group))
-        yield len(group)
+    # Parts of one command have equal images at first, and those of several only after merging.
+    for plan in (partial(plan_unions, run), plan_merges, partial(plan_unions, run)):
+        summaries = run.map_part_paths(lambda path: read_part_summary(run, path))
+        for group in plan(summaries, limit):
+            replace_parts(run, [summary.name for summary in group], _read_merged_rows(run, group))
+            yield len(group)
 
 
 def find_duplicate_rows(run: RunDir) -> dict[str, np.ndarray]:
@@ -118,6 +132,39 @@ def plan_merges(summaries: Sequence[PartSummary], limit: PartSizeLimit) -> list[
     return [group for group in groups if len(group) > 1]
 
 
+def plan_unions(
+    run: RunDir, summaries: Sequence[PartSummary], limit: PartSizeLimit
+) -> list[list[PartSummary]]:
+    """Find the parts in which different metrics have scored the same orders of the same images.
+
+    Each group becomes one part, which stores their heatmaps once. A user's method stays apart.
+    """
+    if "order_fingerprint" not in run.kind.schema.names:
+        return []
+
+    def identify_orders(name: str, rows: pa.Table) -> tuple[int, frozenset[str]]:
+        images, _ = parts.find_distinct_rows(rows, ["shard", "key"])
+        orders = rows["order_fingerprint"].drop_null().unique().to_pylist()
+        return hash(frozenset(images)), frozenset(orders)
+
+    columns, names = ["shard", "key", "order_fingerprint"], [x.name for x in summaries]
+    contents = run.map_part_tables(columns, identify_orders, names)
+    unions_by_images: dict[object, list[_Union]] = defaultdict(list)
+    for summary, (images, orders) in zip(summaries, contents, strict=True):
+        owners = find_owners(split_footer(json.loads(summary.provenance)))
+        unions = unions_by_images[images, frozenset(owners.values())]
+        for union in unions:
+            extended = [*union.parts, summary]
+            fits = limit.allows(sum(x.rows for x in extended), sum(x.bytes for x in extended))
+            if fits and union.orders & orders and union.fingerprints.isdisjoint(owners):
+                union.parts.append(summary)
+                union.fingerprints.update(owners)
+                break
+        else:
+            unions.append(_Union([summary], set(owners), orders))
+    return [x.parts for unions in unions_by_images.values() for x in unions if len(x.parts) > 1]
+
+
 def read_part_summary(run: RunDir, path: str) -> PartSummary:
     """Summarise a part (a finished Parquet file of rows) from its footer."""
     with parts.open_part(run.fs, path) as parquet:
@@ -154,12 +201,12 @@ def _compress(table: pa.Table) -> pa.Table:
 
 
 def _read_merged_rows(run: RunDir, group: Sequence[PartSummary]) -> pa.Table:
-    """Read parts with the same provenance into one sorted table that carries this provenance.
-
-    A part is one finished Parquet file of rows. Its provenance is the record of the settings that
-    produced its rows.
-    """
+    """Read parts into one sorted table that carries all their provenances."""
     paths = [run.get_part_path(summary.name) for summary in group]
     tables = [(path, run.read_part(path)) for path in paths]
     merged = parts.merge_tables(tables, run.kind.schema).sort_by(parts.IMAGE_SORT_KEYS)
-    return merged.replace_schema_metadata({METADATA_KEY: group[0].provenance})
+    footers = map(json.loads, dict.fromkeys(summary.provenance for summary in group))
+    provenances = [provenance for footer in footers for provenance in split_footer(footer)]
+    # A fixed order lets the unions of the same metrics be merged with each other.
+    provenances.sort(key=lambda provenance: sorted(list_fingerprints(provenance)))
+    return parts.set_provenances(merged.replace_schema_metadata(None), provenances)

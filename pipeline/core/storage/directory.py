@@ -19,6 +19,7 @@ from ..compat.old_rows import METADATA_KEY, MIGRATED_KEY
 from ..system.allocation import count_usable_cores
 from . import parts
 from .files import Storage
+from .footers import split_footer
 from .joined import JoinedDatasets
 from .provenance import Provenance
 from .row_kind import RowKind
@@ -129,10 +130,10 @@ class RunDir(Storage):
             yield parts.merge_tables([(path, table)], schema, exact_schema=True)
 
     def read_all_metadata(self) -> list[Provenance]:
-        """Return the provenance of every part, in the order of `list_parts`.
+        """Return the provenances of every part, in the order of `list_parts`.
 
-        A part is one finished Parquet file of rows. Its provenance is the record of the settings
-        that produced its rows. Parts with equal provenance share one dictionary.
+        A part is one finished Parquet file of rows. It has a provenance for each of its metrics,
+        which records the settings that produced the rows. Equal footers share their dictionaries.
         """
         encoded = [
             self._metadata_by_path.get(self.get_part_path(x), b"") for x in self.list_parts()
@@ -140,8 +141,11 @@ class RunDir(Storage):
         if not all(encoded):
             encoded = self.map_part_paths(self._read_encoded_metadata)
         joined = JoinedDatasets.load(self)
-        decoded = {text: joined.update_provenance(json.loads(text)) for text in set(encoded)}
-        return cast(list[Provenance], [decoded[text] for text in encoded])
+        decoded = {
+            text: list(map(joined.update_provenance, split_footer(json.loads(text))))
+            for text in set(encoded)
+        }
+        return cast(list[Provenance], [x for text in encoded for x in decoded[text]])
 
     def index_provenance(self) -> dict[str, Provenance]:
         """Return, for each fingerprint, the last provenance that lists it."""
@@ -171,9 +175,9 @@ class RunDir(Storage):
         """Return the settings of every provenance that has any."""
         return [stored["config"] for stored in self.read_all_metadata() if stored.get("config")]
 
-    def read_part_metadata(self, path: str) -> dict[str, Any]:
-        """Read the provenance that is stored in one part (a finished Parquet file of rows)."""
-        return json.loads(self._read_encoded_metadata(path))
+    def read_part_provenances(self, path: str) -> list[dict[str, Any]]:
+        """Read the provenances that are stored in one part, one for each of its metrics."""
+        return split_footer(json.loads(self._read_encoded_metadata(path)))
 
     def _read_encoded_metadata(self, path: str) -> bytes:
         """Read a part's footer only once, because a part never changes."""

@@ -8,10 +8,10 @@ from typing import Any
 
 import pyarrow as pa
 
-from ..compat.old_rows import METADATA_KEY
 from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
+from .footers import select_provenances
 
 
 def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir) -> None:
@@ -30,38 +30,42 @@ def copy_rows(source: RunDir, fingerprints: Collection[str], destination: RunDir
     def copy_part(path: str) -> None:
         rows = source.read_part(path, where={"fingerprint": list(fingerprints)})
         present = set(rows["fingerprint"].unique().to_pylist())
-        for number, methods in methods_by_number.items():
-            if present.intersection(methods.values()):
-                selected = select_methods(rows, provenances[number], methods)
-                content = parts.serialize_table(selected)
-                name = f"copy-{number:06}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
-                call_with_retries(
-                    partial(destination.write, destination.get_part_path(name), content)
-                )
+        numbers = sorted({latest[fingerprint][0] for fingerprint in present})
+        if numbers:
+            own = [name_methods(provenances[x], methods_by_number[x]) for x in numbers]
+            content = parts.serialize_table(parts.set_provenances(rows, own))
+            name = f"copy-{numbers[-1]:06}-{hashlib.sha256(content).hexdigest()[:24]}.parquet"
+            call_with_retries(partial(destination.write, destination.get_part_path(name), content))
 
     source.map_part_paths(copy_part, source.list_parts())
 
 
-def select_methods(
-    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
-) -> pa.Table:
-    """Keep the rows of some methods, which are given with their fingerprints."""
-    selected = parts.keep_matches(rows, "fingerprint", list(fingerprints.values()))
-    return describe_rows(selected, metadata, fingerprints)
+def extract_rows(rows: pa.Table, fingerprints: Collection[str]) -> pa.Table:
+    """Keep the rows of some fingerprints, with provenances that name only their methods."""
+    narrowed = [
+        name_methods(
+            provenance,
+            {
+                name: x
+                for name, x in provenance.get("fingerprints", {}).items()
+                if x in fingerprints
+            },
+        )
+        for provenance in select_provenances(parts.get_provenances(rows), fingerprints)
+    ]
+    selected = parts.keep_matches(rows, "fingerprint", list(fingerprints))
+    return parts.set_provenances(selected, narrowed)
 
 
-def describe_rows(
-    rows: pa.Table, metadata: Mapping[str, Any], fingerprints: Mapping[str, str]
-) -> pa.Table:
-    """Give rows a provenance that names only some of the methods."""
-    updated = {**metadata, "fingerprints": fingerprints}
-    if "wanted" in metadata:
-        updated["wanted"] = [row for row in metadata["wanted"] if row[0] in fingerprints]
-    if "player_maps" in metadata:
-        maps = metadata["player_maps"].items()
+def name_methods(provenance: Mapping[str, Any], fingerprints: Mapping[str, str]) -> dict[str, Any]:
+    """Return a provenance that names only some methods, which are given with their fingerprints."""
+    updated = {**provenance, "fingerprints": fingerprints}
+    if "wanted" in provenance:
+        updated["wanted"] = [row for row in provenance["wanted"] if row[0] in fingerprints]
+    if "player_maps" in provenance:
+        maps = provenance["player_maps"].items()
         updated["player_maps"] = {name: value for name, value in maps if name in fingerprints}
-    if methods := metadata.get("config", {}).get("methods"):
+    if methods := provenance.get("config", {}).get("methods"):
         kept = {name: node for name, node in methods.items() if name in fingerprints}
-        updated["config"] = metadata["config"] | {"methods": kept}
-    encoded = {METADATA_KEY: parts.encode_metadata(updated)}
-    return rows.replace_schema_metadata((rows.schema.metadata or {}) | encoded)
+        updated["config"] = provenance["config"] | {"methods": kept}
+    return updated

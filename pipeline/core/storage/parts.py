@@ -5,6 +5,7 @@ import json
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache
+from itertools import pairwise
 from types import MappingProxyType
 from typing import Any
 
@@ -25,11 +26,14 @@ from ..compat.old_rows import (
 )
 from ..system.credentials import redact_secrets
 from ..system.error_messages import format_one_line
+from .footers import OTHERS_KEY, build_footer, select_provenances, split_footer
 
 MIN_ROWS_PER_GROUP = 128
 MAX_ROWS_PER_GROUP = 2048
 BYTES_PER_GROUP = 2 * 2**20
 """Reading one image reads its whole row group, and reading a column has a cost for each group."""
+MAX_DICTIONARY_BYTES = 8 * BYTES_PER_GROUP
+"""Beyond this size of a column's distinct values in a row group, Parquet stores repetitions."""
 GROUPS_PER_READ = 8
 IMAGE_SORT_KEYS = [("shard", "ascending"), ("key", "ascending")]
 """The order of the rows in a part."""
@@ -54,21 +58,60 @@ def encode_metadata(metadata: Mapping[str, Any]) -> bytes:
     return json.dumps(metadata, sort_keys=True).encode()
 
 
+def get_provenances(rows: pa.Table) -> list[dict[str, Any]]:
+    """Return the provenances that a table carries."""
+    return split_footer(json.loads(rows.schema.metadata[METADATA_KEY]))
+
+
+def set_provenances(rows: pa.Table, provenances: Sequence[Mapping[str, Any]]) -> pa.Table:
+    """Return the same rows with other provenances."""
+    footer = {METADATA_KEY: encode_metadata(build_footer(provenances))}
+    return rows.replace_schema_metadata((rows.schema.metadata or {}) | footer)
+
+
+def drop_unused_provenances(rows: pa.Table) -> pa.Table:
+    """Leave out the provenances without any row, whose rows would otherwise count as missing."""
+    if OTHERS_KEY.encode() not in (rows.schema.metadata or {}).get(METADATA_KEY, b""):
+        return rows
+    fingerprints = rows["fingerprint"].unique().to_pylist()
+    return set_provenances(rows, select_provenances(get_provenances(rows), fingerprints))
+
+
 def serialize_table(table: pa.Table) -> bytes:
-    """Encode a table as a compressed Parquet file with page checksums."""
+    """Encode a table as a compressed Parquet file with page checksums.
+
+    The rows of an image stay in one row group, whose dictionary holds each heatmap once.
+    """
+    table = drop_unused_provenances(table)
     buffer = io.BytesIO()
-    group_size = MIN_ROWS_PER_GROUP
-    if len(table) > group_size:
-        fitting_rows = BYTES_PER_GROUP * len(table) // max(1, table.nbytes)
-        group_size = min(max(group_size, fitting_rows), MAX_ROWS_PER_GROUP)
-    pq.write_table(
-        table,
+    with pq.ParquetWriter(
         buffer,
+        table.schema,
         compression="zstd",
-        row_group_size=group_size,
         write_page_checksum=True,
-    )
+        dictionary_pagesize_limit=MAX_DICTIONARY_BYTES,
+    ) as writer:
+        for start, end in pairwise([0, *_find_group_ends(table)]):
+            writer.write_table(table.slice(start, end - start))
     return buffer.getvalue()
+
+
+def _find_group_ends(table: pa.Table) -> list[int]:
+    """Divide a table into row groups, which end where the next image begins."""
+    if len(table) <= MIN_ROWS_PER_GROUP:
+        return [len(table)]
+    fitting_rows = BYTES_PER_GROUP * len(table) // max(1, table.nbytes)
+    group_size = min(max(MIN_ROWS_PER_GROUP, fitting_rows), MAX_ROWS_PER_GROUP)
+    image_starts = np.arange(len(table))
+    if "key" in table.column_names:
+        image_starts = np.flatnonzero(np.diff(dictionary_encode(table["key"])[1], prepend=-1))
+    boundaries = np.append(image_starts, len(table))
+    ends = [0]
+    while ends[-1] < len(table):
+        ends.append(
+            int(boundaries[boundaries.searchsorted(min(ends[-1] + group_size, len(table)))])
+        )
+    return ends[1:]
 
 
 def get_part_prefix(rows: pa.Table) -> str:
@@ -212,7 +255,7 @@ def _keep_present_columns(columns: Sequence[str] | None, schema: pa.Schema) -> l
 
 
 def read_metadata(fs: fsspec.AbstractFileSystem, path: str) -> dict[str, Any]:
-    """Read the provenance of one file as it is stored."""
+    """Read the footer of one file as it is stored."""
     return json.loads(read_encoded_metadata(fs, path))
 
 
@@ -232,8 +275,12 @@ def read_encoded_metadata(
 @lru_cache
 def check_metadata(encoded: bytes) -> bytes:
     """Return valid provenance as one object, which the many files that repeat it then share."""
-    if not isinstance(json.loads(encoded), dict):
+    if not isinstance(footer := json.loads(encoded), dict):
         raise pa.ArrowInvalid("its metadata is not a mapping")  # `open_part` quotes this.
+    try:
+        split_footer(footer)
+    except (AttributeError, KeyError, TypeError):
+        raise pa.ArrowInvalid(f"its {OTHERS_KEY} are damaged") from None
     return encoded
 
 

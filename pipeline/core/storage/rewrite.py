@@ -9,9 +9,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from ..compat.old_rows import METADATA_KEY
 from . import parts
 from .directory import RunDir
+from .footers import list_fingerprints
 from .replacement import recover_rewrite, remove_rows_from_part, replace_parts
 
 
@@ -47,19 +47,17 @@ def supersede_fingerprints(run: RunDir, successors: Mapping[str, str]) -> int:
     recover_rewrite(run)
     outdated = pa.array(list(successors), pa.string())
     names = run.list_parts()
-    all_metadata = run.map_part_paths(run.read_part_metadata, names)
     n_removed = 0
-    for name, metadata in zip(names, all_metadata, strict=True):
-        fingerprints = metadata.get("fingerprints", {})
-        updated = {method: successors.get(old, old) for method, old in fingerprints.items()}
-        if updated == fingerprints:
+    for name, stored in zip(
+        names, run.map_part_paths(run.read_part_provenances, names), strict=True
+    ):
+        if all(list_fingerprints(provenance).isdisjoint(successors) for provenance in stored):
             continue
         table = run.read_part(run.get_part_path(name))
         remaining = table.filter(pc.invert(pc.is_in(table["fingerprint"], value_set=outdated)))
         n_removed += len(table) - len(remaining)
-        provenance = parts.encode_metadata(metadata | {"fingerprints": updated})
-        remaining = remaining.replace_schema_metadata(
-            {**(table.schema.metadata or {}), METADATA_KEY: provenance}
-        )
-        replace_parts(run, [name], remaining if len(remaining) else None)
+        for provenance in stored:
+            listed = provenance["fingerprints"].items()
+            provenance["fingerprints"] = {method: successors.get(x, x) for method, x in listed}
+        replace_parts(run, [name], parts.set_provenances(remaining, stored) if remaining else None)
     return n_removed

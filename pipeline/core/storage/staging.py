@@ -3,7 +3,7 @@
     <out>/staging/<kind>/<writer>/000000.claim    Shows that the writer exists.
     <out>/staging/<kind>/<writer>/000017.parquet  Group 17: the rows finished since group 16.
     <out>/staging/<kind>/<writer>/000003.claim    Claim 3: for example, groups 9 to 17 become parts,
-                                                  one part for each provenance.
+                                                  one part for each footer.
     <out>/<kind>/<dataset>-<writer>-000003.parquet
 
 A claim can be created only once. A writer and a process that takes over from it compete for the
@@ -11,8 +11,8 @@ next claim. The process that creates claim n + 1 decides about everything staged
 the loser is fenced off, however long it has been silent. A claim describes its parts completely, so
 carrying it out twice gives the same files.
 
-A method that is the user's code gets parts of its own, so that an edit moves whole files and
-rewrites no other rows.
+The rows of all metrics share their parts (see `footers`). A method that is the user's code gets
+parts of its own, so that an edit rewrites no other rows.
 
 Groups are not written directly among the parts, although our own readers count each row once. A
 worker that was given up may keep writing while another worker recomputes its images, and no store
@@ -27,15 +27,14 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ...errors import RunError
 from ..compat.old_rows import METADATA_KEY
-from ..components.user_code.versions import names_user_code
 from ..system.retry import call_with_retries
 from . import parts
 from .directory import READ_THREADS, Result, RunDir
-from .extracts import describe_rows
+from .extracts import extract_rows
+from .footers import find_owners
 
 _STAGED_FILE_NAME = re.compile(r"(\d{6})\.(claim|parquet)")
 
@@ -136,17 +135,14 @@ def create_claim(
 def write_part(
     run: RunDir, part: str, tables: Sequence[pa.Table], fingerprints: Sequence[str] | None = None
 ) -> None:
-    """Merge groups of rows with one provenance, sort them by image, and write them as one part.
+    """Merge groups of rows with one footer, sort them by image, and write them as one part.
 
-    With `fingerprints`, the part has only their rows, and its provenance names only their methods.
+    With `fingerprints`, the part has only their rows, and its provenances name only their methods.
     """
     rows = parts.merge_tables([(part, table) for table in tables], tables[0].schema)
     rows = rows.replace_schema_metadata(tables[0].schema.metadata).combine_chunks()
     if fingerprints is not None:
-        metadata = json.loads(rows.schema.metadata[METADATA_KEY])
-        methods = {name: x for name, x in metadata["fingerprints"].items() if x in fingerprints}
-        rows = rows.filter(pc.is_in(rows["fingerprint"], pa.array(fingerprints)))
-        rows = describe_rows(rows, metadata, methods)
+        rows = extract_rows(rows, fingerprints)
     content = parts.serialize_table(rows.sort_by(parts.IMAGE_SORT_KEYS))
     call_with_retries(lambda: run.write(run.get_part_path(part), content))
 
@@ -154,14 +150,14 @@ def write_part(
 def _assign_groups_to_parts(
     writer: str, claim_number: int, groups: Mapping[int, pa.Table]
 ) -> dict[str, Any]:
-    """Name the parts of each provenance. A run has one provenance for each of its metrics."""
-    numbers_by_provenance: dict[bytes, list[int]] = defaultdict(list)
+    """Name the parts of each footer. Footers differ if some images needed only some metrics."""
+    numbers_by_footer: dict[bytes, list[int]] = defaultdict(list)
     for number, table in groups.items():
-        numbers_by_provenance[table.schema.metadata[METADATA_KEY]].append(number)
+        numbers_by_footer[table.schema.metadata[METADATA_KEY]].append(number)
     claim = {"groups": [min(groups), max(groups)], "parts": {}, "fingerprints": {}}
-    for provenance, numbers in numbers_by_provenance.items():
+    for numbers in numbers_by_footer.values():
         tables = [groups[number] for number in numbers]
-        for fingerprints in _separate_user_methods(json.loads(provenance), tables) or [None]:
+        for fingerprints in _separate_user_methods(tables) or [None]:
             suffix = f"-{len(claim['parts'])}" if claim["parts"] else ""
             part = f"{parts.get_part_prefix(tables[0])}-{writer}-{claim_number:06d}{suffix}.parquet"
             claim["parts"][part] = numbers
@@ -170,17 +166,17 @@ def _assign_groups_to_parts(
     return claim
 
 
-def _separate_user_methods(
-    metadata: Mapping[str, Any], tables: Sequence[pa.Table]
-) -> list[list[str]]:
+def _separate_user_methods(tables: Sequence[pa.Table]) -> list[list[str]]:
     """List the fingerprints of each part, or nothing if no method is the user's code."""
-    listed, config = metadata.get("fingerprints", {}), metadata.get("config")
-    methods = (isinstance(config, Mapping) and config.get("methods")) or {}
-    of_user = {listed[name] for name in listed if names_user_code(methods.get(name))}
-    if not of_user:
+    owners = find_owners(parts.get_provenances(tables[0]))
+    if not any(owners.values()):
         return []
     present = {x for table in tables for x in table["fingerprint"].unique().to_pylist()}
-    selections = [sorted({*listed.values(), *present} - of_user), *([x] for x in sorted(of_user))]
+    owners = dict.fromkeys(present, "") | owners
+    selections = [
+        sorted(fingerprint for fingerprint in owners if owners[fingerprint] == owner)
+        for owner in sorted(set(owners.values()))
+    ]
     return [selection for selection in selections if present.intersection(selection)]
 
 

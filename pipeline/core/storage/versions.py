@@ -14,14 +14,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ..components import compute_fingerprint
 from ..components.user_code.functions import CODE_FOLDER
 from ..system.retry import call_with_retries
 from . import parts
 from .directory import RunDir
-from .extracts import describe_rows, select_methods
+from .extracts import extract_rows, name_methods
+from .footers import list_fingerprints
 from .replacement import recover_rewrite, replace_parts
 from .scope import RunView
 
@@ -111,14 +111,15 @@ class VersionRecord:
                 return old
         return None
 
-    def shelve(self, version: RowVersion) -> None:
-        """Move all rows of a version out of the results."""
-        shelf = self.open_shelf(version)
-        self._take_rows(version.fingerprint, shelf)
-        if shelf.list_parts() and len(shelf.read(["status"], status="ok")):
-            self.previous[version.lineage] = version
-        self.shelved[version.shelf] = version
-        self.current.pop(version.fingerprint, None)
+    def shelve(self, *versions: RowVersion) -> None:
+        """Move all rows of some versions out of the results, in one pass over their files."""
+        self._take_rows({version.fingerprint: self.open_shelf(version) for version in versions})
+        for version in versions:
+            shelf = self.open_shelf(version)
+            if shelf.list_parts() and len(shelf.read(["status"], status="ok")):
+                self.previous[version.lineage] = version
+            self.shelved[version.shelf] = version
+            self.current.pop(version.fingerprint, None)
         self.save()
 
     def restore(self, version: RowVersion) -> None:
@@ -133,41 +134,51 @@ class VersionRecord:
         """
         shelf = self.open_shelf(version)
         for path in map(shelf.get_part_path, shelf.list_parts()):
-            rows, metadata = shelf.read_part(path), shelf.read_part_metadata(path)
+            rows = shelf.read_part(path)
             column = rows.column_names.index("fingerprint")
             rows = rows.set_column(column, "fingerprint", pa.repeat(version.shelf, len(rows)))
-            fingerprints = dict.fromkeys(metadata["fingerprints"], version.shelf)
-            _write_part(self._run, select_methods(rows, metadata, fingerprints))
+            (provenance,) = shelf.read_part_provenances(path)
+            renamed = name_methods(
+                provenance, dict.fromkeys(provenance["fingerprints"], version.shelf)
+            )
+            _write_part(self._run, parts.set_provenances(rows, [renamed]))
 
     def withdraw_orders(self, version: RowVersion) -> None:
         """Remove the copies of `lend_orders`."""
-        self._take_rows(version.shelf)
+        self._take_rows({version.shelf: None})
 
-    def _take_rows(self, fingerprint: str, shelf: RunDir | None = None) -> None:
-        """Move the rows of a fingerprint to a shelf, or remove them.
+    def _take_rows(self, shelves: Mapping[str, RunDir | None]) -> None:
+        """Move the rows of each fingerprint to its shelf, or remove them if that is None.
 
-        Only a part that other methods share is rewritten.
+        A file with a single fingerprint is moved. Other files are rewritten or removed, but only
+        after all shelves have their rows.
         """
         run = self._run
         recover_rewrite(run)
+
+        def fill_shelves(path: str) -> set[str] | None:
+            """Return the fingerprints that stay, or None if the file needs no replacement."""
+            provenances = run.read_part_provenances(path)
+            listed = {x for provenance in provenances for x in list_fingerprints(provenance)}
+            if not (taken := listed & shelves.keys()):
+                return None
+            if len(listed) == 1 and (shelf := shelves[min(taken)]):
+                run.move(path, shelf.get_part_path(posixpath.basename(path)))
+                return None
+            rows = run.read_part(path)
+            present = set(rows["fingerprint"].unique().to_pylist())
+            for fingerprint in taken & present:
+                if shelf := shelves[fingerprint]:
+                    _write_part(shelf, extract_rows(rows, [fingerprint]))
+            return (listed | present) - taken if present - taken else set()
+
         names = run.list_parts()
-        own_parts = []
-        for name, metadata in zip(names, run.read_all_metadata(), strict=True):
-            listed = metadata.get("fingerprints", {})
-            own = {method: value for method, value in listed.items() if value == fingerprint}
-            if not own:
-                continue
-            if shelf and own == listed:
-                own_parts.append(name)
-                continue
-            rows = run.read_part(run.get_part_path(name))
-            if shelf and len(taken := select_methods(rows, metadata, own)):
-                _write_part(shelf, taken)
-            others = {method: value for method, value in listed.items() if method not in own}
-            rest = rows.filter(pc.field("fingerprint") != fingerprint)
-            replace_parts(run, [name], describe_rows(rest, metadata, others) if rest else None)
-        if shelf:
-            _move_parts(run, own_parts, shelf)
+        for name, kept in zip(names, run.map_part_paths(fill_shelves, names), strict=True):
+            if kept is not None:
+                path = run.get_part_path(name)
+                replace_parts(
+                    run, [name], extract_rows(run.read_part(path), kept) if kept else None
+                )
 
 
 def _move_parts(source: RunDir, names: Sequence[str], destination: RunDir) -> None:

@@ -18,6 +18,7 @@ from ..compat.old_rows import METADATA_KEY
 from ..system.retry import call_with_retries
 from . import parts, staging
 from .directory import RunDir
+from .footers import build_footer, select_provenances
 from .replacement import REWRITE_PLAN_FILE, recover_rewrite
 from .staging import FencedError
 
@@ -45,7 +46,7 @@ class Writer:
         run: The run directory and the kind of rows.
         name: The name that `register_writer` returned.
         metadata: The provenance that is stored in every file. If it has `parts`, each of them is
-            the provenance of the rows with its `fingerprints`, which get files of their own.
+            the provenance of the rows with its `fingerprints`.
         last_claim: The number of the writer's latest claim.
         n_staged_rows: The number of rows that are staged but not yet sealed.
     """
@@ -73,23 +74,16 @@ class Writer:
 
         If the call fails, it can safely be repeated.
         """
-        groups = dict(enumerate(self._build_tables(rows), start=self._last_group + 1))
-        for number, table in groups.items():
-            path = staging.get_group_path(self.run, self.name, number)
-            call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
-        self._last_group += len(groups)
+        provenances = self.metadata.get("parts", [self.metadata])
+        fingerprints = {row["fingerprint"] for row in rows}
+        footer = build_footer(select_provenances(provenances, fingerprints))
+        table = parts.build_table(rows, footer, self.run.kind.schema)
+        path = staging.get_group_path(self.run, self.name, self._last_group + 1)
+        call_with_retries(partial(self.run.write, path, parts.serialize_table(table)))
+        self._last_group += 1
         self.n_staged_rows += len(rows)
-        self._n_staged_bytes += sum(table.get_total_buffer_size() for table in groups.values())
-        self._unsealed_groups |= groups
-
-    def _build_tables(self, rows: Sequence[dict[str, Any]]) -> Iterator[pa.Table]:
-        """Yield one table for each provenance that the rows have."""
-        if "parts" not in self.metadata:
-            yield parts.build_table(rows, self.metadata, self.run.kind.schema)
-        for metadata in self.metadata.get("parts", ()):
-            fingerprints = set(metadata["fingerprints"].values())
-            if own_rows := [row for row in rows if row["fingerprint"] in fingerprints]:
-                yield parts.build_table(own_rows, metadata, self.run.kind.schema)
+        self._n_staged_bytes += table.get_total_buffer_size()
+        self._unsealed_groups[self._last_group] = table
 
     def seal(self) -> None:
         """Merge all staged rows into a final Parquet file, which makes them visible to readers.

@@ -4,6 +4,7 @@ import json
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
+from itertools import chain
 from typing import Any
 
 import pyarrow as pa
@@ -63,7 +64,8 @@ class Directory:
         self.order_fingerprints: dict[str, str] = {}
         columns = [*TEXT_COLUMNS, "order_fingerprint", "value", "status"]
         self.parts = dict(run.map_part_tables(columns, self._index_part))
-        self.stored = list({id(x): x for x in run.map_part_paths(self._read_provenance)}.values())
+        provenances = chain.from_iterable(run.map_part_paths(self._read_provenances))
+        self.stored = list({id(x): x for x in provenances}.values())
         self.record = VersionRecord(run)
         self.trials = read_trials(run)
 
@@ -105,10 +107,12 @@ class Directory:
         columns = [*map(pc.dictionary_encode, texts), rows["value"], is_ok]
         return name, pa.table([*columns, self.outdated.mark_rows(rows)], schema=INDEX_SCHEMA)
 
-    def _read_provenance(self, path: str) -> Mapping[str, Any]:
-        """Read a part's provenance, of which thousands of parts share one copy in memory."""
-        provenance = {"config": {}, "fingerprints": {}} | self.run.read_part_metadata(path)
-        return self._distinct.setdefault(json.dumps(provenance, sort_keys=True), provenance)
+    def _read_provenances(self, path: str) -> list[Mapping[str, Any]]:
+        """Read a part's provenances, of which thousands of parts share one copy in memory."""
+        stored = [
+            {"config": {}, "fingerprints": {}} | x for x in self.run.read_part_provenances(path)
+        ]
+        return [self._distinct.setdefault(json.dumps(x, sort_keys=True), x) for x in stored]
 
 
 def read_sources(patterns: Sequence[str], target: RunDir) -> list[Directory]:

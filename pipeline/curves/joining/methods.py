@@ -109,8 +109,8 @@ class MethodVersions:
     def save(self) -> None:
         """Shelve the replaced versions, and store the code, trials and versions of the new rows."""
         target = self._index.target
-        for version in self.shelved.values():
-            target.record.shelve(version)
+        if self.shelved:
+            target.record.shelve(*self.shelved.values())
         self._copy_functions()
         kept = [
             (directory, version)

@@ -72,9 +72,10 @@ def collect_expected_rows(
         for fingerprint, variant in survey.row_counts:
             variants_by_fingerprint[fingerprint].add(variant)
     distinct_provenances = {
-        json.dumps(survey.metadata, sort_keys=True): survey.metadata
+        json.dumps(provenance, sort_keys=True): provenance
         for survey in surveys
-        if _is_valid_provenance(survey.metadata)
+        for provenance in survey.provenances
+        if _is_valid_provenance(provenance)
     }
     stored = list(distinct_provenances.values())
     provenances = [*stored, *(_infer_provenance(config, stored) for config in accepted)]

@@ -1,7 +1,7 @@
 """Read a result file completely, to detect damage and to count its rows."""
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -23,14 +23,14 @@ class PartSurvey:
 
     Attributes:
         name: The name of the file.
-        metadata: The provenance that the file stores.
+        provenances: The provenances that the file stores.
         row_counts: The number of rows for each fingerprint and variant.
         error_counts: The number of failed rows for each error message.
         read_error: The reason why the file is unreadable, or an empty string.
     """
 
     name: str
-    metadata: Mapping[str, Any] = field(default_factory=dict)
+    provenances: Sequence[Mapping[str, Any]] = ()
     row_counts: Counter[RowKey] = field(default_factory=Counter)
     error_counts: Counter[str] = field(default_factory=Counter)
     read_error: str = ""
@@ -46,7 +46,7 @@ def survey_part(run: RunDir, path: str) -> PartSurvey:
     columns = ("fingerprint", variant_column, "status", "error")
     schema = pa.schema([run.kind.schema.field(name) for name in columns])
     try:
-        survey.metadata = run.read_part_metadata(path)
+        survey.provenances = run.read_part_provenances(path)
         batches = parts.iter_batches(
             run.fs, path, ROWS_PER_BATCH, detect_legacy_format=run.kind.detect_legacy_format
         )

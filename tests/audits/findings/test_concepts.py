@@ -423,7 +423,7 @@ def test_a_killed_search_on_two_workers_resumes_with_the_same_results(
     finished = run_job("findings", *arguments)
     assert "nothing to compute" in finished.stdout and "Step 7 of 9, " in finished.stderr
     new_parts = map(run.get_part_path, set(run.list_parts()) - parts_before)
-    new_steps = {run.read_part_metadata(path)["config"]["step"] for path in new_parts}
+    new_steps = {run.read_part_provenances(path)[0]["config"]["step"] for path in new_parts}
     assert n_rows_before > 2 * PER_CLASS and "concepts" in new_steps
     assert new_steps.isdisjoint(["evidence", "context", "trials", "swaps"])
     resumed = pixel_quorum.load_findings(tmp_path, plugins=["tests"])

@@ -10,12 +10,14 @@ reports, the mean curves, the comparisons, the locks and the progress were left 
 import json
 import re
 import shutil
+from copy import deepcopy
 from pathlib import Path
 
 import pyarrow.parquet as pq
 import pytest
 
 import pixel_quorum
+from pipeline.core.storage.footers import split_footer
 from pipeline.curves.explainer import Explainer
 from tests.support import pets
 from tests.support.commands import run_job_inline
@@ -70,7 +72,8 @@ def read_values(out):
 def read_metadata(out, entry_names):
     """Return some metadata of each method of each file, without installation and directories."""
     schemas = map(pq.read_schema, read_row_files(out))
-    entries = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
+    footers = [json.loads(schema.metadata[b"pixel_quorum"]) for schema in schemas]
+    entries = [deepcopy(entry) for footer in footers for entry in split_footer(footer)]
     for entry in entries:
         del entry["config"]["out"]
         del entry["config"]["engine"]["ranking"]  # It is chosen for the processor.

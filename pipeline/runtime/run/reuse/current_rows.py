@@ -6,10 +6,10 @@ can therefore be repeated after a crash.
 
 import json
 import uuid
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
-from itertools import tee
+from itertools import chain, groupby, tee
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -114,17 +114,22 @@ class CurrentRows:
                     stored = self._reader.read(self.plan)
                 if not (next_steps := reconcile(self.plan, stored, evidence, moment).steps):
                     return stored
-                for step in next_steps:
-                    for line in step.message.splitlines():
+                for batch in _batch_steps(next_steps):
+                    for line in chain.from_iterable(step.message.splitlines() for step in batch):
                         self._log(line)
-                    self._carry_out(step, inspector, evidence)
-                    evidence.done.append(step)
+                    self._carry_out(batch, inspector, evidence)
+                    evidence.done.extend(batch)
 
-    def _carry_out(self, step: Step, inspector: "Inspector | None", evidence: Evidence) -> None:
+    def _carry_out(
+        self, batch: Sequence[Step], inspector: "Inspector | None", evidence: Evidence
+    ) -> None:
         run = self._run
-        match step:
-            case steps.Shelve(version, is_verified):
-                VersionRecord(run).shelve(version if is_verified else _mark_unknown(version))
+        match step := batch[0]:
+            case steps.Shelve():
+                shelved = (x for x in batch if isinstance(x, steps.Shelve))
+                VersionRecord(run).shelve(
+                    *(x.version if x.is_verified else _mark_unknown(x.version) for x in shelved)
+                )
             case steps.Restore(version):
                 self._restore(version)
             case steps.RecordVersion(version, lender):
@@ -200,6 +205,13 @@ class CurrentRows:
             return committed
         orders = [result.order_fingerprint for result, _ in plan.rows]
         return committed.with_orders_from(source, plan.row_types, orders)
+
+
+def _batch_steps(all_steps: Iterable[Step]) -> Iterator[list[Step]]:
+    """Yield the steps singly, but adjacent shelvings together, because their rows share files."""
+    for is_shelving, adjacent in groupby(all_steps, lambda step: isinstance(step, steps.Shelve)):
+        batch = list(adjacent)
+        yield from [batch] if is_shelving else ([step] for step in batch)
 
 
 def _drop_rows(run: RunDir, step: steps.Drop) -> None:

@@ -84,19 +84,19 @@ class StateReader:
     def __init__(self, run: RunDir):
         self.run = run
         self._groups: dict[tuple[str, ...], dict[str, Counter[RowGroup]]] = {}
-        self._sources: dict[str, RowSource] = {}
+        self._sources: dict[str, list[RowSource]] = {}
         self._index: tuple[object, CommittedIndex] | None = None
 
     def read(self, plan: Plan) -> StoredState:
         """Return the state of the rows, without comparing them with any samples."""
         names = self.run.list_parts()
         new_names = [name for name in names if name not in self._sources]
-        sources = self.run.map_part_paths(self._read_source, new_names)
+        sources = self.run.map_part_paths(self._read_sources, new_names)
         self._sources.update(zip(new_names, sources, strict=True))
         state = StoredState(
             out=self.run.out,
             groups=self._count_groups(plan, names),
-            sources=list({self._sources[name].key: self._sources[name] for name in names}.values()),
+            sources=list({x.key: x for name in names for x in self._sources[name]}.values()),
         )
         if any(result.uses_gradients for result in plan.results):
             orders = self.run.read_optional_json(PATCHED_ORDERS_FILE, list)
@@ -157,9 +157,11 @@ class StateReader:
             self._index = arguments, CommittedIndex.read(self.run, *arguments)
         return self._index[1]
 
-    def _read_source(self, path: str) -> RowSource:
-        metadata = self.run.read_part_metadata(path)
-        return read_options(RowSource, metadata | {"key": json.dumps(metadata, sort_keys=True)})
+    def _read_sources(self, path: str) -> list[RowSource]:
+        return [
+            read_options(RowSource, metadata | {"key": json.dumps(metadata, sort_keys=True)})
+            for metadata in self.run.read_part_provenances(path)
+        ]
 
     def _count_groups(self, plan: Plan, names: Sequence[str]) -> Counter[RowGroup]:
         watched = (plan.required.name,) if plan.required else ()
